@@ -1,4 +1,7 @@
-"""Builds beside dockerd's BuildKit, with the same client, and the time from a changed line to three nodes."""
+"""Builds beside BuildKit, and the time from a changed line to three nodes."""
+
+# The other modules have no annotations.
+# mypy: allow-untyped-calls
 
 import argparse
 import http.client

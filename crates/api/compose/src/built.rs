@@ -107,7 +107,7 @@ impl Stack {
 
     /// Lets services run the images that they have run before, whatever their tags name now.
     pub fn use_images(&mut self, images: &BTreeMap<String, String>) {
-        for service in &mut self.services {
+        for service in self.services.iter_mut().chain(&mut self.sidecars) {
             if let Some(image) = images.get(&service.name) {
                 service.set_image(image);
             }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
+use crate::kept::DEPLOYMENT_LABEL;
 use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
 use crate::service::{DependencyCondition, IMAGE_LABEL, StackService};
@@ -25,7 +26,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 20
 /// How many successive checks have to find that all tasks run: some programs exit soon after their
 /// start.
 const STABLE_LOOKS: u32 = 5;
-const STABLE_LOOKS_OF_NEW: u32 = 12;
+const STABLE_LOOKS_OF_NEW: u32 = 16;
 /// The maximum number of attempts of an update that conflicts with others.
 const ATTEMPTS: u32 = 3;
 const OUT_OF_SEQUENCE: &str = "update out of sequence";
@@ -211,7 +212,11 @@ impl Deployment<'_> {
     ) -> ComposeResult<()> {
         let name = self.stack.full_name(&service.name);
         let error = |why: &dyn std::fmt::Display| self.stack.error("service", &name, why);
-        let mut spec = sidecars::spec_with(service, &self.stack.sidecars);
+        let mut own = Vec::from_iter(sidecars::of(service, &self.stack.sidecars).cloned());
+        for sidecar in &mut own {
+            self.fill_in_digest(&mut sidecar.spec, None).await;
+        }
+        let mut spec = sidecars::spec_with(service, &own);
         self.fill_in_ids(&mut spec).map_err(|why| error(&why))?;
         self.fill_in_digest(&mut spec, present.as_ref()).await;
         let Some(mut present) = present else {
@@ -220,8 +225,8 @@ impl Deployment<'_> {
             (self.report)(StackEvent::Done(format!("created service {name}")));
             return Ok(());
         };
-        // An update would run it again.
-        if service.step_before.is_some() {
+        let run = &spec["Labels"][DEPLOYMENT_LABEL];
+        if run.is_string() && *run == present["Spec"]["Labels"][DEPLOYMENT_LABEL] {
             return Ok(());
         }
 
@@ -384,7 +389,9 @@ impl Deployment<'_> {
             let own = |task: &&Value| task["ServiceID"] == service["ID"];
             let tasks: Vec<&Value> = tasks.iter().filter(own).collect();
             let update = &service["UpdateStatus"];
-            let is_new = self.earlier_updates.get(name) != Some(update);
+            let is_active =
+                matches!(update["State"].as_str(), Some("updating" | "rollback_started"));
+            let is_new = is_active || self.earlier_updates.get(name) != Some(update);
             let update = if is_new { update } else { &Value::Null };
             let progress = ServiceProgress::new(&service["Spec"], update, &tasks);
             ComposeResult::Ok((name.clone(), progress))

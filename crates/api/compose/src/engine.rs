@@ -21,6 +21,9 @@ const API_VERSION: (u32, u32) = (1, 51);
 /// The timeout of a request. The creation of a network waits until an old one with its name is
 /// deleted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the leader tries a request, and the pause in between.
+const KEPT_ATTEMPTS: u32 = 30;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The largest response: each config can have a megabyte.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
@@ -30,8 +33,8 @@ pub struct DockerEngine {
     socket: PathBuf,
     /// The first segment of all paths, such as `/v1.51`.
     version: String,
-    /// Whether lists leave out the services and networks of other namespaces than `default`.
-    is_confined: bool,
+    /// See [`Self::for_kept_stacks`].
+    is_for_kept: bool,
 }
 
 /// A response whose body is streamed.
@@ -48,7 +51,7 @@ impl DockerEngine {
     /// # Errors
     /// If no engine responds there.
     pub async fn connect(socket: &Path) -> Result<Self, ComposeError> {
-        let engine = Self { socket: socket.to_owned(), version: String::new(), is_confined: false };
+        let engine = Self { socket: socket.to_owned(), version: String::new(), is_for_kept: false };
         let shown = socket.display();
         let answer = engine.answer(Method::GET, "/_ping", None).await;
         let (response, _connection) = answer.map_err(|failure| {
@@ -63,10 +66,11 @@ impl DockerEngine {
         Ok(Self { version: format!("/v{major}.{minor}"), ..engine })
     }
 
-    /// The same engine without the objects of other namespaces, whatever their labels.
+    /// The same engine for the leader. It has no objects of other namespaces than `default`, whatever
+    /// their labels, and repeats requests while the cluster is unavailable.
     #[must_use]
-    pub fn in_default_namespace(self) -> Self {
-        Self { is_confined: true, ..self }
+    pub fn for_kept_stacks(self) -> Self {
+        Self { is_for_kept: true, ..self }
     }
 
     /// Reads a JSON document.
@@ -77,7 +81,7 @@ impl DockerEngine {
     /// Reads a list with the objects that match these filters.
     pub(crate) async fn list(&self, path: &str, filters: &Value) -> ComposeResult<Vec<Value>> {
         let mut filters = filters.clone();
-        if self.is_confined && ["/networks", "/services"].contains(&path) {
+        if self.is_for_kept && ["/networks", "/services"].contains(&path) {
             filters["_namespace"] = serde_json::json!([NAMESPACE_DEFAULT]);
         }
 
@@ -110,7 +114,19 @@ impl DockerEngine {
     }
 
     async fn json(&self, method: Method, path: &str, body: Option<&Value>) -> ComposeResult<Value> {
-        let (response, _connection) = self.answer(method, path, body).await?;
+        // An unreachable registry is no reason to wait.
+        let repeats = self.is_for_kept && !path.starts_with("/distribution/");
+        let mut attempts = 1;
+        let (response, _connection) = loop {
+            match self.answer(method.clone(), path, body).await {
+                Err(error) if repeats && error.is_transient() && attempts < KEPT_ATTEMPTS => {
+                    attempts += 1
+                }
+                answer => break answer?,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
+
         let bytes = read(response).await?;
         if bytes.iter().all(u8::is_ascii_whitespace) {
             return Ok(Value::Null);
@@ -126,7 +142,7 @@ impl DockerEngine {
         path: &str,
         body: Option<&Value>,
     ) -> ComposeResult<(Response<Incoming>, ResponseConnection)> {
-        let failure = |error: &dyn Display| without_answer(path, error);
+        let failure = |error: &dyn Display| without_answer(path, error).transient();
         let content = body.map(Value::to_string).unwrap_or_default();
         let request = Request::builder()
             .method(method)
@@ -150,7 +166,8 @@ impl DockerEngine {
         let message = serde_json::from_slice::<Value>(&bytes).ok();
         let message = message.and_then(|value| Some(value["message"].as_str()?.to_owned()));
         let message = message.unwrap_or_else(|| format!("the engine answers {status}"));
-        Err(ComposeError::new(message))
+        let error = ComposeError::new(message);
+        Err(if (502..=504).contains(&status.as_u16()) { error.transient() } else { error })
     }
 }
 

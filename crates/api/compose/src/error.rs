@@ -10,7 +10,14 @@ pub(crate) type ComposeResult<T> = Result<T, ComposeError>;
 #[error("{message}")]
 pub struct ComposeError {
     message: String,
-    is_about_tasks: bool,
+    kind: ErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ErrorKind {
+    Other,
+    Tasks,
+    Transient,
 }
 
 /// A message of Docker's API without its prefix `rpc error: code = … desc = `.
@@ -21,15 +28,24 @@ pub(crate) fn plain_message(message: &str) -> &str {
 
 impl ComposeError {
     pub(crate) fn new(message: impl Display) -> Self {
-        Self { message: message.to_string(), is_about_tasks: false }
+        Self { message: message.to_string(), kind: ErrorKind::Other }
     }
 
     /// Marks an error as that of tasks which do not run, unlike that of a request.
     pub(crate) fn about_tasks(self) -> Self {
-        Self { is_about_tasks: true, ..self }
+        Self { kind: ErrorKind::Tasks, ..self }
     }
 
     pub(crate) fn is_about_tasks(&self) -> bool {
-        self.is_about_tasks
+        self.kind == ErrorKind::Tasks
+    }
+
+    /// Marks an error as one of a request that may succeed later.
+    pub(crate) fn transient(self) -> Self {
+        Self { kind: ErrorKind::Transient, ..self }
+    }
+
+    pub(crate) fn is_transient(&self) -> bool {
+        self.kind == ErrorKind::Transient
     }
 }

@@ -3,16 +3,21 @@
 
 mod app;
 mod defaults;
+mod prepare;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::ByteString;
 use pontoon_model::stack::{StackVersion, VERSION_BYTES_MAX};
+use serde_json::{Value, json};
 
 use self::app::AppFiles;
+pub(crate) use self::prepare::DEPLOYMENT_LABEL;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, ProjectFiles, STDIN, normal};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
@@ -34,7 +39,10 @@ pub fn has_compose_file(
         return Ok(true);
     }
     has_any(&["Dockerfile", "dockerfile"]).then_some(false).ok_or_else(|| {
-        let directory = options.directory.display();
+        let directory = match options.directory.parent() {
+            Some(_) => options.directory.display().to_string(),
+            None => "the top directory".to_owned(),
+        };
         ComposeError::new(format!("{directory} has neither a compose.yaml nor a Dockerfile"))
     })
 }
@@ -76,19 +84,33 @@ pub fn snapshot(
     };
 
     let recorder = Recorder { files, read: RefCell::default() };
-    let (stack, variables) = load_with(name, options.clone(), &recorder, &version)?;
+    let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version)?;
     version.environment.clone_from(&options.environment);
     version.environment.retain(|name, _| variables.was_read(name));
     version.environment.retain(|name, _| !earlier.variables.contains_key(name));
 
+    let mut read = recorder.read.into_inner();
+    for secret in take_build_secrets(&mut stack) {
+        read.retain(|_, content| *content != secret);
+        version.environment.retain(|_, value| value.as_bytes() != secret);
+    }
+
     // The files keep their whole paths only if one of them is named by that.
-    let read = recorder.read.into_inner();
     let mut roots = options.directory.ancestors();
     let root = roots.find(|root| read.keys().all(|path| path.starts_with(root)));
     let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, version.clone());
-    let is_whole = load_files(name, &kept).is_ok_and(|same| same.requests() == stack.requests());
-    if !is_whole {
+    let is_whole = |kept: &StackVersion| {
+        let same = load_files(name, kept)
+            .map(|mut same| (take_build_secrets(&mut same), same.requests()).1);
+        same.is_ok_and(|same| same == stack.requests())
+    };
+    if !is_whole(&kept) {
         kept = below(Path::new("/"), options, &read, version);
+    }
+    if !is_whole(&kept) {
+        return Err(ComposeError::new(
+            "a service uses a file or a variable of a build's secret; give it a secret of its own",
+        ));
     }
 
     if kept.bytes() > VERSION_BYTES_MAX {
@@ -99,6 +121,26 @@ pub fn snapshot(
         )));
     }
     Ok((stack, kept))
+}
+
+/// Removes the secrets that only builds use, and returns those values that nothing else has.
+fn take_build_secrets(stack: &mut Stack) -> Vec<Vec<u8>> {
+    let builds = stack.containers().filter_map(|service| service.build.as_ref()?.as_ref().ok());
+    let mut values = Vec::from_iter(builds.flat_map(|build| build.secrets.values().cloned()));
+    let specs = String::from_iter(stack.containers().map(|service| service.spec.to_string()));
+    let is_value = |request: &Value, value: &[u8]| request["Data"] == STANDARD.encode(value);
+
+    stack.secrets.retain(|request| {
+        specs.contains(&request["Name"].to_string())
+            || !values.iter().any(|value| is_value(request, value))
+    });
+    values.retain(|value| {
+        let as_variable = json!(format!("={}", String::from_utf8_lossy(value))).to_string();
+        let mut requests = stack.secrets.iter().chain(&stack.configs);
+        !requests.any(|request| is_value(request, value))
+            && !specs.contains(as_variable.trim_matches('"'))
+    });
+    values
 }
 
 /// Adds files to a version, with their paths below `root`.
@@ -133,6 +175,7 @@ fn below(
 /// If its files are invalid, or a service lacks its build.
 pub fn load_kept(name: &str, version: &StackVersion) -> Result<Stack, ComposeError> {
     let mut stack = load_files(name, version)?;
+    take_build_secrets(&mut stack);
     stack.use_builds(&version.builds)?;
     stack.services.iter_mut().for_each(|service| defaults::leave_no_gap(service, &stack.sidecars));
     Ok(stack)
@@ -191,3 +234,6 @@ impl ProjectFiles for Recorder<'_> {
         Ok(content)
     }
 }
+
+#[cfg(test)]
+mod tests;

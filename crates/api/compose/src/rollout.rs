@@ -12,9 +12,11 @@ use tokio::time::Instant;
 use crate::deploy::{DeployOptions, StackEvent, StackReporter, deploy, id};
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
+use crate::kept::DEPLOYMENT_LABEL;
 use crate::names::SERVICE_LABEL;
 use crate::objects::STACK_LABEL;
 use crate::service::{DependencyCondition, IMAGE_LABEL, ServiceDependency, StackService};
+use crate::sidecars;
 use crate::stack::{Stack, label_filter};
 use crate::status::last_lines;
 
@@ -38,12 +40,10 @@ pub struct Rollout<'r> {
 /// A service of the stack as it runs.
 #[derive(Clone, Debug)]
 pub struct RunningService {
-    /// Its name in the file.
-    pub name: String,
     /// That of its workload.
     pub uid: String,
-    /// With its digest, if a registry has it.
-    pub image: String,
+    /// Its image and those of its sidecars by service, each with its digest if a registry has it.
+    pub images: Vec<(String, String)>,
     pub routes: Vec<LabelRoute>,
     /// The TCP ports that are open on all nodes.
     pub ports: Vec<u64>,
@@ -98,14 +98,17 @@ impl Rollout<'_> {
                 let container = &found["Spec"]["TaskTemplate"]["ContainerSpec"];
                 let ports = found["Endpoint"]["Ports"].as_array().into_iter().flatten();
                 let ports = ports.filter(|p| p["Protocol"] == "tcp" && p["PublishMode"] != "host");
+                let names = [own].into_iter().chain(sidecars::of(own, &self.stack.sidecars));
+                let images = [container["Image"].as_str()?.to_owned()];
+                let images = images.into_iter().chain(sidecars::images(&found["Spec"]));
+                let check = container["Healthcheck"]["Test"][0].as_str();
                 let is_off = own.spec["Mode"]["Replicated"]["Replicas"] == 0;
                 Some(RunningService {
-                    name: own.name.clone(),
                     uid: pontoon_docker_types::id::to_uid(id(found))?,
-                    image: container["Image"].as_str()?.to_owned(),
+                    images: names.map(|one| one.name.clone()).zip(images).collect(),
                     routes: if is_off { Vec::new() } else { own.routes() },
                     ports: ports.filter_map(|port| port["PublishedPort"].as_u64()).collect(),
-                    has_health_check: container["Healthcheck"]["Test"].is_array(),
+                    has_health_check: check.is_some_and(|kind| kind != "NONE"),
                 })
             };
             Ok(self.stack.services.iter().filter_map(running).collect())
@@ -152,15 +155,33 @@ impl Rollout<'_> {
         })
     }
 
+    /// The images of all services with the stack's label, also of those whose profiles are off.
+    ///
+    /// # Errors
+    /// If they cannot be listed.
+    pub async fn images(&self) -> Result<BTreeSet<String>, ComposeError> {
+        let images = |service: &Value| {
+            let own = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].as_str();
+            own.map(str::to_owned).into_iter().chain(sidecars::images(&service["Spec"]))
+        };
+        Ok(self.services().await?.iter().flat_map(images).collect())
+    }
+
     async fn services(&self) -> ComposeResult<Vec<Value>> {
         self.engine.list("/services", &label_filter(&self.stack.name)).await
     }
 
-    /// The tasks that have the present specification of their services.
-    async fn tasks(&self) -> Vec<Value> {
+    /// The tasks of these services that have their present specifications.
+    async fn tasks(&self, stack: &Stack) -> Vec<Value> {
+        let mut services = self.services().await.unwrap_or_default();
+        services
+            .retain(|one| stack.services.iter().any(|own| own.spec["Name"] == one["Spec"]["Name"]));
+
         let mut filter = label_filter(&self.stack.name);
         filter["_up-to-date"] = json!(["true"]);
-        self.engine.list("/tasks", &filter).await.unwrap_or_default()
+        let mut tasks = self.engine.list("/tasks", &filter).await.unwrap_or_default();
+        tasks.retain(|task| services.iter().any(|one| one["ID"] == task["ServiceID"]));
+        tasks
     }
 
     /// Deploys these services. A second crash of one is a failure once the `patience` is over.
@@ -175,7 +196,7 @@ impl Rollout<'_> {
             tokio::time::sleep_until(began + patience).await;
             loop {
                 tokio::time::sleep(CRASH_CHECK_PAUSE).await;
-                let (tasks, mut crashes) = (self.tasks().await, BTreeMap::new());
+                let (tasks, mut crashes) = (self.tasks(stack).await, BTreeMap::new());
                 let is_down = |task: &Value| {
                     let mut own = tasks.iter().filter(|one| one["ServiceID"] == task["ServiceID"]);
                     !own.any(|one| one["Status"]["State"] == "running")
@@ -208,12 +229,11 @@ impl Rollout<'_> {
         error: &ComposeError,
         is_crash: &(dyn Fn(&Value) -> bool + Sync),
     ) -> Option<ComposeError> {
-        let (services, mut tasks) = (self.services().await.ok()?, self.tasks().await);
+        let (services, mut tasks) = (self.services().await.ok()?, self.tasks(stack).await);
         let service_of = |task: &Value| {
             let name = &services.iter().find(|one| one["ID"] == task["ServiceID"])?["Spec"]["Name"];
             stack.services.iter().find(|own| own.spec["Name"] == *name)
         };
-        tasks.retain(|task| service_of(task).is_some());
         tasks.sort_by_key(|task| task["Status"]["Timestamp"].to_string());
 
         let is_starting = |task: &&Value| task["Status"]["State"] == "starting";
@@ -224,10 +244,15 @@ impl Rollout<'_> {
         let service = service_of(task)?;
         let port = service.spec["Labels"][LABEL_READY_PORT].as_str().filter(|port| *port != "0");
         let seconds = self.timeout.as_secs();
-        let what = match (crashed, port) {
+        let mut what = match (crashed, port) {
             (Some(_), _) => {
                 let why = task["Status"]["Err"].as_str().unwrap_or_default();
-                format!("has failed: {}", why.trim_start_matches("task: "))
+                match why.ends_with("unhealthy container") {
+                    true => {
+                        "has failed its health check; a slow start needs `start_period`".to_owned()
+                    }
+                    false => format!("has failed: {}", why.trim_start_matches("task: ")),
+                }
             }
             (None, Some(port)) => format!(
                 "is not ready after {seconds} s: it must accept connections at 0.0.0.0:{port}, and \
@@ -235,6 +260,10 @@ impl Rollout<'_> {
             ),
             (None, None) => format!("is not healthy after {seconds} s"),
         };
+
+        if crashed.is_none() && sidecars::of(service, &stack.sidecars).next().is_some() {
+            what += " (or a service in its network fails; see `pontoon ps`)";
+        }
 
         let lines = last_lines(self.engine, id(task), LINES_OF_FAILURE).await;
         let output = if lines.is_empty() {
@@ -286,7 +315,10 @@ fn step_of(stack: &Stack, service: &StackService, number: u32) -> Option<StackSe
     let image = &service.spec["Labels"][IMAGE_LABEL];
     let spec = json!({
         "Name": stack.full_name(&name),
-        "Labels": {STACK_LABEL: stack.name, IMAGE_LABEL: image, SERVICE_LABEL: name, STEP_LABEL: service.name},
+        "Labels": {
+            STACK_LABEL: stack.name, IMAGE_LABEL: image, SERVICE_LABEL: name, STEP_LABEL: service.name,
+            DEPLOYMENT_LABEL: number.to_string(),
+        },
         "Mode": {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}},
         "TaskTemplate": task,
     });

@@ -78,11 +78,27 @@ fn field_of_host(sidecar: &StackService) -> Option<&'static str> {
     fields.into_iter().find(|(_, is_set)| *is_set).map(|(field, _)| field)
 }
 
+/// The sidecars of a service.
+pub(crate) fn of<'s>(
+    service: &'s StackService,
+    sidecars: &'s [StackService],
+) -> impl Iterator<Item = &'s StackService> {
+    sidecars.iter().filter(|one| one.host.as_ref().is_some_and(|host| host.service == service.name))
+}
+
+/// The images of the sidecars in a service's specification, in their order.
+pub(crate) fn images(spec: &Value) -> Vec<String> {
+    let all =
+        spec["Labels"][LABEL_SIDECARS].as_str().and_then(|text| serde_json::from_str(text).ok());
+    let image =
+        |one: Value| Some(one["TaskTemplate"]["ContainerSpec"]["Image"].as_str()?.to_owned());
+    all.into_iter().flat_map(|all: Vec<Value>| all).filter_map(image).collect()
+}
+
 /// The specification of a service with those of its sidecars.
 pub(crate) fn spec_with(service: &StackService, sidecars: &[StackService]) -> Value {
     let (mut spec, mut all) = (service.spec.clone(), Vec::new());
-    let is_own = |one: &&StackService| one.host.as_ref().is_some_and(|h| h.service == service.name);
-    for sidecar in sidecars.iter().filter(is_own) {
+    for sidecar in of(service, sidecars) {
         let members = |object: &Value, names: &[&str]| {
             let mut members = JsonMembers::new();
             names.iter().for_each(|name| put(&mut members, name, object[name].clone()));

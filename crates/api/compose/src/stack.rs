@@ -148,7 +148,8 @@ pub(crate) fn translate(
     {
         for object in declared.values() {
             places.insert((kind, object.name.clone()), object.place.clone());
-            let unused = object.problem.iter();
+            // A kept stack lacks the secrets of its builds.
+            let unused = object.problem.iter().filter(|_| !(loader.is_kept && kind == "secret"));
             notices
                 .extend(unused.map(|why| format!("{why}; it is left out, as no service uses it")));
         }

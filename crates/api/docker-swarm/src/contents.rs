@@ -291,6 +291,13 @@ fn users(cache: &Cache, kind: ReferenceKind, entry: &CachedObject) -> Vec<String
     let id = id::from_uid(&entry.meta().uid).unwrap_or_default();
     let is_used = |workload: &&Arc<CachedObject>| {
         let Some(spec) = spec::read(workload, None, cache) else { return false };
+        // Sidecars name them.
+        let field = if kind == ReferenceKind::Secret { "SecretName" } else { "ConfigName" };
+        let member = format!("{}:{}", json!(field), json!(shown_name(entry.meta())));
+        if spec.labels.get(spec::LABEL_SIDECARS).is_some_and(|all| all.contains(&member)) {
+            return true;
+        }
+
         let container = spec.task_template.container_spec;
         match kind {
             ReferenceKind::Secret => container.secrets.iter().any(|used| used.secret_id == id),

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Limited};
 use pontoon_distribution::records::SharedImage;
 use pontoon_distribution::{changes, pushed};
 use pontoon_http::{Body, UrlQuery, full, percent};
-use pontoon_image::{BlobInfo, Digest, ImageReference, PushedManifest};
+use pontoon_image::{BlobInfo, BlobPin, Digest, ImageReference, PushedManifest};
 use serde_json::{Value, json};
 
 use crate::blobs::{DIGEST_HEADER, parse_digest};
@@ -23,6 +23,8 @@ const DOCKER_TYPES: [&str; 2] = [
     "application/vnd.docker.distribution.manifest.v2+json",
     "application/vnd.docker.distribution.manifest.list.v2+json",
 ];
+/// More than an image has layers.
+const REFERENCES_MAX: usize = 256;
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn unknown(repository: &Repository<'_>, wanted: &str) -> RegistryError {
@@ -77,14 +79,14 @@ pub(crate) async fn put(
     let read = tokio::time::timeout(READ_TIMEOUT, reading).await.map_err(|why| invalid(&why))?;
     let manifest = PushedManifest::parse(read.map_err(|why| invalid(&why))?.to_bytes())?;
 
-    let mut pins = Vec::new();
-    for BlobInfo { digest, size } in &manifest.references {
-        let missing =
-            || RegistryError::invalid("MANIFEST_BLOB_UNKNOWN", format!("{digest} was not pushed"));
-        pins.push(repository.find_blob(*digest).await?.ok_or_else(missing)?);
-        if repository.store().open_blob(digest).await?.1 != *size {
-            return Err(invalid(&format!("{digest} does not have {size} bytes")));
+    let mut pins = pin_references(repository, &manifest).await?;
+    // Any blob can be a manifest, which then has not been checked.
+    for entry in manifest.references.iter().filter(|_| manifest.is_index) {
+        let below = PushedManifest::parse(repository.store().read_manifest(entry.digest).await?)?;
+        if below.is_index {
+            return Err(invalid(&"an index in an index is not supported"));
         }
+        pins.extend(pin_references(repository, &below).await?);
     }
 
     let is_digest = name.contains(':');
@@ -105,6 +107,33 @@ pub(crate) async fn put(
         .header(LOCATION, format!("/v2/{}/manifests/{digest}", repository.name))
         .header(DIGEST_HEADER, digest.to_string());
     Ok(response.body(full(""))?)
+}
+
+/// Checks that the repository has all that a manifest or an index refers to.
+async fn pin_references(
+    repository: &Repository<'_>,
+    manifest: &PushedManifest,
+) -> RegistryResult<Vec<BlobPin>> {
+    if manifest.references.len() > REFERENCES_MAX {
+        return Err(RegistryError::invalid(
+            "MANIFEST_INVALID",
+            format!("an index has at most {REFERENCES_MAX} manifests"),
+        ));
+    }
+
+    let mut pins = Vec::new();
+    for BlobInfo { digest, size } in &manifest.references {
+        let missing =
+            || RegistryError::invalid("MANIFEST_BLOB_UNKNOWN", format!("{digest} was not pushed"));
+        pins.push(repository.find_blob(*digest).await?.ok_or_else(missing)?);
+        if repository.store().open_blob(digest).await?.1 != *size {
+            return Err(RegistryError::invalid(
+                "MANIFEST_INVALID",
+                format!("{digest} does not have {size} bytes"),
+            ));
+        }
+    }
+    Ok(pins)
 }
 
 /// Gives the new image to the same tag where it was pushed through another manager's name.

@@ -24,6 +24,8 @@ struct Run<'r> {
     earlier: &'r [StackDeployment],
     engine: DockerEngine,
     timeout: Duration,
+    /// That of the stack.
+    uid: &'r str,
     /// That of the stack when this began.
     generation: Option<i64>,
     status: watch::Sender<DeploymentStatus>,
@@ -46,6 +48,7 @@ pub(crate) async fn carry_out(
         earlier,
         engine: keeper.engine().await?,
         timeout: Duration::from_secs(seconds.into()),
+        uid: stack.metadata.uid.as_deref().unwrap_or_default(),
         generation: stack
             .metadata
             .generation
@@ -145,11 +148,17 @@ impl Run<'_> {
         Rollout { engine: &self.engine, stack, timeout: self.timeout, report }
     }
 
-    /// The version of a deployment. One that has run gets the images that it had.
+    /// The version of a deployment. One that has run gets the images that it had, and runs no job again.
     fn load(&self, deployment: &StackDeployment) -> Result<pontoon_compose::Stack, String> {
         let mut stack = load_kept(&self.keeper.name, &deployment.spec.version)
             .map_err(|why| why.to_string())?;
-        stack.use_images(&deployment.status.images);
+        stack.name_by_content(self.uid);
+        if deployment.spec.number == self.deployment.spec.number {
+            stack.mark_jobs(deployment.spec.number);
+        } else {
+            stack.use_images(&deployment.status.images);
+            stack.leave_out_jobs();
+        }
         Ok(stack)
     }
 
@@ -166,6 +175,8 @@ impl Run<'_> {
         if self.status.borrow().log.text.is_empty() {
             stack.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
+        site::check_free(&self.keeper.host, &stack)?;
+
         let rollout = self.rollout(&stack, &report);
         rollout.run_steps(self.deployment.spec.number).await.map_err(|why| why.to_string())
     }
@@ -179,7 +190,7 @@ impl Run<'_> {
         rollout.remove_others().await;
 
         let urls = services.iter().flat_map(|service| self.urls(service)).collect();
-        let images = services.into_iter().map(|service| (service.name, service.image)).collect();
+        let images = services.into_iter().flat_map(|service| service.images).collect();
         self.status.send_modify(|status| (status.urls, status.images) = (urls, images));
         Ok(())
     }

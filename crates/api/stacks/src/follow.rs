@@ -233,6 +233,8 @@ async fn build(
         env_files: paths(&git.env_files),
         ..ProjectOptions::default()
     };
+    let earlier =
+        &StackVersion { app: git.app.clone().or_else(|| earlier.app.clone()), ..earlier.clone() };
     let tree = SourceTree::Confined(checkout.1.clone());
     let version = Source { stack: &keeper.name, tree: &tree, options: &options, earlier }
         .build(builder)

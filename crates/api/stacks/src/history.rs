@@ -26,17 +26,24 @@ pub(crate) fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
     history.iter().rfind(|one| one.status.phase == DeploymentPhase::Succeeded)
 }
 
-/// Where a rollback leads by default: to the last good version other than the newest one.
+/// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
+/// is the last good one with another version before it, so that each rollback goes further back.
 #[must_use]
 pub fn rollback_target(history: &[StackDeployment]) -> Option<&StackDeployment> {
-    let newest = history.last()?;
+    let (newest, current) = (history.last()?, current(history)?);
+    if newest.spec.number != current.spec.number {
+        return Some(current);
+    }
+
+    let follow = |origin, one: &StackDeployment| {
+        one.spec.rollback_to.filter(|_| one.spec.number == origin).unwrap_or(origin)
+    };
+    let origin = history.iter().rev().fold(current.spec.number, follow);
     history.iter().rfind(|one| {
-        let has_other_images = || {
-            newest.status.phase == DeploymentPhase::Succeeded
-                && one.status.images != newest.status.images
-        };
-        one.status.phase == DeploymentPhase::Succeeded
-            && (one.spec.version != newest.spec.version || has_other_images())
+        one.spec.number < origin
+            && one.status.phase == DeploymentPhase::Succeeded
+            && (one.spec.version != current.spec.version
+                || one.status.images != current.status.images)
     })
 }
 
@@ -90,27 +97,16 @@ pub(crate) fn summary(history: &[StackDeployment]) -> Option<Value> {
     }))
 }
 
-/// The deployments to delete, and the images that nothing needs without them.
-pub(crate) fn expired<'h>(
-    stack: &Stack,
-    history: &'h [StackDeployment],
-) -> (Vec<&'h StackDeployment>, BTreeSet<&'h str>) {
+/// The deployments to keep, and those to delete.
+pub(crate) fn partition(
+    history: &[StackDeployment],
+) -> (Vec<&StackDeployment>, Vec<&StackDeployment>) {
     let good = history.iter().rposition(|one| one.status.phase == DeploymentPhase::Succeeded);
     let before = good.and_then(|position| rollback_target(&history[..=position]));
-    let needed = [current(history), before].map(|one| one.map(|one| one.spec.number));
-
-    let old = &history[..history.len().saturating_sub(KEPT)];
-    let expired = Vec::from_iter(old.iter().filter(|one| !needed.contains(&Some(one.spec.number))));
-    let kept =
-        history.iter().filter(|one| expired.iter().all(|old| old.spec.number != one.spec.number));
-    let kept = kept.map(|one| &one.spec.version).chain([&stack.spec.version]);
-    let used: BTreeSet<&str> =
-        kept.flat_map(|version| version.builds.values()).map(|built| &*built.image).collect();
-
-    let builds = expired.iter().flat_map(|one| one.spec.version.builds.values());
-    let images =
-        builds.map(|built| built.image.as_str()).filter(|image| !used.contains(image)).collect();
-    (expired, images)
+    let recent = history.iter().rev().take(KEPT);
+    let kept: BTreeSet<u32> =
+        recent.chain(current(history)).chain(before).map(|one| one.spec.number).collect();
+    history.iter().partition(|one| kept.contains(&one.spec.number))
 }
 
 #[cfg(test)]
@@ -147,12 +143,24 @@ mod tests {
 
     #[test]
     fn a_rollback_skips_failures_and_repetitions() {
-        for (letters, expected) in
-            [("ab", Some(1)), ("aBcc", Some(1)), ("abC", Some(2)), ("aa", None), ("Ab", None)]
-        {
+        for (letters, expected) in [
+            ("ab", Some(1)),
+            ("aBcc", Some(1)),
+            ("abC", Some(2)),
+            ("abB", Some(2)),
+            ("aa", None),
+            ("Ab", None),
+        ] {
             let target = rollback_target(&history(letters)).map(|one| one.spec.number);
             assert_eq!(target, expected, "{letters}");
         }
+    }
+
+    #[test]
+    fn each_rollback_goes_further_back() {
+        let mut history = history("abcb");
+        history[3].spec.rollback_to = Some(2);
+        assert_eq!(rollback_target(&history).map(|one| one.spec.number), Some(1));
     }
 
     #[test]
@@ -174,9 +182,7 @@ mod tests {
     #[test]
     fn many_failures_do_not_push_out_the_good_versions() {
         let history = history("abcXYZZZZZZZZZX");
-        let (expired, images) = expired(&stack('x'), &history);
-
+        let (_, expired) = partition(&history);
         assert_eq!(Vec::from_iter(expired.iter().map(|one| one.spec.number)), [1, 4, 5]);
-        assert_eq!(Vec::from_iter(images), ["a", "y"]);
     }
 }

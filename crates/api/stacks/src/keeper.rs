@@ -1,13 +1,14 @@
 //! The leader's task for one stack: it starts a deployment for each change, keeps the history, and
 //! removes the services when the stack is deleted.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
-use pontoon_compose::DockerEngine;
+use pontoon_compose::{DockerEngine, Rollout, StackEvent};
 use pontoon_distribution::changes;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_model::names::{FINALIZER_ORPHAN, NAMESPACE_DEFAULT};
@@ -24,6 +25,8 @@ use crate::{StackHost, deployment, follow, history};
 
 pub(crate) const NAMESPACE: Option<&str> = Some(NAMESPACE_DEFAULT);
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
+/// How long a build waits for its deployment, as while the next service is built.
+const BUILD_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 
 pub(crate) struct Keeper {
     pub host: Arc<StackHost>,
@@ -33,6 +36,8 @@ pub(crate) struct Keeper {
     /// Shared by all keepers.
     pub polls: Arc<Semaphore>,
     pub builds: Arc<Semaphore>,
+    /// The builds that nothing uses, and since when that is known.
+    pub unused: Mutex<BTreeMap<String, Instant>>,
 }
 
 pub(crate) async fn patch_status(
@@ -50,7 +55,8 @@ impl Keeper {
         let deploying = async {
             loop {
                 let generation = self.retry(|| self.reconcile()).await;
-                self.wait_for(|stack| stack.metadata.generation > generation).await;
+                let changed = self.wait_for(|stack| stack.metadata.generation > generation);
+                drop(tokio::time::timeout(BUILD_LIFETIME, changed).await);
             }
         };
         tokio::select! {
@@ -95,9 +101,7 @@ impl Keeper {
 
     pub(crate) async fn engine(&self) -> Result<DockerEngine, Status> {
         let engine = DockerEngine::connect(&self.host.docker_socket).await;
-        engine
-            .map(DockerEngine::in_default_namespace)
-            .map_err(|why| Status::internal(why.to_string()))
+        engine.map(DockerEngine::for_kept_stacks).map_err(|why| Status::internal(why.to_string()))
     }
 
     /// Deploys until the newest version has had its deployment. Returns its generation.
@@ -152,12 +156,15 @@ impl Keeper {
             uid: stack.metadata.uid.clone().unwrap_or_default(),
             ..OwnerReference::default()
         }]);
-        let Err(status) = self.objects().create_as(&next).await else { return Ok(()) };
+        let created = self.objects().create_as(&next).await.map(drop);
 
         // A quota or a policy may refuse it for good, which the user must learn.
-        let cause = format!("record the deployment: {}", status.message);
-        patch_status(self.objects(), STACKS, &self.name, json!({ "cause": cause })).await?;
-        Err(status)
+        let refusal =
+            created.as_ref().err().filter(|status| status.code < 500).map(|status| &status.message);
+        if refusal.is_some() || !stack.status.refusal.is_empty() {
+            patch_status(self.objects(), STACKS, &self.name, json!({ "refusal": refusal })).await?;
+        }
+        created
     }
 
     async fn delete(&self, deployment: &StackDeployment) -> Result<(), Status> {
@@ -172,17 +179,44 @@ impl Keeper {
         }
     }
 
-    /// Deletes old deployments, and the builds that only they have.
+    /// Deletes old deployments with their builds, and builds that have never been deployed.
     async fn prune(&self, stack: &Stack, history: &[StackDeployment]) -> Result<(), Status> {
-        let (expired, images) = history::expired(stack, history);
-        let prefix = repository_prefix(&self.name);
-        for name in images.iter().filter(|name| name.starts_with(&prefix)) {
-            self.remove_image(name).await;
+        let (engine, nothing) = (self.engine().await?, pontoon_compose::Stack::named(&self.name));
+        let rollout =
+            Rollout { engine: &engine, stack: &nothing, timeout: Duration::ZERO, report: &drop };
+        let mut used = rollout.images().await.map_err(|why| Status::internal(why.to_string()))?;
+        let (kept, expired) = history::partition(history);
+        let versions = kept.iter().map(|one| &one.spec.version).chain([&stack.spec.version]);
+        used.extend(
+            versions.flat_map(|version| version.builds.values()).map(|built| built.image.clone()),
+        );
+
+        let earlier =
+            std::mem::take(&mut *self.unused.lock().unwrap_or_else(PoisonError::into_inner));
+        for name in self.images().await?.into_iter().filter(|name| !used.contains(name)) {
+            let since = earlier.get(&name).copied().unwrap_or_else(Instant::now);
+            let has_it = |one: &&StackDeployment| {
+                one.spec.version.builds.values().any(|built| built.image == name)
+            };
+            if since.elapsed() >= BUILD_LIFETIME || expired.iter().any(has_it) {
+                self.remove_image(&name).await;
+            } else {
+                self.unused.lock().unwrap_or_else(PoisonError::into_inner).insert(name, since);
+            }
         }
+
         for deployment in expired {
             self.delete(deployment).await?;
         }
         Ok(())
+    }
+
+    /// The names of all builds for this stack.
+    async fn images(&self) -> Result<Vec<String>, Status> {
+        let records = ImageRecords(self.host.manager.store.clone());
+        let builds = records.with_prefix(&repository_prefix(&self.name), Read::Local).await;
+        let builds = builds.map_err(|error| Status::internal(error.message))?;
+        Ok(builds.iter().map(|build| build.reference.to_string()).collect())
     }
 
     async fn remove_image(&self, name: &str) {
@@ -204,12 +238,11 @@ impl Keeper {
             return Ok(());
         }
 
-        if !has(FINALIZER_ORPHAN) {
-            let notice = std::sync::Mutex::new(String::new());
+        // Services of this name that it has never deployed are not its own.
+        if !has(FINALIZER_ORPHAN) && stack.status.latest > 0 {
+            let notice = Mutex::new(String::new());
             let note = |event| {
-                if let (pontoon_compose::StackEvent::Notice(text), Ok(mut last)) =
-                    (event, notice.lock())
-                {
+                if let (StackEvent::Notice(text), Ok(mut last)) = (event, notice.lock()) {
                     *last = text;
                 }
             };
@@ -220,11 +253,10 @@ impl Keeper {
                 patch_status(self.objects(), STACKS, &self.name, json!({ "cause": cause })).await?;
                 return Err(Status::internal(cause));
             }
-
-            let records = ImageRecords(self.host.manager.store.clone());
-            let builds = records.with_prefix(&repository_prefix(&self.name), Read::Local).await;
-            for build in builds.map_err(|error| Status::internal(error.message))? {
-                self.remove_image(&build.reference.to_string()).await;
+        }
+        if !has(FINALIZER_ORPHAN) {
+            for name in self.images().await? {
+                self.remove_image(&name).await;
             }
         }
 

@@ -51,7 +51,14 @@ async fn lead(host: &Arc<StackHost>) {
         }
         let (sender, stack) = watch::channel(stack);
         let (host, name) = (Arc::clone(host), change.name.clone());
-        let keeper = Keeper { host, name, stack, polls: polls.clone(), builds: builds.clone() };
+        let keeper = Keeper {
+            host,
+            name,
+            stack,
+            polls: polls.clone(),
+            builds: builds.clone(),
+            unused: Default::default(),
+        };
         keepers.insert(
             change.name,
             (sender, AbortOnDropHandle::new(tokio::spawn(keeper.run().boxed()))),

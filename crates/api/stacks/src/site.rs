@@ -12,6 +12,7 @@ use pontoon_dial::tls::{self, Trust};
 use pontoon_http::{BoxedStream, client, full};
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem::{self, ProblemKind};
+use pontoon_model::names::{INGRESS_CLASS, LABEL_DOCKER_STACK};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -19,17 +20,64 @@ use crate::StackHost;
 use crate::keeper::NAMESPACE;
 
 const PAUSE: Duration = Duration::from_millis(250);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a site may stay silent while its tasks run, as when its application warms up.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
 const PATIENCE_WITH_ERROR: Duration = Duration::from_secs(2);
+const CONFLICTS: [ProblemKind; 2] = [ProblemKind::HostConflict, ProblemKind::PathConflict];
 
 enum Obstacle {
-    /// The deployment fails if it lasts this long.
-    Fault(String, Duration),
+    /// It may pass by itself.
+    Fault(String),
+    /// It will hardly pass.
+    Error(String),
     /// It proves nothing about the version: a manager may not reach a public address.
     Unknown(String),
+}
+
+/// Refuses a route that another application has. It would get the route when that one is removed.
+pub(crate) fn check_free(host: &StackHost, stack: &pontoon_compose::Stack) -> Result<(), String> {
+    let (cache, routes) = (host.manager.view.read(), stack.routes());
+    for ingress in cache.list::<Ingress>(None).filter(|_| !routes.is_empty()) {
+        let has = |route: &&LabelRoute| {
+            let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
+            let rules = rules.filter(|rule| rule.host.as_ref() == Some(&route.host));
+            let mut paths = rules.flat_map(|rule| rule.http.iter().flat_map(|http| &http.paths));
+            paths.any(|path| path.path.as_ref() == Some(&route.path))
+        };
+        let Some(route) = routes.iter().find(has) else { continue };
+
+        // One that has lost the route already, or is on its way out, holds nothing.
+        let (meta, annotations) =
+            (&ingress.metadata, ingress.metadata.annotations.clone().unwrap_or_default());
+        let has_lost =
+            ingress_problem::read(&annotations).iter().any(|one| CONFLICTS.contains(&one.kind));
+        let owner =
+            meta.owner_references.iter().flatten().next().map(|owner| cache.by_uid(&owner.uid));
+        let is_served = ingress
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.ingress_class_name.as_deref())
+            .is_none_or(|class| class == INGRESS_CLASS);
+        if has_lost || matches!(owner, Some(None)) || !is_served {
+            continue;
+        }
+
+        let owner = owner.flatten().filter(|_| meta.namespace.as_deref() == NAMESPACE);
+        let holder =
+            match owner.and_then(|(_, workload)| workload.meta().labels.get(LABEL_DOCKER_STACK)) {
+                Some(name) if *name == stack.name => continue,
+                Some(name) => format!("the stack {name}"),
+                None => "another application; see `pontoon ingress ls`".to_owned(),
+            };
+        return Err(format!(
+            "the site {}{} belongs to {holder}",
+            route.host,
+            route.path.trim_end_matches('/')
+        ));
+    }
+    Ok(())
 }
 
 /// # Errors
@@ -39,20 +87,29 @@ pub(crate) async fn check(
     services: &[RunningService],
     report: &StackReporter<'_>,
 ) -> Result<(), String> {
-    let began = Instant::now();
     for service in services {
         for route in service.routes.iter().filter(|route| !route.host.starts_with('*')) {
+            let began = Instant::now();
+            let mut first_error = None;
             while let Err(obstacle) = probe(host, service, route).await {
                 let site = format!("the site {}{}", route.host, route.path.trim_end_matches('/'));
                 match obstacle {
-                    Obstacle::Fault(why, patience) if began.elapsed() >= patience => {
+                    Obstacle::Fault(why) if began.elapsed() >= PATIENCE => {
+                        return Err(format!("{site} {why}"));
+                    }
+                    Obstacle::Error(why)
+                        if first_error.get_or_insert_with(Instant::now).elapsed()
+                            >= PATIENCE_WITH_ERROR =>
+                    {
                         return Err(format!("{site} {why}"));
                     }
                     Obstacle::Unknown(why) if began.elapsed() >= PATIENCE => {
                         report(StackEvent::Notice(format!("{site} was not checked: {why}")));
                         break;
                     }
-                    Obstacle::Fault(why, _) => report(StackEvent::Waiting(format!("{site} {why}"))),
+                    Obstacle::Fault(why) | Obstacle::Error(why) => {
+                        report(StackEvent::Waiting(format!("{site} {why}")))
+                    }
                     Obstacle::Unknown(why) => report(StackEvent::Waiting(format!("{site}: {why}"))),
                 }
                 tokio::time::sleep(PAUSE).await;
@@ -73,16 +130,27 @@ async fn probe(
         .or(addresses.first())
         .ok_or_else(|| Obstacle::Unknown("no node serves it".to_owned()))?;
 
-    let status = tokio::time::timeout(REQUEST_TIMEOUT, get(*address, route)).await;
-    let status = status.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let status = status.map_err(|why| Obstacle::Unknown(format!("ask {address}: {why}")))?;
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(*address, route)).await;
+    let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let stream = stream.map_err(|why| Obstacle::Unknown(format!("reach {address}: {why}")))?;
+    let status = match tokio::time::timeout(PATIENCE, get(stream, route)).await {
+        Ok(status) => status.map_err(|why| Obstacle::Unknown(format!("ask {address}: {why}")))?,
+        Err(_) if service.has_health_check => return Ok(()),
+        Err(_) => {
+            return Err(Obstacle::Fault(format!(
+                "does not answer within {} s",
+                PATIENCE.as_secs()
+            )));
+        }
+    };
+
     let why = format!("answers {status}");
     match status.as_u16() {
-        502 => Err(Obstacle::Fault(why, PATIENCE)),
+        502 => Err(Obstacle::Fault(why)),
         // Its own check knows better whether the application works.
         _ if service.has_health_check => Ok(()),
-        500 => Err(Obstacle::Fault(why, PATIENCE_WITH_ERROR)),
-        503 | 504 => Err(Obstacle::Fault(why, PATIENCE)),
+        500 => Err(Obstacle::Error(why)),
+        503 | 504 => Err(Obstacle::Fault(why)),
         _ => Ok(()),
     }
 }
@@ -100,21 +168,14 @@ fn addresses(
             && rules.any(|rule| rule.host.as_ref() == Some(&route.host))
     };
     let ingress = cache.controlled::<Ingress>(&service.uid).find(|ingress| has_host(ingress));
-    let ingress = ingress.ok_or_else(|| {
-        Obstacle::Fault("has no Ingress; see `pontoon ingress ls`".to_owned(), PATIENCE)
-    })?;
+    let ingress = ingress
+        .ok_or_else(|| Obstacle::Fault("has no Ingress; see `pontoon ingress ls`".to_owned()))?;
 
     let annotations = ingress.metadata.annotations.clone().unwrap_or_default();
-    let is_fault = |kind: ProblemKind| {
-        kind.closes_a_route()
-            || matches!(kind, ProblemKind::HostConflict | ProblemKind::PathConflict)
-    };
+    let is_fault = |kind: ProblemKind| kind.closes_a_route() || CONFLICTS.contains(&kind);
     if let Some(problem) = ingress_problem::read(&annotations).iter().find(|one| is_fault(one.kind))
     {
-        return Err(Obstacle::Fault(
-            format!("is not served: {}", problem.text),
-            PATIENCE_WITH_ERROR,
-        ));
+        return Err(Obstacle::Error(format!("is not served: {}", problem.text)));
     }
 
     let balancer = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
@@ -122,15 +183,18 @@ fn addresses(
     Ok(points.filter_map(|point| point.ip.as_ref()?.parse().ok()).collect())
 }
 
-async fn get(address: IpAddr, route: &LabelRoute) -> io::Result<StatusCode> {
-    let stream: BoxedStream = match route.scheme {
+async fn connect(address: IpAddr, route: &LabelRoute) -> io::Result<BoxedStream> {
+    Ok(match route.scheme {
         Scheme::Http => Box::new(TcpStream::connect((address, 80)).await?),
         // A new site gets its certificate later.
         _ => Box::new(
             tls::connect(TcpStream::connect((address, 443)).await?, &route.host, Trust::Any, &[])
                 .await?,
         ),
-    };
+    })
+}
+
+async fn get(stream: BoxedStream, route: &LabelRoute) -> io::Result<StatusCode> {
     let request =
         Request::get(&route.path).header(HOST, &route.host).header(USER_AGENT, "pontoon-deploy");
     let sent = client::send(stream, request.body(full("")).map_err(io::Error::other)?).await;

@@ -77,9 +77,13 @@ fn finish(result: Result<GitCommit, String>) -> ! {
 
 /// An error with its causes, in one line.
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes =
+        std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string);
     let mut text = String::new();
-    for cause in std::iter::successors(Some(error), |error| error.source()) {
-        let cause = cause.to_string();
+    for cause in causes {
+        if let Some(status) = cause.strip_prefix("Received HTTP status ") {
+            return format!("the server answers {status:.3}; check the URL and the credentials");
+        }
         if !text.contains(&cause) {
             text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
         }

@@ -1,5 +1,6 @@
 //! Asks a server for a branch.
 
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -26,6 +27,9 @@ pub(crate) fn read(request: &GitRequest) -> Result<GitCommit, Failure> {
         return Err("credentials are sent only to a URL with https://".into());
     }
 
+    let host = reqwest::Url::parse(&request.url)?.host_str().unwrap_or_default().to_owned();
+    host.trim_matches(['[', ']']).parse().map_or(Ok(()), check_address)?;
+
     let options = gix::open::Options::isolated().config_overrides(CONFIG);
     let (path, kind) = (request.directory.join("git"), gix::create::Kind::Bare);
     let repository = gix::ThreadSafeRepository::init_opts(path, kind, Default::default(), options)?;
@@ -46,7 +50,7 @@ pub(crate) fn read(request: &GitRequest) -> Result<GitCommit, Failure> {
     let id = fetch.ref_map().mappings.first().and_then(|found| found.remote.as_id());
     let id = id.ok_or_else(|| match request.branch.as_str() {
         "" => "the repository has no default branch; name one with --branch".to_owned(),
-        branch => format!("branch {branch} not found"),
+        branch => format!("branch {branch} not found; `--branch ''` follows the default one"),
     })?;
 
     let (id, mut submodules) = (id.to_owned(), Vec::new());
@@ -59,11 +63,44 @@ pub(crate) fn read(request: &GitRequest) -> Result<GitCommit, Failure> {
     Ok(GitCommit { id: id.to_string(), submodules })
 }
 
+/// Refuses what only this machine reaches, such as its cloud's metadata.
+fn check_address(address: IpAddr) -> Result<(), Failure> {
+    let address = address.to_canonical();
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    match address.is_loopback() || address.is_unspecified() || is_link_local {
+        true => Err(format!(
+            "{address} is a loopback or link-local address; use one that all managers reach"
+        )
+        .into()),
+        false => Ok(()),
+    }
+}
+
+struct OutsideNames;
+
+impl reqwest::dns::Resolve for OutsideNames {
+    fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
+        Box::pin(async move {
+            let addresses = pontoon_dial::resolver::addresses(name.as_str()).await?;
+            addresses.iter().copied().try_for_each(check_address)?;
+            // reqwest replaces port 0 by that of the URL.
+            let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, 0));
+            Ok(Box::new(addresses) as reqwest::dns::Addrs)
+        })
+    }
+}
+
 fn transport_options(ca: &[u8]) -> Result<http::Options, Failure> {
     let tls = client_config(Trust::system_and(&[ca.to_vec()])?)?;
     let backend = http::reqwest::Options {
         configure_client: Some(Box::new(move |client| {
-            Ok(client.tls_backend_preconfigured(tls.clone()).timeout(None))
+            Ok(client
+                .tls_backend_preconfigured(tls.clone())
+                .dns_resolver(Arc::new(OutsideNames))
+                .timeout(None))
         })),
         ..Default::default()
     };
@@ -86,4 +123,18 @@ fn credentials(request: &GitRequest, action: Action) -> gix::Result<Option<Outco
     let credentials =
         Credentials::UsernamePassword { username, password, oauth_refresh_token: None };
     Ok(Some(Outcome { credentials, next: context.into() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_of_other_machines_are_asked() {
+        for address in ["127.0.0.2", "0.0.0.0", "169.254.1.1", "::1", "::ffff:127.0.0.1", "fe80::1"]
+        {
+            assert!(check_address(address.parse().unwrap()).is_err(), "{address}");
+        }
+        assert!(check_address("10.0.0.1".parse().unwrap()).is_ok());
+    }
 }

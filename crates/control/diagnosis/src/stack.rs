@@ -30,6 +30,9 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
             all.push(finding(what, &git.build_error, git.since));
         }
     }
+    if !status.refusal.is_empty() {
+        all.push(finding("The next deployment is refused".to_owned(), &status.refusal, None));
+    }
     if matches!(status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack)) {
         all.push(finding(
             format!("Deployment {} has failed", status.latest),

@@ -159,6 +159,9 @@ pub struct GitSource {
     pub env_files: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub profiles: Vec<String>,
+    /// The settings for commits without a Compose file.
+    #[serde(skip_serializing_if = "is_default")]
+    pub app: Option<AppSettings>,
     /// A Secret with any of the keys `username`, `password`, `ca.crt` and `webhook`.
     #[serde(skip_serializing_if = "is_default")]
     pub secret_name: String,
@@ -183,6 +186,9 @@ pub struct StackStatus {
     pub urls: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub git: Option<GitStatus>,
+    /// Why the next deployment cannot be created, as by a quota.
+    #[serde(skip_serializing_if = "is_default")]
+    pub refusal: String,
     /// When a webhook has last told of a push.
     #[serde(skip_serializing_if = "is_default")]
     pub notified_at: Option<Timestamp>,

@@ -268,3 +268,9 @@
 - {name: another exempt level, kind: PriorityLevelConfiguration, with: {spec: {type: Exempt, limited: null}}, faults: ["spec.type: Invalid"]}
 - {name: a large hand, kind: PriorityLevelConfiguration, with: {spec: {limited: {lendablePercent: 101, limitResponse: {type: Queue, queuing: {handSize: 11}}}}}, faults: ["spec.limited.lendablePercent: Invalid", "spec.limited.limitResponse.queuing.handSize: Invalid"]}
 - {name: a volume of a CSI driver, kind: PersistentVolume, with: {spec: {hostPath: null, mountOptions: [ro], csi: {driver: example.com}}}, faults: ["spec.csi.volumeHandle: Required value"]}
+
+- {name: a stack in another namespace, kind: Stack, with: {metadata: {namespace: "n"}}, faults: ["metadata.namespace: Invalid value: \"n\": must be default"]}
+- {name: a stack without a source, kind: Stack, with: {spec: {git: null}}, faults: ["spec.version.files: Required value"]}
+- {name: a repository on the manager's disk, kind: Stack, with: {spec: {git: {url: "file:///etc"}}}, faults: ["spec.git.url: Forbidden: must begin with https://"]}
+- {name: a password in the URL, kind: Stack, with: {spec: {git: {url: "https://a:b@git.test/shop"}}}, faults: ["spec.git.url: Forbidden: must have no credentials"]}
+- {name: a directory outside the repository, kind: Stack, with: {spec: {git: {directory: a/../..}}}, faults: ["spec.git.directory: Invalid value"]}

@@ -147,8 +147,8 @@ mod tests {
         let has_access =
             |resource: &&'static Resource| resource.role_access != RoleAccess::ClusterAdmin;
         for resource in registry.iter().filter(|r| r.namespaced).filter(has_access) {
-            let is_hidden =
-                resource.group == GROUP || ["secrets", "leases"].contains(&resource.plural);
+            let is_hidden = resource.group == GROUP
+                || ["secrets", "leases", "stacks"].contains(&resource.plural);
             assert_eq!(allowed("view", "list", resource, ""), !is_hidden, "{resource}");
             assert!(!allowed("view", "create", resource, ""), "{resource}");
             assert!(allowed("admin", "list", resource, ""), "{resource}");

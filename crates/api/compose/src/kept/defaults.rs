@@ -1,9 +1,10 @@
 //! How the services of a kept stack are updated, unless their file says so.
 
-use pontoon_docker_types::spec::LABEL_READY_PORT;
+use pontoon_docker_types::spec::{LABEL_DEVICES, LABEL_READY_PORT};
 use serde_json::{Value, json};
 
 use crate::service::StackService;
+use crate::sidecars;
 
 /// How long a new task must keep running, in nanoseconds.
 const MONITOR: u64 = 3_000_000_000;
@@ -27,9 +28,8 @@ pub(super) fn leave_no_gap(service: &mut StackService, sidecars: &[StackService]
         service.spec["Labels"][LABEL_READY_PORT] = json!(port.to_string());
     }
 
-    let is_own = |one: &&StackService| one.host.as_ref().is_some_and(|h| h.service == service.name);
     let overlaps =
-        sidecars.iter().filter(is_own).chain([&*service]).all(|one| may_overlap(&one.spec));
+        sidecars::of(service, sidecars).chain([&*service]).all(|one| may_overlap(&one.spec));
     let spec = &mut service.spec;
     for name in ["UpdateConfig", "RollbackConfig"] {
         let defaults = [
@@ -59,5 +59,5 @@ fn may_overlap(spec: &Value) -> bool {
         && !ports(spec).any(|port| port["PublishMode"] == "host")
         && task["Placement"]["MaxReplicas"].is_null()
         && task["Resources"]["Reservations"]["GenericResources"].is_null()
-        && spec["Labels"][pontoon_docker_types::spec::LABEL_DEVICES].is_null()
+        && spec["Labels"][LABEL_DEVICES].is_null()
 }

@@ -34,7 +34,7 @@ struct Echo;
 impl PageBackend for Echo {
     fn webhook(
         &self,
-        _: Option<std::net::IpAddr>,
+        _: Option<IpAddr>,
         _: Request<Incoming>,
     ) -> BoxFuture<'static, Response<Body>> {
         unreachable!("the tests send no webhook")

@@ -22,9 +22,9 @@ pub(crate) struct ClusterChoice {
 /// Options of `deploy`.
 #[derive(Args)]
 pub(crate) struct DeployOptions {
-    /// Directory with a Compose file or a Dockerfile; with --git, in the repository
-    #[arg(default_value = ".", value_name = "DIR")]
-    pub directory: PathBuf,
+    /// Directory with a Compose file or a Dockerfile; with --git, in the repository [default: .]
+    #[arg(value_name = "DIR")]
+    pub directory: Option<PathBuf>,
     /// Name of the stack [default: that in the Compose file, or of the directory or repository]
     #[arg(long, short = 'p', visible_alias = "project-name", value_name = "NAME")]
     pub name: Option<String>,
@@ -81,12 +81,12 @@ pub(crate) struct AppOptions {
 }
 
 #[derive(Args)]
-#[command(next_help_heading = "From Git")]
+#[command(next_help_heading = "From Git (later deployments of the same URL keep these)")]
 pub(crate) struct GitOptions {
     /// Follow a repository, and deploy each new commit
     #[arg(long, value_name = "URL")]
     pub git: Option<String>,
-    /// Branch to follow [default: the repository's default]
+    /// Branch to follow, or '' for the repository's default [default: '']
     #[arg(long, value_name = "NAME", requires = "git")]
     pub branch: Option<String>,
     /// File with a token or password for the repository, or - for standard input

@@ -8,7 +8,7 @@ use http::Method;
 use pontoon_builder::{BuildSummary, LocalBuild};
 use pontoon_compose::{LocalFiles, ProjectOptions};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{GitSource, Stack, StackVersion};
+use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
 use pontoon_stacks::{
     KEY_CA, KEY_PASSWORD, KEY_USERNAME, KEY_WEBHOOK, Source, SourceBuilder, SourceTree,
 };
@@ -21,6 +21,9 @@ use crate::cli::{AppOptions, DeployOptions, GitOptions, Global};
 use crate::client::DaemonClient;
 use crate::output;
 
+const ONLY_FOR_APPS: &str = "--host, --port, --publish, --replicas and --pre-deploy are for a \
+    project without a Compose file; write `x-ports`, `ports`, `deploy.replicas` or `x-pre_deploy` there";
+const NEEDS_EDIT: &str = "keep the repository's credentials in a Secret, which takes the role edit";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
 pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Result<()> {
@@ -62,7 +65,7 @@ fn project_of(options: &DeployOptions) -> anyhow::Result<ProjectOptions> {
         name: options.name.clone(),
         profiles: options.profile.clone(),
         env_files: options.env_file.clone(),
-        ..project(&options.directory)?
+        ..project(options.directory.as_deref().unwrap_or(Path::new(".")))?
     })
 }
 
@@ -77,14 +80,13 @@ fn name(options: &DeployOptions) -> anyhow::Result<String> {
     })
 }
 
-/// Sets what the options say, and what later versions inherit.
-fn configure(version: &mut StackVersion, options: &DeployOptions) {
-    version.variables.extend(options.env.clone());
-    if options.app == AppOptions::default() {
+/// Changes the settings that the options name.
+fn configure(app: &mut Option<AppSettings>, given: &AppOptions) {
+    if *given == AppOptions::default() {
         return;
     }
 
-    let (app, given) = (version.app.get_or_insert_default(), &options.app);
+    let app = app.get_or_insert_default();
     if !given.host.is_empty() {
         app.hosts.clone_from(&given.host);
     }
@@ -100,8 +102,7 @@ async fn send(client: StackClient<'_>, options: &DeployOptions) -> anyhow::Resul
     ensure!(
         !pontoon_compose::has_compose_file(&project, &LocalFiles)?
             || options.app == AppOptions::default(),
-        "--host, --port, --publish, --replicas and --pre-deploy are for a project without a Compose \
-         file; write `x-ports`, `ports`, `deploy.replicas` or `x-pre_deploy` in the file"
+        ONLY_FOR_APPS
     );
     let present = client.find().await?.unwrap_or_default().spec;
     if let Some(git) = &present.git {
@@ -112,7 +113,8 @@ async fn send(client: StackClient<'_>, options: &DeployOptions) -> anyhow::Resul
     }
 
     let mut earlier = present.version;
-    configure(&mut earlier, options);
+    earlier.variables.extend(options.env.clone());
+    configure(&mut earlier.app, &options.app);
     let source = Source {
         stack: client.name,
         tree: &SourceTree::Local,
@@ -172,7 +174,9 @@ async fn follow(
     url: &str,
 ) -> anyhow::Result<Stack> {
     let (given, request) = (&options.repository, new_request());
-    let present = client.find().await?.and_then(|stack| stack.spec.git);
+    let StackSpec { git: present, version, .. } = client.find().await?.unwrap_or_default().spec;
+    let has_compose_file = version.has_source() && version.app.is_none();
+    ensure!(!has_compose_file || options.app == AppOptions::default(), ONLY_FOR_APPS);
     // The credentials of one repository are not sent to another.
     let same = present.filter(|git| git.url == url).unwrap_or_default();
 
@@ -182,7 +186,7 @@ async fn follow(
     if is_new {
         secret_name = format!("{}-git-{request:.6}", client.name.replace('_', "-"));
         let secret = json!({"metadata": {"name": secret_name}, "stringData": credentials});
-        client.cluster.post(SECRETS, &secret).await?;
+        client.cluster.post(SECRETS, &secret).await.context(NEEDS_EDIT)?;
     } else if !credentials.is_empty() {
         client
             .cluster
@@ -190,21 +194,14 @@ async fn follow(
             .await?;
     }
 
-    let texts =
-        |paths: &[PathBuf]| paths.iter().map(|path| path.to_string_lossy().into_owned()).collect();
     let git = GitSource {
         url: url.to_owned(),
-        branch: given.branch.clone().unwrap_or(same.branch),
-        directory: options.directory.to_string_lossy().trim_end_matches('/').to_owned(),
         secret_name: secret_name.clone(),
-        poll_seconds: given.poll.or(same.poll_seconds),
-        compose_files: texts(&options.file),
-        env_files: texts(&options.env_file),
-        profiles: options.profile.clone(),
         request,
+        ..with_options(same, version.app, options)
     };
     let follow = |stack: &mut Stack| {
-        configure(&mut stack.spec.version, options);
+        stack.spec.version.variables.extend(options.env.clone());
         stack.spec.git = Some(git.clone());
         stack.spec.timeout_seconds = options.timeout.or(stack.spec.timeout_seconds);
         Ok(())
@@ -226,6 +223,30 @@ async fn follow(
         output::note(&format!("secret of the webhook: {secret}"));
     }
     stack
+}
+
+/// The settings of a repository after the options. `app` is that of the present version.
+fn with_options(
+    mut git: GitSource,
+    app: Option<AppSettings>,
+    options: &DeployOptions,
+) -> GitSource {
+    let text = |path: &PathBuf| path.to_string_lossy().into_owned();
+    let lists = [
+        (&mut git.compose_files, options.file.iter().map(text).collect()),
+        (&mut git.env_files, options.env_file.iter().map(text).collect()),
+        (&mut git.profiles, options.profile.clone()),
+    ];
+    for (list, given) in lists.into_iter().filter(|(_, given)| !given.is_empty()) {
+        *list = given;
+    }
+
+    git.branch = options.repository.branch.clone().unwrap_or(git.branch);
+    git.directory = options.directory.as_ref().map_or(git.directory, text);
+    git.poll_seconds = options.repository.poll.or(git.poll_seconds);
+    git.app = git.app.or(app);
+    configure(&mut git.app, &options.app);
+    git
 }
 
 /// The patch by which an object is deleted together with a stack.

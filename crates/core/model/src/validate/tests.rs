@@ -79,6 +79,7 @@ fn valid_other(kind: &str) -> Value {
         }
         "IPAddress" => json!({"parentRef": {"resource": "services", "name": "s"}}),
         "ServiceCIDR" => json!({"cidrs": ["10.96.0.0/16"]}),
+        "Stack" => json!({"git": {"url": "https://git.test/shop"}}),
         "ResourceSlice" => {
             json!({"driver": "d", "allNodes": true, "pool": {"name": "p", "resourceSliceCount": 1}})
         }
@@ -134,7 +135,7 @@ fn valid_object(kind: &str) -> Value {
     };
     object["metadata"] = json!({"name": name});
     if resource.namespaced {
-        object["metadata"]["namespace"] = json!("n");
+        object["metadata"]["namespace"] = json!(if kind == "Stack" { "default" } else { "n" });
     }
     object
 }

@@ -77,6 +77,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("URLs", joined(&summary["urls"])),
         ("Repository", summary["repository"].as_str().unwrap_or_default().to_owned()),
         ("Branch", summary["branch"].as_str().unwrap_or_default().to_owned()),
+        ("Directory", stack.spec.git.as_ref().map(|git| git.directory.clone()).unwrap_or_default()),
         ("Commit", version.commit.clone()),
         ("Builds", joined(&json!(Vec::from_iter(images)))),
         ("Files", joined(&json!(Vec::from_iter(files)))),
@@ -143,7 +144,12 @@ pub(super) async fn logs(
     let git = status.git.filter(|_| number.is_none());
     let mut logs = Vec::from_iter(git.map(|git| {
         let error = if git.fetch_error.is_empty() { git.build_error } else { git.fetch_error };
-        (git.since, format!("commit {:.12}", git.commit), git.log.text, error)
+        let title = if git.commit.is_empty() {
+            "repository".to_owned()
+        } else {
+            format!("commit {:.12}", git.commit)
+        };
+        (git.since, title, git.log.text, error)
     }));
     logs.extend(deployment.map(|StackDeployment { spec, status, .. }| {
         (

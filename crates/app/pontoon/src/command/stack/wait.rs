@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
 use serde_json::json;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Mutex;
 
 use super::client::StackClient;
 use crate::cli::OutputFormat;
@@ -13,10 +15,13 @@ use crate::output::{self, Spinner};
 const PAUSE: Duration = Duration::from_millis(150);
 /// How long the cluster may not answer, as during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
+/// How long the leader may take to withdraw the refusal of an earlier request.
+const REFUSAL_TIME: Duration = Duration::from_secs(3);
 
 struct Waiter<'w> {
     client: StackClient<'w>,
     spinner: Spinner,
+    interrupts: Mutex<Signal>,
     /// How much of the present log is shown.
     position: usize,
 }
@@ -27,7 +32,7 @@ pub(in crate::command) async fn for_version(
     stack: &Stack,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut waiter = Waiter { client, spinner: output::spinner("deploying"), position: 0 };
+    let mut waiter = Waiter::new(client, "deploying")?;
     let deployment = waiter.deployment(&stack.spec.request, stack.status.latest).await;
     drop(waiter);
     report(client, deployment?, output).await
@@ -39,7 +44,7 @@ pub(in crate::command) async fn for_commit(
     stack: &Stack,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut waiter = Waiter { client, spinner: output::spinner("fetching"), position: 0 };
+    let mut waiter = Waiter::new(client, "fetching")?;
     let request = &stack.spec.git.as_ref().context("the stack follows no branch")?.request;
     let commit = waiter.commit(request).await?;
 
@@ -49,13 +54,26 @@ pub(in crate::command) async fn for_commit(
     report(client, deployment?, output).await
 }
 
-impl Waiter<'_> {
+impl<'w> Waiter<'w> {
+    fn new(client: StackClient<'w>, message: &'static str) -> anyhow::Result<Self> {
+        let interrupts = Mutex::new(signal(SignalKind::interrupt())?);
+        Ok(Self { client, spinner: output::spinner(message), interrupts, position: 0 })
+    }
+
     /// Reads after a pause. The work goes on in the cluster, so an error is no reason to give up.
     async fn poll<T>(&self, read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let began = Instant::now();
         loop {
-            tokio::time::sleep(PAUSE.max(began.elapsed() / 10)).await;
-            match read().await {
+            let result = tokio::select! {
+                result = async {
+                    tokio::time::sleep(PAUSE.max(began.elapsed() / 10)).await;
+                    read().await
+                } => result,
+                () = self.interrupted() => {
+                    bail!("the deployment goes on; `pontoon rollback {}` ends it", self.client.name)
+                }
+            };
+            match result {
                 Err(error)
                     if began.elapsed() < OUTAGE_MAX && !crate::client::is_refusal(&error) =>
                 {
@@ -69,6 +87,10 @@ impl Waiter<'_> {
                 }
             }
         }
+    }
+
+    async fn interrupted(&self) {
+        self.interrupts.lock().await.recv().await;
     }
 
     async fn stack(&self) -> anyhow::Result<Stack> {
@@ -94,8 +116,9 @@ impl Waiter<'_> {
             }
             let Some(git) = stack.status.git.filter(|git| git.request == request) else { continue };
             if !git.fetch_error.is_empty() {
+                let command = if stack.spec.version.has_source() { "unfollow" } else { "rm" };
                 bail!(
-                    "{}\nThe cluster tries again; `pontoon stack unfollow {}` stops that.",
+                    "{}\nThe cluster tries again; `pontoon stack {command} {}` stops that.",
                     git.fetch_error,
                     self.client.name
                 );
@@ -117,6 +140,7 @@ impl Waiter<'_> {
         request: &str,
         mut after: u32,
     ) -> anyhow::Result<StackDeployment> {
+        let began = Instant::now();
         loop {
             // Read first: if it has another request, the deployment for this one exists or never will.
             let stack = self.stack().await?;
@@ -129,7 +153,7 @@ impl Waiter<'_> {
                         return Ok(own);
                     }
                     self.spinner.set_message(match own.status.progress.as_str() {
-                        "" => "checking that it keeps running".to_owned(),
+                        "" => "deploying".to_owned(),
                         progress => format!("waiting for {}", output::one_line(progress)),
                     });
                 }
@@ -139,6 +163,12 @@ impl Waiter<'_> {
                         && stack.status.phase.is_none_or(DeploymentPhase::is_final) =>
                 {
                     bail!("a newer deployment has replaced this one");
+                }
+                Ok(None) if !stack.status.refusal.is_empty() && began.elapsed() > REFUSAL_TIME => {
+                    bail!(
+                        "the deployment is refused, and the cluster keeps trying: {}",
+                        stack.status.refusal
+                    );
                 }
                 Ok(None) => self.spinner.set_message("waiting for the leader"),
                 Err(error) if crate::client::is_refusal(&error) => return Err(error),

@@ -5,6 +5,7 @@ mod git;
 mod registry;
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,6 +62,12 @@ fn set_up() -> Option<Cluster> {
 impl Cluster {
     fn path(&self, name: &str) -> PathBuf {
         self.world.machine_dir("a").join("laptop").join(name)
+    }
+
+    /// The address at which the nodes reach the test.
+    fn own_address(&self) -> Ipv4Addr {
+        let [a, b, c, _] = self.world.address("a").octets();
+        Ipv4Addr::new(a, b, c, 1)
     }
 
     fn write(&self, name: &str, files: &[(&str, &str)]) -> PathBuf {

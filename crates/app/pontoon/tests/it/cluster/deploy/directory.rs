@@ -1,6 +1,7 @@
 //! Deployments of a directory.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -67,6 +68,13 @@ pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) 
     assert!(error.contains("greeter.test answers 500"), "{error}");
     assert!(cluster.get("a", url, &[]).ends_with(" 200"));
 
+    let rival = cluster.write(
+        "rival",
+        &[("compose.yaml", "services: {web: {image: box:1, x-ports: ['greeter.test:80']}}")],
+    );
+    assert!(cluster.dev(&rival, "deploy").expect_error().contains("belongs to the stack greeter"));
+    cluster.dev(&rival, "stack rm rival").expect_ok();
+
     let [good, bad] = ["Succeeded dev", "RolledBack dev"];
     assert_eq!(
         cluster.history("greeter"),
@@ -126,12 +134,12 @@ pub(super) fn a_compose_file_has_steps_sidecars_and_files(cluster: &Cluster) {
     let version = &cluster.dev_json("stack show shop")["spec"]["version"];
     assert_eq!(version["environment"], json!({"FROM_SHELL": "shell"}));
 
-    cluster.write("shop", &[("page", "bad")]);
+    cluster.write("shop", &[("page", "bad"), ("banner", "too early")]);
     let error = dev("deploy").expect_error();
     assert!(error.contains("the step before web has failed") && error.contains("  bad"), "{error}");
     assert_eq!(pods("shop-web"), web);
 
-    cluster.write("shop", &[("page", "two")]);
+    cluster.write("shop", &[("page", "two"), ("banner", "sale")]);
     cluster.without_a_failed_request(url, || drop(dev("deploy").expect_ok()));
     cluster.wait_for_page(url, "two");
     assert_eq!(pods("shop-db"), db);
@@ -197,21 +205,23 @@ pub(super) fn a_deployer_gets_no_more_than_the_role(cluster: &Cluster) {
 pub(super) fn a_new_leader_finishes_a_deployment(cluster: &Cluster) {
     let directory = cluster.write("relay", &[("Dockerfile", SITE), ("page", "baton")]);
     cluster.root("secrets-key rotate");
+
+    // Each run of the step makes one connection.
+    let runs = TcpListener::bind((cluster.own_address(), 0)).unwrap();
+    runs.set_nonblocking(true).unwrap();
+    let address = runs.local_addr().unwrap().to_string().replace(':', " ");
+    let step = format!("timeout 1 nc {address}; sleep 5");
     let line = [
         "deploy",
         "--detach",
         "--host",
         "relay.test",
         "--pre-deploy",
-        "sleep 5; echo migrated",
+        &step,
         directory.to_str().unwrap(),
     ];
     cluster.world.pontoon("a", &line).expect_ok();
-    let job = || {
-        Some(cluster.kubectl("get jobs -o jsonpath={.items[*].metadata.uid}"))
-            .filter(|uid| !uid.is_empty())
-    };
-    wait_until("the step runs", job);
+    wait_until("the step runs", || runs.accept().ok());
 
     let leader = cluster.world.json("a", &["status"])["leader"].as_str().unwrap().to_owned();
     let other = NODES.into_iter().find(|node| *node != leader).unwrap();
@@ -227,8 +237,7 @@ pub(super) fn a_new_leader_finishes_a_deployment(cluster: &Cluster) {
         let stacks = cluster.world.json_or_null(other, &["stack", "ls"]);
         (stacks["stacks"][0]["state"] == "Succeeded").then_some(())
     });
-    let log = cluster.world.pontoon(other, &["stack", "logs", "relay"]).expect_ok().out;
-    assert_eq!(log.matches("created service relay_web-step-1").count(), 1, "{log}");
+    assert!(runs.accept().is_err(), "the step has run twice");
     cluster.wait_for_page("https://relay.test/", "baton");
 
     // The stack is still read after its key is gone.

@@ -1,7 +1,6 @@
 //! A stack that follows a private repository.
 
 use std::fs;
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -29,8 +28,7 @@ struct Repository {
 impl Repository {
     /// Creates a repository, and serves it to the nodes.
     fn new(cluster: &Cluster) -> Self {
-        let [a, b, c, _] = cluster.world.address("a").octets();
-        let address = Ipv4Addr::new(a, b, c, 1).to_string();
+        let address = cluster.own_address().to_string();
         let certified = rcgen::generate_simple_self_signed([address.clone()]).unwrap();
         let (certificate, key) = (certified.cert.pem(), certified.signing_key.serialize_pem());
         let root = cluster
@@ -82,6 +80,10 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     let nodes = cluster
         .kubectl("get pods -l pontoon.io/docker-service -o jsonpath={.items[*].spec.nodeName}");
     assert!(super::NODES.iter().all(|node| nodes.contains(node)), "{nodes}");
+
+    assert!(
+        root(&format!("{deploy} --replicas 1")).expect_error().contains("without a Compose file")
+    );
 
     let state = || cluster.dev_json("stack ls")["stacks"][0].clone();
     let wait_for = |wanted: &str, latest: u32| {

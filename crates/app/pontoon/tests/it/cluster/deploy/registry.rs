@@ -93,6 +93,21 @@ pub(super) fn real_clients_push_and_pull_by_their_roles(cluster: &Cluster) {
     }
 
     let token = format!("ci:{}", cluster.kubectl("-n team create token ci").trim());
+    // A manifest that arrives as a blob leads to no layer of another repository.
+    let (manifest, to) =
+        (ci(&format!("crane manifest {a}/team/box:1")), format!("https://{a}/v2/team/thief"));
+    let entry =
+        json!({"digest": ci(&format!("crane digest {a}/team/box:1")), "size": manifest.len()});
+    let upload = format!("{to}/blobs/uploads/?digest={}", entry["digest"].as_str().unwrap());
+    assert_eq!(cluster.get("a", &upload, &["-u", &token, "--data-binary", &manifest]), " 201");
+    let index = json!({"schemaVersion": 2, "manifests": [entry]}).to_string();
+    let answer = cluster.get(
+        "a",
+        &format!("{to}/manifests/1"),
+        &["-X", "PUT", "-u", &token, "--data-binary", &index],
+    );
+    assert!(answer.contains("MANIFEST_BLOB_UNKNOWN"), "{answer}");
+
     let foreign = cluster.get(
         "a",
         "https://registry.test:6443/v2/team/box/blobs/uploads/",

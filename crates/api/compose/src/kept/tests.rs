@@ -1,0 +1,126 @@
+//! Tests of kept stacks.
+
+use pontoon_model::stack::ServiceImage;
+
+use super::*;
+use crate::files::tests::FilesInMemory;
+
+fn kept(files: &[(&str, &str)], environment: &[(&str, &str)]) -> ComposeResult<StackVersion> {
+    let environment = environment.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    let options = ProjectOptions {
+        directory: "/home/me/shop".into(),
+        environment: environment.collect(),
+        ..ProjectOptions::default()
+    };
+    let (_, mut version) =
+        snapshot("shop", &options, &FilesInMemory::new(files), &StackVersion::default())?;
+    let built = ServiceImage {
+        image: "built:1".to_owned(),
+        ports: vec![443, 8000],
+        ..ServiceImage::default()
+    };
+    version.builds.insert("web".to_owned(), built);
+    Ok(version)
+}
+
+fn of_text(text: &str) -> Stack {
+    load_kept("shop", &kept(&[("/home/me/shop/compose.yaml", text)], &[]).unwrap()).unwrap()
+}
+
+#[test]
+fn a_version_has_what_the_services_use_and_no_secret_of_a_build() {
+    let text = "
+services:
+  web:
+    build: {context: ., secrets: [npm, token]}
+    env_file: ../common.env
+    environment: [USED]
+secrets: {npm: {file: ~/.npmrc}, token: {environment: TOKEN}}";
+    let files = [
+        ("/home/me/shop/compose.yaml", text),
+        ("/home/me/common.env", "A=1"),
+        ("/home/me/.npmrc", "password"),
+    ];
+    let environment = [("HOME", "/home/me"), ("USED", "yes"), ("OTHER", "no"), ("TOKEN", "t0ken")];
+    let version = kept(&files, &environment).unwrap();
+
+    assert_eq!(Vec::from_iter(version.files.keys()), ["common.env", "shop/compose.yaml"]);
+    assert_eq!(Vec::from_iter(version.environment.keys()), ["HOME", "USED"]);
+    let stack = load_kept("shop", &version).unwrap();
+    assert_eq!((stack.secrets.len(), stack.notices.len()), (0, 0));
+    assert_eq!(
+        stack.services[0].spec["TaskTemplate"]["ContainerSpec"]["Env"],
+        json!(["A=1", "USED=yes"])
+    );
+}
+
+#[test]
+fn files_that_are_named_by_their_whole_path_keep_it() {
+    let text = "services: {web: {image: a, env_file: /home/me/shop/a.env}}";
+    let version =
+        kept(&[("/home/me/shop/compose.yaml", text), ("/home/me/shop/a.env", "A=1")], &[]).unwrap();
+    assert_eq!(version.directory, "home/me/shop");
+    assert!(load_kept("shop", &version).is_ok());
+}
+
+#[test]
+fn the_settings_of_a_dockerfile_are_literal() {
+    let mut version =
+        kept(&[("/home/me/shop/Dockerfile", "FROM a"), ("/home/me/shop/.env", "A=1")], &[])
+            .unwrap();
+    assert!(version.files.is_empty());
+    version.variables.insert("B".to_owned(), "${A} \"$$\": #ü\n".to_owned());
+
+    let spec = &load_kept("shop", &version).unwrap().services[0].spec;
+    assert_eq!(spec["TaskTemplate"]["ContainerSpec"]["Env"], json!(["B=${A} \"$$\": #ü\n"]));
+    assert_eq!(spec["Labels"]["pontoon.ready-port"], "8000");
+}
+
+#[test]
+fn tasks_overlap_unless_they_share_something() {
+    for (fields, order) in [
+        ("", "start-first"),
+        ("volumes: ['data:/a:ro', /scratch]", "start-first"),
+        ("volumes: ['data:/a']", "stop-first"),
+        ("volumes: ['/srv:/a']", "stop-first"),
+        ("network_mode: host", "stop-first"),
+        ("x-ports: ['80:80/tcp@host']", "stop-first"),
+        ("deploy: {update_config: {order: stop-first}}", "stop-first"),
+    ] {
+        let stack =
+            of_text(&format!("services: {{web: {{image: a, {fields}}}}}\nvolumes: {{data: {{}}}}"));
+        assert_eq!(stack.services[0].spec["UpdateConfig"]["Order"], order, "{fields}");
+    }
+}
+
+#[test]
+fn a_rollback_runs_no_migration() {
+    let mut stack = of_text(
+        "services:
+  migrate: {image: a}
+  seed: {image: a, deploy: {mode: replicated-job}}
+  nightly: {image: a, deploy: {mode: replicated-job, labels: {pontoon.schedule: 0 3 * * *}}}
+  web: {image: a, depends_on: {migrate: {condition: service_completed_successfully}}}",
+    );
+    stack.leave_out_jobs();
+    assert_eq!(Vec::from_iter(stack.services.iter().map(|one| &one.name)), ["nightly", "web"]);
+    assert!(stack.services[1].dependencies.is_empty());
+}
+
+#[test]
+fn a_changed_config_has_another_name() {
+    let names = |content: &str| {
+        let mut stack = of_text(&format!(
+            "services: {{web: {{image: a, configs: [c]}}}}\nconfigs: {{c: {{content: {content}}}}}"
+        ));
+        stack.name_by_content("salt");
+        let used = &stack.services[0].spec["TaskTemplate"]["ContainerSpec"]["Configs"][0];
+        assert_eq!(
+            (&used["ConfigName"], &used["File"]["Name"]),
+            (&stack.configs[0]["Name"], &json!("c"))
+        );
+        used["ConfigName"].clone()
+    };
+    assert_eq!(names("one"), names("one"));
+    assert_ne!(names("one"), names("two"));
+}
