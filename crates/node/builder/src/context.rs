@@ -32,6 +32,8 @@ use crate::files::Temporary;
 const ENTRIES_MAX: usize = 500_000;
 /// The size of all paths and attributes in a list.
 const LISTING_BYTES_MAX: usize = 128 << 20;
+/// What may follow the end of an archive.
+const PADDING_BYTES_MAX: u64 = 16 << 20;
 /// How many files a client may send at the same time.
 const OPEN_FILES_MAX: usize = 64;
 const CHUNKS_WAITING: usize = 64;
@@ -67,7 +69,9 @@ impl BuildContext {
     ) -> BuildResult<Self> {
         let directory = Temporary::new(store)?;
         let (root, mut tally) = (File::open(directory.path())?, disk.tally());
+        // A server does not notice that a client has gone until it has read the whole request.
         archive::unpack(archive, (root.as_fd(), "/"), Some((0, 0)), &mut tally)
+            .and_then(|()| read_padding(archive))
             .map_err(|error| BuildError::new(format!("cannot read the build context: {error}")))?;
 
         let version = Digest::of(id::random().as_bytes());
@@ -347,4 +351,11 @@ impl ContextWriter {
         let (version, bytes) = (version.finish().1, self.listing.size());
         Ok(Arc::new(BuildContext { directory: Directory::Kept(self.directory), version, bytes }))
     }
+}
+
+fn read_padding(archive: &mut dyn Read) -> io::Result<()> {
+    if io::copy(&mut archive.take(PADDING_BYTES_MAX + 1), &mut io::sink())? > PADDING_BYTES_MAX {
+        return Err(io::Error::other("more than 16 MiB follow the end of the archive"));
+    }
+    Ok(())
 }

@@ -30,6 +30,7 @@ scenario!(two_nodes: set_up => [
     guest::no_name_leads_out_of_the_context,
     guest::urls_are_fetched_by_the_guest,
     guest::commands_have_limits,
+    guest::a_build_whose_request_ends_late_can_be_cancelled,
     guest::a_cancelled_or_crashed_build_leaves_nothing,
 ]);
 

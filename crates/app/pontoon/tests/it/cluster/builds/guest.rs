@@ -2,9 +2,12 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use super::{Cluster, Protocol};
 use crate::world::{run, wait_until};
@@ -119,6 +122,24 @@ pub(super) fn commands_have_limits(cluster: &Cluster) {
 
 fn wait_for_engine(cluster: &Cluster) {
     wait_until("the engine runs", || cluster.world.docker("a", &["node", "ls"]).ok.then_some(()));
+}
+
+pub(super) fn a_build_whose_request_ends_late_can_be_cancelled(cluster: &Cluster) {
+    let context = cluster.context("late", "FROM box:1\nRUN exec sleep 902", &[]);
+    let archive = Command::new("tar").args(["-c", "."]).current_dir(context).output().unwrap();
+    let is_running = || cluster.world.run_inside("a", &["pgrep", "-f", "^sleep 902"]).ok;
+
+    let mut client = UnixStream::connect(cluster.world.run_dir("a").join("docker.sock")).unwrap();
+    let head = "POST /build HTTP/1.1\r\nHost: docker\r\nTransfer-Encoding: chunked";
+    write!(client, "{head}\r\n\r\n{:x}\r\n", archive.stdout.len()).unwrap();
+    client.write_all(&archive.stdout).unwrap();
+    // The server reads the whole archive before the last chunk arrives.
+    std::thread::sleep(Duration::from_millis(500));
+    client.write_all(b"\r\n0\r\n\r\n").unwrap();
+    wait_until("the command runs", || is_running().then_some(()));
+
+    drop(client);
+    wait_until("the command has ended", || (!is_running()).then_some(()));
 }
 
 pub(super) fn a_cancelled_or_crashed_build_leaves_nothing(cluster: &Cluster) {
