@@ -94,13 +94,7 @@ async fn snapshot(
     }
 
     let found = FoundContainer::Own(Arc::clone(&container));
-    let mut is_paused = false;
-    if let Ok(key) = running_key(&found) {
-        is_paused = pauses && !server.engine.access().await?.is_frozen(&key);
-    }
-    if is_paused {
-        set_paused(&server.engine, &found, true).await?;
-    }
+    let is_paused = pauses && change_pause(&server, &found, true).await?;
 
     // A later build may have taken the name of its image, and then only the layers are left.
     let image = images::find(&server, &container.read(|record| record.image_id.clone())).ok();
@@ -108,11 +102,29 @@ async fn snapshot(
         (container.directory.image_layers(), container.directory.layer().join("upper"));
     let built = server.builder.commit(image.as_deref(), lower, upper).await;
     if is_paused {
-        set_paused(&server.engine, &found, false).await?;
+        change_pause(&server, &found, false).await?;
     }
 
     let built = built.map_err(DockerError::internal)?;
     let described = built.document.history.iter().filter(|entry| !entry.empty_layer).count();
     let has_layer = built.layers.directories().len() > described;
     Ok((built, has_layer))
+}
+
+/// Pauses or resumes a container, which may exit at any moment. Returns whether its state changed.
+async fn change_pause(
+    server: &DockerServer,
+    found: &FoundContainer,
+    is_paused: bool,
+) -> DockerResult<bool> {
+    let Ok(key) = running_key(found) else { return Ok(false) };
+    let access = server.engine.access().await?;
+    if access.is_frozen(&key) == is_paused {
+        return Ok(false);
+    }
+
+    match set_paused(&server.engine, found, is_paused).await {
+        Err(error) if access.processes(&key).is_ok_and(|ids| !ids.is_empty()) => Err(error),
+        result => Ok(result.is_ok()),
+    }
 }
