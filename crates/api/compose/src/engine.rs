@@ -114,7 +114,7 @@ impl DockerEngine {
     }
 
     async fn json(&self, method: Method, path: &str, body: Option<&Value>) -> ComposeResult<Value> {
-        // An unreachable registry is no reason to wait.
+        // Don't retry lookups in a registry: an unreachable one would delay the rollout.
         let repeats = self.is_for_kept && !path.starts_with("/distribution/");
         let mut attempts = 1;
         let (response, _connection) = loop {

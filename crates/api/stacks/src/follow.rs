@@ -273,7 +273,7 @@ async fn publish(
     }
 }
 
-/// This node's builder, for a repository that is no more trusted than a user.
+/// Builds a repository on this node, with the same restrictions as a user's build.
 struct OwnBuilder<'o> {
     builder: Builder,
     scope: String,

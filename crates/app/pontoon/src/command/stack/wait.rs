@@ -60,7 +60,7 @@ impl<'w> Waiter<'w> {
         Ok(Self { client, spinner: output::spinner(message), interrupts, position: 0 })
     }
 
-    /// Reads after a pause. The work goes on in the cluster, so an error is no reason to give up.
+    /// Reads after a pause. Retries after an error, because the work continues in the cluster.
     async fn poll<T>(&self, read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let began = Instant::now();
         loop {
