@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use http::{Method, Response};
-use hyper::body::Incoming;
 use pontoon_backup::offsite::{StatusSummary, summarize};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
@@ -12,15 +11,15 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::daemon::Daemon;
-use crate::member::Member;
+use crate::member::{Manager, Member};
 use crate::volumes::stream_progress;
 
 /// The volumes to back up. An empty list selects everything.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct NowRequest {
-    namespace: String,
-    volumes: Vec<String>,
+pub(crate) struct NowRequest {
+    pub namespace: String,
+    pub volumes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -35,7 +34,7 @@ pub(crate) async fn serve(
     method: &Method,
     path: &[&str],
     query: &UrlQuery,
-    body: Incoming,
+    body: Body,
 ) -> Result<Response<Body>, RpcError> {
     let member = daemon.member().await?;
     if method == Method::GET && path.is_empty() {
@@ -53,12 +52,7 @@ pub(crate) async fn serve(
             let request = read_json(body).await?;
             Ok(stream_progress(|report| async move { backups.set_up(request, report).await }))
         }
-        (&Method::POST, ["now"]) => {
-            let NowRequest { namespace, volumes } = read_json(body).await?;
-            Ok(stream_progress(|report| async move {
-                backups.back_up(&namespace, &volumes, report).await
-            }))
-        }
+        (&Method::POST, ["now"]) => back_up(member.manager()?, read_json(body).await?),
         (&Method::POST, ["check"]) => {
             let CheckRequest { read_data } = read_json(body).await?;
             Ok(stream_progress(|report| async move { backups.check(read_data, report).await }))
@@ -69,6 +63,13 @@ pub(crate) async fn serve(
         (&Method::POST, ["off"]) => backups.turn_off().await.map(|v| json(&v)),
         _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     }
+}
+
+/// Starts a backup, and streams its progress.
+pub(crate) fn back_up(manager: &Manager, request: NowRequest) -> Result<Response<Body>, RpcError> {
+    let (backups, NowRequest { namespace, volumes }) =
+        (manager.with_quorum()?.backups.clone(), request);
+    Ok(stream_progress(|report| async move { backups.back_up(&namespace, &volumes, report).await }))
 }
 
 /// Adds the state of the backups to a manager's status, and returns their problem, or that of a

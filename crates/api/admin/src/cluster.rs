@@ -14,6 +14,7 @@ use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
 use pontoon_dialect::ExtendedCommand;
+use pontoon_http::Body;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -107,10 +108,7 @@ struct JoinTokenParameters {
 }
 
 /// Returns a join token, and replaces it if that is requested or half of its lifetime is over.
-pub(crate) async fn join_token(
-    daemon: &Arc<dyn Daemon>,
-    body: Incoming,
-) -> Result<Value, RpcError> {
+pub(crate) async fn join_token(daemon: &Arc<dyn Daemon>, body: Body) -> Result<Value, RpcError> {
     let options: JoinTokenParameters = read_json(body).await?;
     let member = daemon.member().await?;
     let records = &member.manager()?.with_quorum()?.records;

@@ -2,22 +2,28 @@
 //! manager, the Kubernetes API as `system:masters`. Only root can open the socket.
 //!
 //! [`handle`] answers a request. It reaches the daemon through the trait [`Daemon`], which also
-//! returns the parts of the running [`Member`].
+//! returns the parts of the running [`Member`]. [`share`] offers some of the requests to the users of
+//! the Kubernetes API and of the page, by their roles.
 
 mod backups;
 mod ca;
+mod caller;
 mod certificates;
+mod channels;
 mod cluster;
 mod daemon;
 mod encryption;
+mod history;
 mod images;
 mod ingress;
 mod lines;
 mod listeners;
+mod logs;
 mod member;
 mod nodes;
 mod restore;
 mod routes;
+mod shared;
 mod status;
 mod store;
 pub mod upgrade;
@@ -28,3 +34,4 @@ pub use daemon::{Daemon, JoinOutcome, JoinParameters, NodeStatus};
 pub use member::{ClockFault, Manager, Member, RunningMember};
 pub use nodes::{remove_node, set_role};
 pub use routes::handle;
+pub use shared::share;

@@ -22,7 +22,7 @@ use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
 use pontoon_manager::view::View;
 use pontoon_model::tunnel::TunnelStatus;
-use pontoon_store::Store;
+use pontoon_store::{Read, Store};
 use pontoon_volumes::VolumeCoordinator;
 use serde_json::Value;
 
@@ -122,5 +122,10 @@ impl Manager {
     /// Returns `self` if the managers have a quorum.
     pub(crate) fn with_quorum(&self) -> Result<&Self, RpcError> {
         self.quorum.check().map(|()| self)
+    }
+
+    /// Without a quorum, a manager answers from what it has.
+    pub(crate) fn best_read(&self) -> Read {
+        if self.with_quorum().is_ok() { Read::Linearizable } else { Read::Local }
     }
 }

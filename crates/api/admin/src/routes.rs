@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::{Method, Request, Response, request};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_audit::{AuditedClient, RequestAudit};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
@@ -13,11 +14,11 @@ use serde_json::Value;
 use crate::daemon::Daemon;
 use crate::{
     backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, restore,
-    status, store, upgrade, users, volumes,
+    shared, status, store, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
-const PREFIX: &str = "/pontoon/v1/";
+pub(crate) const PREFIX: &str = "/pontoon/v1/";
 
 /// Handles a request, and writes it to the audit log.
 pub async fn handle(daemon: Arc<dyn Daemon>, request: Request<Incoming>) -> Response<Body> {
@@ -60,7 +61,7 @@ fn changes_access(method: &Method, path: &str) -> bool {
 
 /// Holds back the response to such a request until the managers enforce the change. Adds a warning
 /// if some do not confirm that.
-async fn when_enforced(
+pub(crate) async fn when_enforced(
     daemon: &Arc<dyn Daemon>,
     response: Response<Body>,
 ) -> Result<Response<Body>, RpcError> {
@@ -77,13 +78,17 @@ async fn when_enforced(
     Ok(json(&result))
 }
 
-fn parse_query(query: Option<&str>) -> Result<UrlQuery, RpcError> {
+pub(crate) fn parse_query(query: Option<&str>) -> Result<UrlQuery, RpcError> {
     UrlQuery::parse(query.unwrap_or_default())
         .ok_or_else(|| RpcError::bad_request("the query is not valid"))
 }
 
+fn boxed(body: Incoming) -> Body {
+    body.map_err(std::io::Error::other).boxed_unsync()
+}
+
 /// The decoded segments of a path; none if one cannot be decoded.
-fn segments(path: &str) -> Vec<String> {
+pub(crate) fn segments(path: &str) -> Vec<String> {
     let segments: Option<Vec<String>> = path.split('/').map(percent::decode).collect();
     segments.unwrap_or_default()
 }
@@ -98,6 +103,9 @@ async fn route(
     let (query, segments) = (&parse_query(parts.uri.query())?, segments(path));
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     match (&parts.method, segments.as_slice()) {
+        (_, [first, ..]) if shared::OWN.contains(first) => {
+            shared::route(daemon, &Identity::admin(), parts, boxed(body)).await
+        }
         (&Method::GET, ["status"]) => status::show(daemon).await.map(|v| json(&v)),
         (&Method::POST, ["init"]) => cluster::init(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["join"]) => cluster::join(daemon, body).await.map(|v| json(&v)),
@@ -106,7 +114,7 @@ async fn route(
             daemon.stop_pods().await.map(|pods| json(&serde_json::json!({ "pods": pods })))
         }
         (&Method::POST, ["join-token"]) => {
-            cluster::join_token(daemon, body).await.map(|v| json(&v))
+            cluster::join_token(daemon, boxed(body)).await.map(|v| json(&v))
         }
         (&Method::GET, ["members"]) => cluster::members(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["kubeconfig"]) => {
@@ -139,7 +147,7 @@ async fn route(
         (&Method::POST, ["certificates", "revoke"]) => {
             certificates::revoke(daemon, body).await.map(|v| json(&v))
         }
-        (method, ["users", rest @ ..]) => users::serve(daemon, method, rest, body).await,
+        (method, ["users", rest @ ..]) => users::serve(daemon, method, rest, boxed(body)).await,
         (_, ["encryption", rest @ ..]) => encryption::serve(daemon, parts, rest, query).await,
         _ if daemon.is_dialect_path(parts.uri.path()) => {
             let request = Request::from_parts(parts.clone(), body);
@@ -170,9 +178,11 @@ async fn route_images(
         (&Method::GET, ["nodes", node, "pods", uid, "ports", port]) => {
             listeners::check_port(&daemon.member().await?, node, uid, port).await.map(|v| json(&v))
         }
-        (method, ["backups", rest @ ..]) => backups::serve(daemon, method, rest, query, body).await,
+        (method, ["backups", rest @ ..]) => {
+            backups::serve(daemon, method, rest, query, boxed(body)).await
+        }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
-        (_, ["volumes", rest @ ..]) => volumes::serve(daemon, parts, rest, query, body).await,
+        (_, ["volumes", rest @ ..]) => volumes::serve(daemon, parts, rest, query, Some(body)).await,
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; is the command of another version?",
             parts.uri.path(),

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{Method, Response};
-use hyper::body::Incoming;
 use jiff::Timestamp;
 use pontoon_api_kube::kubeconfig;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, WriteOptions};
@@ -33,7 +32,7 @@ pub(crate) async fn serve(
     daemon: &Arc<dyn Daemon>,
     method: &Method,
     path: &[&str],
-    body: Incoming,
+    body: Body,
 ) -> Result<Response<Body>, RpcError> {
     let value = match (method, path) {
         (&Method::GET, []) => list(daemon).await?,

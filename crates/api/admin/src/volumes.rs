@@ -20,13 +20,13 @@ use crate::lines::stream_lines;
 /// Buffered progress messages. When the buffer is full, messages are dropped.
 const PROGRESS_BUFFER: usize = 16;
 
-/// Handles a request. `path` has the segments after `volumes`.
+/// Handles a request. `path` has the segments after `volumes`. Only an upload has a body.
 pub(crate) async fn serve(
     daemon: &Arc<dyn Daemon>,
     parts: &request::Parts,
     path: &[&str],
     query: &UrlQuery,
-    body: Incoming,
+    body: Option<Incoming>,
 ) -> Result<Response<Body>, RpcError> {
     let volumes = daemon.member().await?.manager()?.with_quorum()?.volumes.clone();
     let option = |name: &str| query.first(name).cloned();
@@ -79,7 +79,9 @@ pub(crate) async fn serve(
             let (node, copy) = (required("node")?, required("copy")?);
             volumes.remove_copy(&claim, &node, &copy).await.map(|v| rpc::json(&v))
         }
-        "upload" => volumes.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v)),
+        "upload" if let Some(body) = body => {
+            volumes.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v))
+        }
         "restore" => {
             let from = match option("archive") {
                 Some(node) => RestoreSource::Archive { node, operation: required("operation")? },

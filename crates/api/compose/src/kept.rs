@@ -3,6 +3,8 @@
 
 mod app;
 mod defaults;
+mod domains;
+mod outline;
 mod prepare;
 
 use std::cell::RefCell;
@@ -61,8 +63,8 @@ pub fn kept_name(
     }
 }
 
-/// Loads a project with the variables and the application's settings of an earlier version. Returns
-/// the stack, whose builds have the paths of `files`, and the new version without its builds.
+/// Loads a project with the variables, domains and application's settings of an earlier version.
+/// Returns the stack, whose builds have the paths of `files`, and the new version without builds.
 ///
 /// # Errors
 /// As those of [`crate::load`], and if the project is too large to keep.
@@ -79,6 +81,7 @@ pub fn snapshot(
     let mut version = StackVersion {
         profiles: options.profiles.clone(),
         variables: earlier.variables.clone(),
+        domains: earlier.domains.clone(),
         app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
         ..StackVersion::default()
     };
@@ -207,7 +210,8 @@ fn load_with(
     let files = app.as_ref().map_or(files, |app| app as &dyn ProjectFiles);
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
     loader.is_kept = true;
-    let stack = project::load_by(&options, &mut loader)?;
+    let mut stack = project::load_by(&options, &mut loader)?;
+    domains::add(&mut stack, &version.domains)?;
     Ok((stack, loader.variables))
 }
 

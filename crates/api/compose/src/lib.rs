@@ -33,6 +33,7 @@ mod sidecars;
 mod stack;
 mod status;
 mod subnets;
+mod template;
 #[cfg(test)]
 mod tests;
 mod units;
@@ -52,3 +53,4 @@ pub use rollout::{Rollout, RunningService};
 pub use service::{BuildSource, ServiceBuild};
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
+pub use template::{Template, VariableKind, templates};

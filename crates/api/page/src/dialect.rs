@@ -29,11 +29,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 
+use crate::live::Live;
 use crate::oidc::OidcSignIn;
 use crate::server::{PageConnection, PageServer};
 use crate::sessions::Sessions;
 use backend::ManagerBackend;
 use commands::PageCommands;
+use source::{ManagerSource, PageProblems};
 
 const ADVICE: &str = "Use --ui-port for another port (0 disables it)";
 
@@ -117,8 +119,17 @@ impl Dialect for PageDialect {
             gossip: context.gossip.clone(),
             catalog: Arc::clone(&self.catalog),
         };
-        let (backend, endpoints) = (Arc::new(backend), endpoints::all(context, manager));
-        let commands = Arc::new(PageCommands { sessions, backend });
+        let commands = Arc::new(PageCommands { sessions, backend: Arc::new(backend) });
+        let source = Arc::new(ManagerSource { context: context.clone(), manager: manager.clone() });
+        let live = Arc::new(Live::new(source, stop.clone()));
+        let endpoints = endpoints::all(context, Arc::clone(&live), &commands);
+        let problems = PageProblems {
+            live,
+            store: manager.store.clone(),
+            node: context.membership.node.clone(),
+        };
+        context.spawn_until_stop(pontoon_notify::run(manager.clone(), Arc::new(problems)));
+
         let (sessions, backend) = (Arc::clone(&commands.sessions), Arc::clone(&commands.backend));
         let (cluster, oidc) =
             (&context.membership.cluster, OidcSignIn::new(manager.objects.clone()));
@@ -169,7 +180,7 @@ impl Dialect for PageDialect {
                 let disabled = || "--ui-port 0 disables the page on this node".to_owned();
                 self.problem().unwrap_or_else(disabled)
             });
-            commands.ok_or_else(starting)?.handle(request, own).await.map(|value| json(&value))
+            commands.ok_or_else(starting)?.run(request, own).await.map(|value| json(&value))
         })
     }
 

@@ -48,6 +48,12 @@ pub struct Action<'a> {
     pub name: &'a str,
 }
 
+impl Action<'_> {
+    /// What only an administrator may do.
+    pub const ANYTHING: Self =
+        Self { verb: "*", group: "*", resource: "*", subresource: "", namespace: "", name: "" };
+}
+
 impl<F: Fn(&Action<'_>) -> bool + Send + Sync> Permissions for F {
     fn allows(&self, action: &Action<'_>) -> bool {
         self(action)

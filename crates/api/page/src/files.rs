@@ -18,8 +18,18 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The paths below `/ui` that `assets/api/types.js` names. They are not views of the page.
-const REQUESTS: [&str; 6] =
-    ["/ui/session", "/ui/oidc", "/ui/live", "/ui/history", "/ui/objects", "/ui/tunnel"];
+const REQUESTS: [&str; 10] = [
+    "/ui/session",
+    "/ui/oidc",
+    "/ui/live",
+    "/ui/history",
+    "/ui/objects",
+    "/ui/tunnel",
+    "/ui/disks",
+    "/ui/invitations",
+    "/ui/stack",
+    "/ui/templates",
+];
 
 /// A Content-Security-Policy with these sources of styles, and of documents that may frame it.
 macro_rules! policy {

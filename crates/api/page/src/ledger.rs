@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::credentials::digest;
 use crate::respond::unauthorized;
 
-/// How long a link is valid.
+/// How long a link is valid by default, and at most.
 pub const LINK_SECONDS: i64 = 5 * 60;
+const LINK_SECONDS_MAX: i64 = 7 * 86_400;
 /// How long a session lasts at most, unless its link says otherwise.
 const SESSION_SECONDS: u32 = 30 * 86_400;
 /// The longest lifetime that a link can ask for.
@@ -53,6 +54,15 @@ pub struct Grant {
 struct Link {
     grant: Grant,
     expires: i64,
+    /// How long it is valid, if that is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    seconds: Option<i64>,
+}
+
+impl Link {
+    fn is_valid(&self, now: i64) -> bool {
+        lasts(self.expires, self.seconds.unwrap_or(LINK_SECONDS), now)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,20 +109,28 @@ impl Ledger {
         &mut self,
         once: &str,
         grant: Grant,
+        seconds: i64,
         random: &str,
         now: i64,
     ) -> Result<(), Status> {
+        if !(1..=LINK_SECONDS_MAX).contains(&seconds) {
+            return Err(Status::bad_request("a link can be valid from 1s to 7d"));
+        }
         if grant.lifetime.is_some_and(|seconds| !(1..=LIFETIME_MAX).contains(&seconds)) {
             return Err(Status::bad_request("a session can last from 1s to 365d"));
         }
-        if self.links.len() >= LINKS_MAX {
-            let message = format!("{LINKS_MAX} links are not used yet; each expires in 5 minutes");
+        // Invitations that nobody takes must not keep an administrator out.
+        let own = (seconds != LINK_SECONDS).then_some(seconds);
+        if self.links.values().filter(|link| link.seconds.is_some() == own.is_some()).count()
+            >= LINKS_MAX
+        {
+            let message = format!("{LINKS_MAX} links are neither used nor expired yet");
             return Err(Status::too_many_requests(message, 60));
         }
         if self.secret.is_empty() {
             random.clone_into(&mut self.secret);
         }
-        self.links.insert(digest(once), Link { grant, expires: now + LINK_SECONDS });
+        self.links.insert(digest(once), Link { grant, expires: now + seconds, seconds: own });
         Ok(())
     }
 
@@ -123,7 +141,7 @@ impl Ledger {
     /// Replaces a link by a session with this id.
     pub(crate) fn use_link(&mut self, once: &str, session: &str, now: i64) -> Result<(), Status> {
         let link = self.links.remove(&digest(once));
-        let link = link.filter(|link| lasts(link.expires, LINK_SECONDS, now));
+        let link = link.filter(|link| link.is_valid(now));
         let Link { grant, .. } = link.ok_or_else(used_link)?;
         self.make_room(SESSIONS_MAX - 1, |record| usize::from(record.settings.is_none()));
         self.sessions.insert(session.to_owned(), SessionRecord::new(grant, None, now));
@@ -256,7 +274,7 @@ pub(crate) mod tests {
     pub(crate) fn with_sessions(users: &[&str], lifetime: Option<u32>) -> Ledger {
         let mut ledger = Ledger::default();
         for user in users {
-            ledger.add_link("once", grant(user, lifetime), "secret", 0).unwrap();
+            ledger.add_link("once", grant(user, lifetime), LINK_SECONDS, "secret", 0).unwrap();
             ledger.use_link("once", user, 0).unwrap();
         }
         ledger
@@ -265,7 +283,7 @@ pub(crate) mod tests {
     #[test]
     fn a_link_signs_in_once_within_five_minutes_and_is_not_stored() {
         let mut ledger = Ledger::default();
-        ledger.add_link("the-link", grant("eve", None), "secret", 0).unwrap();
+        ledger.add_link("the-link", grant("eve", None), LINK_SECONDS, "secret", 0).unwrap();
         assert!(!serde_json::to_string(&ledger).unwrap().contains("the-link"));
         assert_eq!(ledger.clone().use_link("the-link", "a", 300), Err(used_link()));
         assert_eq!(ledger.use_link(&digest("the-link"), "a", 299), Err(used_link()));
@@ -285,16 +303,22 @@ pub(crate) mod tests {
     fn links_sessions_and_lifetimes_are_limited() {
         let mut ledger = Ledger::default();
         for lifetime in [0, LIFETIME_MAX + 1] {
-            assert!(ledger.add_link("x", grant("eve", Some(lifetime)), "secret", 0).is_err());
+            assert!(
+                ledger
+                    .add_link("x", grant("eve", Some(lifetime)), LINK_SECONDS, "secret", 0)
+                    .is_err()
+            );
         }
-        let mut add = |n: usize| ledger.add_link(&n.to_string(), grant("eve", None), "secret", 0);
+        let mut add = |n: usize| {
+            ledger.add_link(&n.to_string(), grant("eve", None), LINK_SECONDS, "secret", 0)
+        };
         assert_eq!((0..=LINKS_MAX).filter(|n| add(*n).is_ok()).count(), LINKS_MAX);
         ledger.prune(LINK_SECONDS);
         assert!(ledger.links.is_empty());
 
         let mut ledger = with_sessions(&["wall"], Some(LIFETIME_MAX));
         for n in 0..SESSIONS_MAX {
-            ledger.add_link("x", grant("eve", None), "secret", 0).unwrap();
+            ledger.add_link("x", grant("eve", None), LINK_SECONDS, "secret", 0).unwrap();
             ledger.use_link("x", &n.to_string(), 0).unwrap();
         }
         assert_eq!(ledger.sessions.len(), SESSIONS_MAX);
@@ -325,7 +349,7 @@ pub(crate) mod tests {
     #[test]
     fn a_user_loses_sessions_and_links_and_others_keep_theirs() {
         let mut ledger = with_sessions(&["eve", "bob"], None);
-        ledger.add_link("x", grant("eve", None), "secret", 0).unwrap();
+        ledger.add_link("x", grant("eve", None), LINK_SECONDS, "secret", 0).unwrap();
         assert_eq!(ledger.end_user("eve"), 2);
         assert!(ledger.session("eve", 1).is_none() && ledger.session("bob", 1).is_some());
         assert_eq!(ledger.use_link("x", "new", 1), Err(used_link()));

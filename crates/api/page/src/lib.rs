@@ -3,6 +3,7 @@
 
 mod credentials;
 mod dialect;
+mod disks;
 mod endpoint;
 pub mod files;
 mod forward;
@@ -13,6 +14,7 @@ pub mod oidc;
 pub mod respond;
 pub mod server;
 pub mod sessions;
+mod stacks;
 mod tunnel;
 
 pub use dialect::PageDialect;

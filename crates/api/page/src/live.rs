@@ -3,9 +3,11 @@
 //! `lists` computes rows from the view, with the findings of [`pontoon_diagnosis`]. `index` keeps
 //! all rows current in `tables`, and `feed` runs it. `window` selects the rows of a query for a
 //! user, `tab` finds what differs from those that were sent, and `stream` paces the lines. The rows
-//! of custom objects are computed only when a tab shows them, by `kinds`.
+//! of custom objects are computed only when a tab shows them, by `kinds`. The leader's history reads
+//! the same rows through `observer`.
 
 mod backups;
+mod demand;
 mod feed;
 mod fields;
 mod history;
@@ -15,6 +17,7 @@ mod index;
 mod kinds;
 mod lists;
 mod losses;
+mod observer;
 mod order;
 mod outdated;
 mod query;
@@ -45,6 +48,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use pontoon_http::Body;
 use pontoon_model::status::Status;
+use pontoon_notify::problem::Observer;
 use tokio_util::sync::CancellationToken;
 
 use crate::endpoint::{Action, Endpoint, PageUser};
@@ -57,7 +61,7 @@ pub use source::{CopyOfVolume, Manager, Managers, Source};
 const LIVE: &str = "/ui/live";
 const HISTORY: &str = "/ui/history";
 
-/// The endpoint. It costs nothing while no tab is open.
+/// The endpoint. It costs nothing while no tab is open and nobody observes it.
 pub struct Live {
     hub: Arc<Hub>,
 }
@@ -69,10 +73,14 @@ impl Live {
         Self { hub: Arc::new(Hub::new(source, stop)) }
     }
 
+    /// Keeps the rows current for the leader's history.
+    pub(crate) fn observe(&self, reads_counters: bool) -> Box<dyn Observer> {
+        Box::new(observer::RowObserver::new(self.hub.observe(reads_counters)))
+    }
+
     fn stream(&self, user: PageUser, body: &[u8]) -> Result<Response<Body>, Status> {
         let tab = Tab::new(query::parse(body)?);
-        let anything = Action { verb: "*", group: "*", resource: "*", ..Action::default() };
-        let seat = self.hub.seat(&user.name, user.permissions.allows(&anything))?;
+        let seat = self.hub.seat(&user.name, user.permissions.allows(&Action::ANYTHING))?;
         let lines = stream::lines(seat, user.permissions, tab);
         let body = StreamBody::new(lines.map(|line| Ok::<_, io::Error>(Frame::data(line))));
         let mut response = Response::new(body.boxed_unsync());

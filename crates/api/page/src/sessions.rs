@@ -117,9 +117,10 @@ impl Sessions {
     ///
     /// # Errors
     /// When there are too many links, the lifetime is invalid, or the store fails.
-    pub async fn create_link(&self, grant: &Grant) -> Result<String, Status> {
+    pub async fn create_link(&self, grant: &Grant, seconds: i64) -> Result<String, Status> {
         let (once, secret) = (random(), random() + &random());
-        let add = |ledger: &mut Ledger| ledger.add_link(&once, grant.clone(), &secret, now());
+        let add =
+            |ledger: &mut Ledger| ledger.add_link(&once, grant.clone(), seconds, &secret, now());
         change(&self.store, add).await?;
         Ok(once)
     }
@@ -301,6 +302,14 @@ pub async fn change<T>(
             return Ok(result);
         }
     }
+}
+
+/// The address of the page for links: its published host, or else a manager's, preferably `node`'s.
+pub async fn page_url(store: &Store, node: &str) -> Option<String> {
+    let found = store.range(Range::key(KEY), Read::Local).await.ok()?;
+    let Ledger { host, addresses, .. } = decode(&found.kvs.first()?.value);
+    let address = addresses.get(node).or(addresses.values().next());
+    Some(format!("https://{}/ui/", host.or(address.map(ToString::to_string))?))
 }
 
 /// Ends the sessions and links of a user, or with `None` of all. Returns their number.

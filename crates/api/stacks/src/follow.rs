@@ -82,7 +82,8 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
         let has_news = |newer: &Stack| {
             newer.status.notified_at > stack.status.notified_at
                 || (newer.metadata.generation > stack.metadata.generation
-                    && newer.spec.version.variables != stack.spec.version.variables)
+                    && (newer.spec.version.variables != stack.spec.version.variables
+                        || newer.spec.version.domains != stack.spec.version.domains))
         };
         drop(tokio::time::timeout(pause, keeper.wait_for(has_news)).await);
     }
@@ -91,7 +92,8 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
 /// What tells the attempts to deploy a commit apart. One that has failed is repeated when the
 /// stack's settings change. One that has succeeded is not, so that a rollback lasts.
 fn attempt(git: &GitSource, commit: &str, failed_with: Option<&StackVersion>) -> String {
-    let settings = failed_with.map(|version| json!([version.variables, version.app]));
+    let settings =
+        failed_with.map(|version| json!([version.variables, version.domains, version.app]));
     let source = GitSource { secret_name: String::new(), poll_seconds: None, ..git.clone() };
     let key = json!([source, commit, settings]);
     Digest::of(key.to_string().as_bytes()).short()
@@ -258,8 +260,7 @@ async fn publish(
     }
 
     // They may have changed during the build.
-    let variables = std::mem::take(&mut stack.spec.version.variables);
-    stack.spec.version = StackVersion { variables, ..version.clone() };
+    stack.spec.version = version.inheriting(&stack.spec.version);
     (stack.spec.request, stack.spec.rollback_to) =
         (format!("{}/{}", git.request, version.commit), None);
     stack

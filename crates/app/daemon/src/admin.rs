@@ -25,7 +25,7 @@ pub(crate) async fn serve(
     listener: UnixListener,
     stop: CancellationToken,
 ) {
-    let daemon: Arc<dyn Daemon> = Arc::new(AdminBackend(lifecycle));
+    let daemon = daemon(lifecycle);
     unix_socket::serve(listener, stop, move |stream| {
         let daemon = daemon.clone();
         listen::serve_http(stream, move |request| pontoon_admin::handle(daemon.clone(), request))
@@ -39,6 +39,11 @@ pub(crate) async fn serve(
 /// When the node is not in a cluster.
 pub(crate) async fn member(lifecycle: &Lifecycle) -> Result<Member, RpcError> {
     lifecycle.with_member(async |member| Ok(member.for_admin())).await
+}
+
+/// The daemon, as the admin API takes it.
+pub(crate) fn daemon(lifecycle: Arc<Lifecycle>) -> Arc<dyn Daemon> {
+    Arc::new(AdminBackend(lifecycle))
 }
 
 struct AdminBackend(Arc<Lifecycle>);

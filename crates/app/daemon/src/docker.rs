@@ -66,7 +66,11 @@ async fn follow_agents(server: DockerServer, lifecycle: Arc<Lifecycle>) {
     loop {
         // Waits until a change of the membership is complete.
         if let Some(member) = lifecycle.member().await {
-            member.serve_deployments(&server, lifecycle.clone());
+            member.serve_deployments(
+                &server,
+                lifecycle.clone(),
+                crate::admin::daemon(lifecycle.clone()),
+            );
             member.serve_docker(server.clone());
         } else {
             if server.engine().needs_agent()

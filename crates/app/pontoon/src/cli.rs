@@ -19,6 +19,7 @@ mod ingress;
 mod install;
 mod local;
 mod machine;
+mod notify;
 mod page;
 mod policy;
 #[cfg(test)]
@@ -55,7 +56,7 @@ pub(crate) use daemon::{
 };
 pub(crate) use deploy::{
     AppOptions, ClusterChoice, DeployOptions, GitOptions, RollbackOptions, StackCommand,
-    StackOptions,
+    StackOptions, TemplateCommand, TemplateOptions,
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
@@ -64,6 +65,9 @@ pub(crate) use install::{Install, Uninstall, Upgrade};
 pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
+};
+pub(crate) use notify::{
+    ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
 };
 pub(crate) use page::UiOptions;
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
@@ -247,6 +251,19 @@ pub(crate) enum CliCommand {
     /// Show this node's role and health, the leader and the store's revision
     #[command(after_help = "Examples:\n  pontoon status")]
     Status,
+    /// List what is wrong in the cluster, or what was
+    #[command(after_help = "Examples:\n  pontoon problems\n  pontoon problems --since 7d -n shop")]
+    Problems(HistoryOptions),
+    /// List what has changed: rollouts, deployments, and nodes that came and went
+    #[command(
+        after_help = "Examples:\n  pontoon changes\n  pontoon changes cart --since 30d -n shop"
+    )]
+    Changes(HistoryOptions),
+    /// Be told when something breaks: by e-mail, ntfy, Slack, Discord, Telegram or a webhook
+    #[command(
+        after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"
+    )]
+    Notify(NotifyOptions),
     /// Show and change the settings of the whole cluster (on a manager)
     #[command(
         subcommand,
@@ -340,7 +357,7 @@ pub(crate) enum CliCommand {
     Run(RunOptions),
     /// Build an application and roll it out without a gap; goes back if the new version fails
     #[command(
-        after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main"
+        after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main\n  pontoon deploy --template postgres --name db"
     )]
     Deploy(Box<DeployOptions>),
     /// Go back to an earlier deployment of a stack
@@ -351,6 +368,9 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack set shop MODE=live"
     )]
     Stack(StackOptions),
+    /// List and add the templates of `deploy --template`
+    #[command(after_help = "Examples:\n  pontoon template ls\n  pontoon template add ./templates")]
+    Template(TemplateOptions),
     /// Build an image from a Dockerfile; on a manager, for all nodes
     #[command(
         after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc"
@@ -393,7 +413,7 @@ pub(crate) enum CliCommand {
     Top(Top),
     /// Print the log of a pod, or of all pods of an application
     #[command(
-        after_help = "Examples:\n  pontoon logs -f hello\n  pontoon logs --previous hello-5d8f-x2v"
+        after_help = "Examples:\n  pontoon logs -f hello\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs hello --since 2d --grep timeout     on all nodes, of deleted pods too"
     )]
     Logs(Logs),
     /// Run a command in a pod's container

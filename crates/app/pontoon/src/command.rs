@@ -19,6 +19,7 @@ mod deploy;
 mod doctor;
 mod etcd;
 mod exec;
+mod history;
 mod image;
 mod import;
 mod ingress;
@@ -31,6 +32,7 @@ mod logs;
 mod machine;
 mod new_file;
 mod node;
+mod notify;
 mod page;
 mod pod_problem;
 mod policy;
@@ -40,6 +42,7 @@ mod secrets_key;
 mod settings;
 mod stack;
 mod store;
+mod template;
 mod top;
 mod upgrade;
 mod user;
@@ -76,6 +79,9 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::JoinToken(options) => cluster::join_token(&client, output, &options).await?,
         CliCommand::Members(options) => cluster::members(&client, output, &options).await?,
         CliCommand::Status => cluster::status(&client, output).await?,
+        CliCommand::Problems(options) => history::problems(&global, &options).await?,
+        CliCommand::Changes(options) => history::changes(&global, &options).await?,
+        CliCommand::Notify(options) => notify::run(&global, options).await?,
         CliCommand::Settings(command) => settings::run(&client, output, command).await?,
         CliCommand::Kubeconfig(options) => cluster::kubeconfig(&client, output, &options).await?,
         CliCommand::Ui(options) => page::run(&client, output, &options).await?,
@@ -98,6 +104,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Deploy(options) => deploy::run(&global, *options).await?,
         CliCommand::Rollback(options) => stack::roll_back(&global, options).await?,
         CliCommand::Stack(options) => stack::run(&global, options).await?,
+        CliCommand::Template(options) => template::run(&global, options).await?,
         CliCommand::Build(options) => build::run(&global, options).await?,
         CliCommand::Compose(options) => compose::run(&client, &global, options).await?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
@@ -111,18 +118,19 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Policy(command) => policy::run(&client, output, command).await?,
         CliCommand::Top(options) => top::run(&client, output, options).await?,
         CliCommand::Ps(scope) => kube::print_list(&client, output, &scope, "pods").await?,
-        CliCommand::Logs(options) => kube::logs(&client, output, &options).await?,
+        CliCommand::Logs(options) => logs::run(&global, &options).await?,
         CliCommand::Exec(options) => return exec::run(&client, options).await,
         CliCommand::Machine(command) => return machine::run(&global, command).await,
         CliCommand::Demo(options) => return demo::run(&global, &options).await,
-        CliCommand::Completion { shell } => {
-            let mut command = Cli::command();
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command, "pontoon", &mut script);
-            Stdout.write_all(&script)?;
-        }
+        CliCommand::Completion { shell } => print_completion(shell)?,
         CliCommand::Licenses => licenses::run(output)?,
         CliCommand::Hello(options) => return crate::hello::run(options).await,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn print_completion(shell: clap_complete::Shell) -> std::io::Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "pontoon", &mut script);
+    Stdout.write_all(&script)
 }

@@ -18,6 +18,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// - `GET /exec/{namespace}/{pod}/{container}?command=..&stdin=true&stdout=true&tty=true`
 /// - `GET /attach/{namespace}/{pod}/{container}?stdin=true&stdout=true`
 /// - `GET /portforward/{namespace}/{pod}?ports=..`
+/// - `GET /log-search?namespace=..&name=..&grep=..`
 /// - `GET /healthz`, `GET /pods`, `GET /metrics` with the paths below it, and `GET /stats/summary`
 ///
 /// `exec`, `attach` and `portforward` are upgraded to a WebSocket or to SPDY/3.1, as the client of

@@ -9,6 +9,7 @@ mod fit;
 mod host;
 mod node;
 mod pod;
+mod verdict;
 
 use serde::{Serialize, Serializer};
 
@@ -19,6 +20,7 @@ pub use fit::{Lack, Misfit};
 pub use host::{BackendMistake, HostCause};
 pub use node::{Ailment, NodeCause};
 pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
+pub use verdict::Topic;
 
 /// Why an object is not fine. As JSON it is its sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]

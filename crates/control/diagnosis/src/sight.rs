@@ -21,6 +21,11 @@ impl Sight {
         self.0 & other.0 == other.0
     }
 
+    pub fn resources(self) -> impl Iterator<Item = &'static Resource> {
+        let all = resource::ALL.iter().enumerate();
+        all.filter(move |(position, _)| self.0 >> position & 1 == 1).map(|(_, resource)| *resource)
+    }
+
     pub fn has(self, resource: &Resource) -> bool {
         self.covers(Self::of(resource))
     }

@@ -192,8 +192,35 @@ pub const OIDC_SCOPES: Setting =
 /// Whether managers serve a registry on the port of the Kubernetes API.
 pub const REGISTRY: Setting = flag("registry", "let clients push images to the managers", "false");
 
+/// How long the managers keep problems that are over, and changes; 0 for no history.
+pub const HISTORY_RETENTION: Setting = Setting {
+    name: "history-retention",
+    help: "how long problems and changes are kept; 0 disables it",
+    unit: Unit::Seconds,
+    default: "720h",
+    range: (0, 365 * DAY),
+};
+
+/// The size of the logs that each node keeps beyond those of its pods; 0 for none.
+pub const LOG_BUDGET: Setting = Setting {
+    name: "log-budget",
+    help: "size of the old logs on each node; 0 disables them",
+    unit: Unit::Bytes,
+    default: "1Gi",
+    range: (1 << 20, 1 << 40),
+};
+
+/// How long a node keeps those logs.
+pub const LOG_RETENTION: Setting = Setting {
+    name: "log-retention",
+    help: "how long nodes keep old logs",
+    unit: Unit::Seconds,
+    default: "336h",
+    range: (1, 3_650 * DAY),
+};
+
 /// All settings.
-pub const ALL: [Setting; 35] = [
+pub const ALL: [Setting; 38] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     ENCRYPTION,
@@ -201,6 +228,7 @@ pub const ALL: [Setting; 35] = [
     EXTERNAL_IP_RANGES,
     FAILOVER_DELAY,
     FAILOVER_GRACE_PERIOD,
+    HISTORY_RETENTION,
     INGRESS,
     INGRESS_ACCESS_LOG,
     INGRESS_ADDRESS,
@@ -214,6 +242,8 @@ pub const ALL: [Setting; 35] = [
     KUBE_DNS,
     LOAD_BALANCER,
     LOAD_BALANCER_POOL,
+    LOG_BUDGET,
+    LOG_RETENTION,
     OIDC_CA,
     OIDC_CLIENT_ID,
     OIDC_GROUPS_CLAIM,

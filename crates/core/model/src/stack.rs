@@ -15,6 +15,8 @@ pub const STACKS_PROTOCOL: u32 = 8;
 pub const ANNOTATION_CHANGED_BY: &str = "pontoon.io/changed-by";
 /// The label of a deployment with the name of its stack.
 pub const LABEL_STACK: &str = "pontoon.io/stack";
+/// The label of a ConfigMap whose keys are templates of stacks.
+pub const LABEL_TEMPLATES: &str = "pontoon.io/templates";
 /// Keeps a deleted stack until its services are removed.
 pub const FINALIZER_SERVICES: &str = "pontoon.io/stack-services";
 /// The resource on which the verb `create` allows builds. A stack's name limits that to the stack.
@@ -88,6 +90,10 @@ pub struct StackVersion {
     /// The stack's own variables. They take precedence, and later versions inherit them.
     #[serde(skip_serializing_if = "is_default")]
     pub variables: BTreeMap<String, String>,
+    /// The stack's own sites by their host names, besides those in its files. Later versions
+    /// inherit them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub domains: BTreeMap<String, DomainTarget>,
     /// What stands for the Compose file of a project that has only a Dockerfile.
     #[serde(skip_serializing_if = "is_default")]
     pub app: Option<AppSettings>,
@@ -105,11 +111,28 @@ impl StackVersion {
         !(self.files.is_empty() && self.binary_files.is_empty() && self.builds.is_empty())
     }
 
+    /// This version with the variables and domains of the one that it replaces.
+    #[must_use]
+    pub fn inheriting(&self, earlier: &Self) -> Self {
+        let (variables, domains) = (earlier.variables.clone(), earlier.domains.clone());
+        Self { variables, domains, ..self.clone() }
+    }
+
     /// See [`VERSION_BYTES_MAX`].
     #[must_use]
     pub fn bytes(&self) -> usize {
         serde_json::to_vec(self).map_or(usize::MAX, |json| json.len())
     }
+}
+
+/// Where the requests for a host name go.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DomainTarget {
+    /// The name in the Compose file.
+    pub service: String,
+    /// The port of its containers.
+    pub port: u16,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

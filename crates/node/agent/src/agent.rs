@@ -33,6 +33,7 @@ use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_devices::DeviceManager;
 use pontoon_drbd::Replicas;
 use pontoon_image::ImageStore;
+use pontoon_logs::LogArchive;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_mounts::{PodDirs, VolumeManager};
 use pontoon_network::Network;
@@ -101,6 +102,7 @@ struct AgentInner {
     volumes: VolumeManager,
     replicas: Replicas,
     devices: DeviceManager,
+    log_archive: LogArchive,
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
     reports: Arc<dyn Reports>,
@@ -156,6 +158,7 @@ impl Agent {
             inner: Arc::new(AgentInner {
                 replicas: Replicas::new(config.replicas(), report_queue.clone()),
                 devices: DeviceManager::open(&config.data_dir),
+                log_archive: LogArchive::new(&config.data_dir),
                 config,
                 runtime,
                 images,
@@ -294,6 +297,7 @@ impl Agent {
             pod_ports: network_run.pod_ports(),
             volumes: inner.volumes.clone(),
             devices: inner.devices.clone(),
+            log_archive: inner.log_archive.clone(),
             probe_counts: inner.probe_counts.clone(),
             ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),
@@ -324,6 +328,8 @@ impl Agent {
             tasks.spawn(replicas.run(assignments.clone(), shutdown.clone()).boxed());
             tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
             tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());
+            let old_logs = self.clone().keep_old_logs(assignments.clone());
+            tasks.spawn(shutdown.clone().run_until_cancelled_owned(old_logs).map(drop).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
         tasks.spawn(
@@ -340,6 +346,10 @@ impl Agent {
         let reporting = async move { report_queue.run(reports.as_ref(), &problems, stop).await };
         tasks.spawn(reporting.boxed());
         tasks
+    }
+
+    pub(crate) fn log_archive(&self) -> &LogArchive {
+        &self.inner.log_archive
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, PodHandle>> {

@@ -16,6 +16,7 @@ use hyper::body::Frame;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use pontoon_http::{Body, ByteStream, full, percent};
+use pontoon_logs::{LogQuery, SEARCH_PATH};
 use serde_json::json;
 use tracing::debug;
 
@@ -56,6 +57,8 @@ pub async fn handle<B>(agent: &Agent, request: Request<B>) -> Response<Body> {
         ["usage", "hosts", host] => metrics::host(agent, host),
         ["usage", "pods"] => metrics::pods(agent).await,
         ["usage", "history", subject @ ..] => metrics::history(agent, subject).await,
+        ["usage", "disk"] => disk(agent),
+        _ if path == SEARCH_PATH => search_logs(agent, request.uri().query().unwrap_or_default()),
         ["logs", namespace, pod, container] => logs(agent, [namespace, pod, container], &query),
         ["exec", namespace, pod, container] => {
             command::exec(agent, [namespace, pod, container], &query, request).await
@@ -87,6 +90,30 @@ fn logs(
         }
         Err(error) => refuse_access(&error),
     }
+}
+
+/// Streams the lines that a search finds in all logs of this node.
+fn search_logs(agent: &Agent, query: &str) -> Response<Body> {
+    let query = match LogQuery::parse(query) {
+        Ok(query) => query,
+        Err(problem) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &problem),
+    };
+    let (archive, agent) = (agent.log_archive().clone(), agent.clone());
+    match pontoon_logs::search(archive, move || agent.present_logs(), query) {
+        Some(lines) => {
+            let body = StreamBody::new(lines.map_ok(Frame::data));
+            respond(StatusCode::OK, "text/plain; charset=utf-8", body.boxed_unsync())
+        }
+        None => refuse(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", "too many searches"),
+    }
+}
+
+/// The size of the disk with the data directory, and how much of it is not available.
+fn disk(agent: &Agent) -> Response<Body> {
+    let facts = agent.facts();
+    let used = facts.disk_bytes.saturating_sub(facts.disk_available_bytes);
+    let disk = json!({"capacity": facts.disk_bytes, "used": used});
+    respond(StatusCode::OK, "application/json", full(disk.to_string()))
 }
 
 /// The pods of this node with their current status.

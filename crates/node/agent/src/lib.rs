@@ -15,6 +15,7 @@ mod kept;
 mod local;
 mod mount_points;
 mod node;
+mod old_logs;
 mod pod;
 mod pressure;
 mod probe;

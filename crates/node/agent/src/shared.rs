@@ -9,6 +9,7 @@ use pontoon_agent_network::{PodMembership, PodNetwork, PodPort, PodPorts, resolv
 use pontoon_agent_state::pod_spec::is_docker_container;
 use pontoon_agent_state::{Assignments, Report, ReportQueue};
 use pontoon_devices::DeviceManager;
+use pontoon_logs::LogArchive;
 use pontoon_mounts::VolumeManager;
 use tokio::sync::watch;
 
@@ -36,6 +37,7 @@ pub(crate) struct WorkerContext {
     pub networks: Arc<dyn PodMembership>,
     pub volumes: VolumeManager,
     pub devices: DeviceManager,
+    pub log_archive: LogArchive,
     pub report_queue: Arc<ReportQueue>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     /// Workers publish their pods' host ports here, for the service table.

@@ -15,6 +15,7 @@ pub(super) fn in_cri_format(entry: &[u8]) -> Cow<'_, [u8]> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ContainerLogEntry<'a> {
     pub time: &'a [u8],
+    pub stream: &'a [u8],
     /// Whether the entry ends its line: the tag is `F`.
     pub ends_line: bool,
     pub text: &'a [u8],
@@ -24,13 +25,13 @@ impl<'a> ContainerLogEntry<'a> {
     /// Parses an entry; `None` if it is malformed.
     pub(super) fn parse(entry: &'a [u8]) -> Option<Self> {
         let mut parts = entry.splitn(4, |&b| b == b' ');
-        let (time, _stream, tag) = (parts.next()?, parts.next()?, parts.next()?);
+        let (time, stream, tag) = (parts.next()?, parts.next()?, parts.next()?);
         let ends_line = match tag {
             b"F" => true,
             b"P" => false,
             _ => return None,
         };
-        Some(Self { time, ends_line, text: parts.next().unwrap_or_default() })
+        Some(Self { time, stream, ends_line, text: parts.next().unwrap_or_default() })
     }
 
     /// Whether it was written at `since` or later. An invalid time counts as later.

@@ -1,8 +1,14 @@
 //! Reads container logs, which are rotated files in CRI's format or in Docker's, for
-//! `kubectl logs`, `docker logs` and termination messages.
+//! `kubectl logs`, `docker logs` and termination messages. Also keeps logs after their pods, and
+//! searches them on all nodes; the README of this crate says how.
 
+mod archive;
+pub mod cluster;
 mod entry;
+mod origin;
+mod query;
 mod read;
+mod search;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +17,11 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use jiff::Timestamp;
 
+pub use archive::{ArchiveLimits, LogArchive};
+pub use origin::LogOrigin;
+pub use query::LogQuery;
 use read::{LogSource, stream};
+pub use search::{SEARCH_PATH, search};
 
 /// The maximum part of a log that is used as a termination message.
 const MESSAGE_LINES: u64 = 80;

@@ -17,7 +17,7 @@ use super::LogOptions;
 use super::entry::{ContainerLogEntry, in_cri_format};
 
 /// The maximum number of files that are read; the runtime keeps fewer.
-const MAX_FILES: u32 = 100;
+pub(crate) const MAX_FILES: u32 = 100;
 /// How many bytes are read at once.
 const BLOCK: usize = 64 * 1024;
 /// The maximum length of an entry's time, stream and tag.
@@ -25,7 +25,7 @@ const ENTRY_HEAD: usize = 64;
 /// The length at which the runtime splits a line.
 const PART: u64 = 16 * 1024;
 /// The maximum number of bytes that are buffered until an entry ends.
-const MAX_LINE: usize = 1024 * 1024;
+pub(crate) const MAX_LINE: usize = 1024 * 1024;
 /// The polling interval when following. It doubles while nothing is written.
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(20), Duration::from_millis(500));
 

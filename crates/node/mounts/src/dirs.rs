@@ -51,9 +51,14 @@ impl PodDirs {
         self.run.join("subpaths").join(container).join(index.to_string())
     }
 
+    /// The directory with a directory of logs for each container.
+    pub fn logs(&self) -> PathBuf {
+        self.data.join("logs")
+    }
+
     /// The log of one run of a container.
     pub fn log(&self, container: &str, restarts: u32) -> PathBuf {
-        self.data.join("logs").join(container).join(format!("{restarts}.log"))
+        self.logs().join(container).join(format!("{restarts}.log"))
     }
 
     /// The file for a container's termination message.

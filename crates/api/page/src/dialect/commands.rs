@@ -1,15 +1,19 @@
-//! The requests of `pontoon ui` on the admin socket.
+//! The requests of `pontoon ui` on the admin socket, and the page's own for a link.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http::{Method, Request};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use jiff::Timestamp;
-use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_cluster::rpc::{RpcError, decode_json, read_json};
 use pontoon_cluster::users::check_user;
 use pontoon_config::is_host;
 use pontoon_dialect::no_such_request;
+use pontoon_http::Body;
+use pontoon_model::status::Status;
 use pontoon_rbac::MASTERS;
 use pontoon_store::Read;
 use serde::Deserialize;
@@ -21,16 +25,19 @@ use crate::ledger::{Grant, LINK_SECONDS, Ledger};
 use crate::server::{PageBackend, link};
 use crate::sessions::end_sessions;
 use crate::sessions::{PAGE_PROTOCOL, Sessions};
+use crate::{Action, Endpoint, PageUser, respond};
 
 const LINKS: &str = "/pontoon/v1/page-links";
 const SESSIONS: &str = "/pontoon/v1/page-sessions";
 const HOST: &str = "/pontoon/v1/page-host";
 pub(super) const PATHS: &[&str] = &[LINKS, SESSIONS, HOST];
+const INVITATIONS: &str = "/ui/invitations";
+const INVITATION_SECONDS: u32 = 3 * 86_400;
 /// The user and the group of `--read-only`. Default bindings give the group its roles.
 const VIEWER: (&str, &str) = ("pontoon:viewer", "pontoon:viewers");
 
 /// The options of `pontoon ui`.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct NewLink {
     user: Option<String>,
@@ -40,6 +47,8 @@ struct NewLink {
     read_only: bool,
     /// In seconds.
     lifetime: Option<u32>,
+    /// How many seconds the link waits for its use.
+    valid: Option<u32>,
     /// A manager's name, or `HOST[:PORT]`.
     server: Option<String>,
 }
@@ -57,7 +66,7 @@ pub(super) struct PageCommands {
 
 impl PageCommands {
     /// `own` is where this manager serves the page, or why it does not.
-    pub(super) async fn handle(
+    pub(super) async fn run(
         &self,
         request: Request<Incoming>,
         own: Result<SocketAddr, String>,
@@ -89,12 +98,13 @@ impl PageCommands {
         let grant = new.grant()?;
         let ledger = self.sessions.ledger(Read::Linearizable).await?;
         let authority = self.authority(&ledger, new.server.as_deref(), &own)?;
-        let once = self.sessions.create_link(&grant).await?;
+        let seconds = new.valid.map_or(LINK_SECONDS, i64::from);
+        let once = self.sessions.create_link(&grant, seconds).await?;
         Ok(json!({
             "url": link(&authority, &once),
             "user": grant.user,
             "groups": grant.groups,
-            "expires": Timestamp::from_second(Timestamp::now().as_second() + LINK_SECONDS).ok(),
+            "expires": Timestamp::from_second(Timestamp::now().as_second() + seconds).ok(),
             "host": ledger.host.as_ref().filter(|host| **host == authority),
             "warning": own.err(),
         }))
@@ -128,6 +138,51 @@ impl PageCommands {
             )));
         }
         Ok(with_port(server, serving[0].1.port()))
+    }
+}
+
+impl Endpoint for PageCommands {
+    fn paths(&self) -> &'static [&'static str] {
+        &[INVITATIONS]
+    }
+
+    fn handle(
+        self: Arc<Self>,
+        user: PageUser,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Status>> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Invitation {
+            user: String,
+        }
+
+        Box::pin(async move {
+            if request.method() != Method::POST {
+                return Err(respond::method_not_allowed(request.method(), INVITATIONS));
+            }
+            // The link has whatever roles its user has, or gets later.
+            if !user.permissions.allows(&Action::ANYTHING) {
+                return Err(respond::forbidden("only the role cluster-admin invites users"));
+            }
+
+            let invited = async {
+                let Invitation { user } = decode_json(request.body())?;
+                let new = NewLink {
+                    user: Some(user),
+                    valid: Some(INVITATION_SECONDS),
+                    ..NewLink::default()
+                };
+                let ledger = self.sessions.ledger(Read::Local).await?;
+                let own = ledger.addresses.get(self.sessions.manager()).copied();
+                self.link(new, own.ok_or_else(String::new)).await
+            };
+            let refused = |error: RpcError| Status {
+                code: error.status,
+                ..Status::bad_request(error.message)
+            };
+            Ok(respond::json(invited.await.map_err(refused)?.to_string()))
+        })
     }
 }
 

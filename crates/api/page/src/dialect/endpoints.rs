@@ -2,20 +2,29 @@
 
 use std::sync::Arc;
 
-use pontoon_dialect::{DialectContext, ManagerContext};
+use pontoon_dialect::DialectContext;
 
-use super::source::ManagerSource;
+use super::commands::PageCommands;
 use crate::Endpoint;
+use crate::disks::Disks;
 use crate::live::Live;
 use crate::objects::Converter;
+use crate::stacks::StackForms;
 use crate::tunnel::TunnelLinks;
 
 /// Creates the endpoints, when the manager starts.
-pub(super) fn all(context: &DialectContext, manager: &ManagerContext) -> Vec<Arc<dyn Endpoint>> {
-    let source = Arc::new(ManagerSource { context: context.clone(), manager: manager.clone() });
+pub(super) fn all(
+    context: &DialectContext,
+    live: Arc<Live>,
+    commands: &Arc<PageCommands>,
+) -> Vec<Arc<dyn Endpoint>> {
+    let manager = &commands.backend.manager;
     vec![
-        Arc::new(Live::new(source, context.stop.clone())),
+        live,
+        commands.clone(),
         Arc::new(Converter::new(manager.objects.clone())),
+        Arc::new(Disks::new(manager.view.clone(), manager.dialer.clone())),
+        Arc::new(StackForms::new(manager.view.clone())),
         Arc::new(TunnelLinks {
             node: context.membership.node.clone(),
             tunnel: context.tunnel.clone(),

@@ -1,4 +1,6 @@
-//! What a manager gives the page for its rows.
+//! What a manager gives the page for its rows, and what these give the leader's history.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,9 +15,11 @@ use pontoon_manager::view::View;
 use pontoon_metrics::usage::UsageSource;
 use pontoon_model::resource::EVENTS;
 use pontoon_model::selector::FieldSelector;
-use pontoon_volumes::VolumeCoordinator;
+use pontoon_notify::problem::{Observer, ProblemSource};
+use pontoon_store::Store;
+use pontoon_volumes::{CopyPurpose, VolumeCoordinator};
 
-use crate::live::{CopyOfVolume, Manager, Managers, Source};
+use crate::live::{CopyOfVolume, Live, Manager, Managers, Source};
 
 pub(super) struct ManagerSource {
     pub(super) context: DialectContext,
@@ -82,9 +86,28 @@ impl Source for ManagerSource {
                 namespace: copy.namespace,
                 claim: copy.claim,
                 node,
+                name: copy.name,
+                is_former: copy.purpose == CopyPurpose::Former,
                 at: copy.created.as_second(),
             });
             describe.collect()
         })
+    }
+}
+
+pub(super) struct PageProblems {
+    pub(super) live: Arc<Live>,
+    pub(super) store: Store,
+    /// This manager's name.
+    pub(super) node: String,
+}
+
+impl ProblemSource for PageProblems {
+    fn observe(&self, reads_counters: bool) -> Box<dyn Observer> {
+        self.live.observe(reads_counters)
+    }
+
+    fn page_url(&self) -> BoxFuture<'_, Option<String>> {
+        crate::sessions::page_url(&self.store, &self.node).boxed()
     }
 }

@@ -11,8 +11,9 @@ use pontoon_diagnosis::warnings::{WARNINGS_MAX, Warning};
 use pontoon_manager::view::View;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::demand::{self, Demand};
 use super::host_errors::{self, HostErrors};
 use super::index::{Index, STEP};
 use super::source::Source;
@@ -20,6 +21,8 @@ use super::tables::Tables;
 
 /// The shortest pause between two rounds. After a long round it is twice as long as that.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The same without a tab, when it is ten times as long.
+const BACKGROUND_PAUSE: Duration = Duration::from_secs(1);
 /// The pause before the index is built again, and before events are watched again.
 const RETRY: Duration = Duration::from_secs(2);
 /// With more changes waiting, building the index again is no more work.
@@ -44,26 +47,51 @@ pub(super) fn apply(index: &mut Index, view: &View, inbox: Inbox, now: i64) {
 }
 
 /// Never returns.
-pub(super) async fn run(source: Arc<dyn Source>, tables: watch::Sender<Tables>) {
+pub(super) async fn run(
+    source: Arc<dyn Source>,
+    tables: watch::Sender<Tables>,
+    demand: watch::Receiver<Demand>,
+) {
     source.synced().await;
     let (sender, warnings) = mpsc::channel(1_024);
     let errors = watch::Sender::new(HostErrors::new());
+    let read_counters = || async {
+        // Nothing corrects them while they are not read.
+        let _cleared = ClearOnDrop(&errors);
+        host_errors::follow(&*source, &tables, &errors).await;
+    };
+    let output = Output { tables: &tables, demand: &demand };
     tokio::join!(
-        keep_index(&source, warnings, &errors, &tables),
+        keep_index(&source, warnings, &errors, output),
         watch_warnings(&*source, sender),
-        host_errors::follow(&*source, &tables, &errors),
+        demand::during(demand.clone(), Demand::reads_counters, read_counters),
     );
+}
+
+struct ClearOnDrop<'e>(&'e watch::Sender<HostErrors>);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(HostErrors::new());
+    }
+}
+
+/// Where the tables go, and who reads them.
+#[derive(Clone, Copy)]
+struct Output<'o> {
+    tables: &'o watch::Sender<Tables>,
+    demand: &'o watch::Receiver<Demand>,
 }
 
 async fn keep_index(
     source: &Arc<dyn Source>,
     mut warnings: mpsc::Receiver<Warning>,
     errors: &watch::Sender<HostErrors>,
-    tables: &watch::Sender<Tables>,
+    output: Output<'_>,
 ) {
     let mut index = Box::<Index>::default();
     loop {
-        index = follow(source, index, &mut warnings, errors, tables).await;
+        index = follow(source, index, &mut warnings, errors, output).await;
         sleep(RETRY).await;
     }
 }
@@ -87,7 +115,7 @@ async fn follow(
     mut index: Box<Index>,
     warnings: &mut mpsc::Receiver<Warning>,
     errors: &watch::Sender<HostErrors>,
-    tables: &watch::Sender<Tables>,
+    output: Output<'_>,
 ) -> Box<Index> {
     let (mut changes, objects) = {
         // No change is published while the view is locked.
@@ -99,7 +127,7 @@ async fn follow(
     let mut is_first = true;
     loop {
         index.note_host_errors(&errors.borrow());
-        let round = round(Arc::clone(source), index, std::mem::take(&mut inbox), is_first, tables);
+        let round = round(Arc::clone(source), index, std::mem::take(&mut inbox), is_first, output);
         tokio::pin!(round);
         let mut has_missed = false;
         let done = loop {
@@ -117,7 +145,7 @@ async fn follow(
         let Some(done) = done else {
             // Tabs must not take the next tables for those that they have.
             let mut index = Box::<Index>::default();
-            index.tables.generation = tables.borrow().generation;
+            index.tables.generation = output.tables.borrow().generation;
             return index;
         };
         (index, is_first) = (done, false);
@@ -134,7 +162,7 @@ async fn round(
     mut index: Box<Index>,
     inbox: Inbox,
     is_first: bool,
-    tables: &watch::Sender<Tables>,
+    output: Output<'_>,
 ) -> Option<Box<Index>> {
     let start = Instant::now();
     let work = tokio::task::spawn_blocking(move || {
@@ -148,11 +176,16 @@ async fn round(
         .await
         .inspect_err(|error| tracing::error!(%error, "cannot update the page's rows"))
         .ok()?;
-    tables.send_if_modified(|published| {
+    output.tables.send_if_modified(|published| {
         let differs = !published.is_same(&index.tables);
         *published = index.tables.clone();
         differs
     });
-    sleep(if is_first { PAUSE } else { PAUSE.max(start.elapsed() * 2) }).await;
+
+    let work = if is_first { Duration::ZERO } else { start.elapsed() };
+    sleep(PAUSE.max(work * 2)).await;
+    let mut demand = output.demand.clone();
+    let has_tab = async { drop(demand.wait_for(Demand::has_tabs).await) };
+    drop(timeout(BACKGROUND_PAUSE.max(work * 10), has_tab).await);
     Some(index)
 }

@@ -11,7 +11,7 @@ use pontoon_diagnosis::pod::Trouble;
 use pontoon_diagnosis::words::{Labels, text};
 use pontoon_diagnosis::workload::Mode;
 use pontoon_model::resource::{
-    ENDPOINTS, INGRESSES, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, SECRETS, SERVICES,
+    ENDPOINTS, INGRESSES, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, SECRETS, SERVICES, STACKS,
 };
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -28,6 +28,7 @@ pub(super) enum Fields {
     Volume(Box<VolumeFields>),
     Host(Box<HostFields>),
     Service(Box<ServiceFields>),
+    Stack(Box<StackFields>),
     Change(Box<ChangeFields>),
     Fit(Box<FitFields>),
     Zone(Box<ZoneFields>),
@@ -137,6 +138,11 @@ pub(super) struct AppFields {
 }
 
 impl AppFields {
+    /// Its stack, whether or not the cluster keeps that. `own` is the app.
+    pub(super) fn stack(&self, own: &Key) -> Option<Key> {
+        Some(Key::new(STACKS, own.namespace.as_deref(), self.swarm.as_ref()?.stack.as_ref()?))
+    }
+
     /// Its name in Docker.
     pub(super) fn title(&self) -> Option<&String> {
         self.swarm.as_ref().map(|swarm| &swarm.service).or(self.container.as_ref())
@@ -291,6 +297,10 @@ pub(super) struct VolumeFields {
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct CopyFields {
+    pub name: String,
+    /// Whether it is the data that a restore or a move has replaced.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub former: bool,
     pub node: String,
     pub at: i64,
 }
@@ -302,8 +312,19 @@ pub(super) struct HostFields {
     pub ready: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,
-    #[serde(skip)]
     pub apps: Vec<Ref>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct StackFields {
+    pub latest: u32,
+    pub current: u32,
+    pub urls: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository: Option<String>,
+    /// How many services it has, and how many of them are fine.
+    pub apps: usize,
+    pub ready: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -398,6 +419,7 @@ impl Fields {
             }
             Self::Service(service) => Sight::of(ENDPOINTS) | sight_of(&service.apps),
             Self::Pod(_)
+            | Self::Stack(_)
             | Self::Zone(_)
             | Self::Kind(_)
             | Self::Custom(_)
@@ -465,6 +487,7 @@ impl Fields {
             Self::Volume(one) => all(&[&one.node, &one.volume, &one.class].map(text), &[]),
             Self::Host(host) => all(&[host.host.as_str()], &[&host.backends]),
             Self::Service(service) => all(&[], &[&service.addresses, &service.ports]),
+            Self::Stack(stack) => all(&[text(&stack.repository)], &[&stack.urls]),
             Self::Change(change) => all(&[text(&change.from), text(&change.to)], &[]),
             Self::Network { subnet, .. } => all(&[text(subnet)], &[]),
             Self::Config { keys, kind, .. } => all(&[text(kind)], &[keys]),

@@ -1,5 +1,5 @@
-//! The open streams of a manager, and the one index that they share. It is built for the first,
-//! and dropped a while after the last.
+//! The open streams of a manager, and the one index that they share with the leader's history. It
+//! is built for the first user, and dropped a while after the last.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::demand::{self, Demand};
 use super::feed;
 use super::samples::Sampler;
 use super::shared_snapshot::SharedSnapshot;
@@ -38,6 +39,7 @@ pub(super) struct Hub {
     pub source: Arc<dyn Source>,
     stop: CancellationToken,
     state: Mutex<State>,
+    demand: watch::Sender<Demand>,
     turns: Arc<Semaphore>,
     snapshot: SharedSnapshot,
 }
@@ -48,6 +50,21 @@ pub(super) struct Seat {
     user: Arc<str>,
     pub tables: watch::Receiver<Tables>,
     pub sampler: Arc<Sampler>,
+}
+
+/// The leader's use of the index. Dropping it ends the use.
+pub(super) struct Observation {
+    hub: Arc<Hub>,
+    reads_counters: bool,
+    pub tables: watch::Receiver<Tables>,
+}
+
+impl Drop for Observation {
+    fn drop(&mut self) {
+        self.hub.state().last_end = Some(Instant::now());
+        let kind = usize::from(self.reads_counters);
+        self.hub.demand.send_modify(|demand| demand.observers[kind] -= 1);
+    }
 }
 
 /// However the task of an index ends, the next stream starts another.
@@ -65,7 +82,8 @@ impl Drop for Running {
 impl Hub {
     pub(super) fn new(source: Arc<dyn Source>, stop: CancellationToken) -> Self {
         let turns = Arc::new(Semaphore::new(TURNS));
-        Self { source, stop, state: Mutex::default(), turns, snapshot: SharedSnapshot::default() }
+        let (state, demand, snapshot) = Default::default();
+        Self { source, stop, state, demand, turns, snapshot }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -86,8 +104,17 @@ impl Hub {
             return Err(Status::too_many_requests(refusal, 5));
         }
         *state.streams.entry(Arc::clone(user)).or_default() += 1;
+        self.demand.send_modify(|demand| demand.tabs += 1);
         let (tables, sampler) = state.running.get_or_insert_with(|| self.start()).clone();
         Ok(Seat { hub: Arc::clone(self), user: Arc::clone(user), tables, sampler })
+    }
+
+    /// Keeps the index running without a stream.
+    pub(super) fn observe(self: &Arc<Self>, reads_counters: bool) -> Observation {
+        let mut state = self.state();
+        self.demand.send_modify(|demand| demand.observers[usize::from(reads_counters)] += 1);
+        let tables = state.running.get_or_insert_with(|| self.start()).0.clone();
+        Observation { hub: Arc::clone(self), reads_counters, tables }
     }
 
     fn start(self: &Arc<Self>) -> (watch::Receiver<Tables>, Arc<Sampler>) {
@@ -98,9 +125,10 @@ impl Hub {
             // Not earlier: the state is locked, and a runtime that stops drops the task at once.
             let running = Running { hub, sampler: own_sampler };
             let Running { hub, sampler } = &running;
+            let sample = || sampler.run(&*hub.source);
             tokio::select! {
-                () = feed::run(Arc::clone(&hub.source), sender) => {}
-                () = sampler.run(&*hub.source) => {}
+                () = feed::run(Arc::clone(&hub.source), sender, hub.demand.subscribe()) => {}
+                () = demand::during(hub.demand.subscribe(), Demand::has_tabs, sample) => {}
                 () = hub.wait_until_unused() => {}
                 () = hub.stop.cancelled() => {}
             }
@@ -115,8 +143,8 @@ impl Hub {
             sleep(LINGER / 6).await;
             self.snapshot.expire();
             let mut state = self.state();
-            if state.streams.is_empty() && state.last_end.is_some_and(|end| end.elapsed() >= LINGER)
-            {
+            let is_unused = *self.demand.borrow() == Demand::default();
+            if is_unused && state.last_end.is_some_and(|end| end.elapsed() >= LINGER) {
                 state.running = None;
                 return;
             }
@@ -147,6 +175,7 @@ impl Drop for Seat {
     fn drop(&mut self) {
         let mut state = self.hub.state();
         state.last_end = Some(Instant::now());
+        self.hub.demand.send_modify(|demand| demand.tabs -= 1);
         if let Some(own) = state.streams.remove(&self.user).filter(|own| *own > 1) {
             state.streams.insert(Arc::clone(&self.user), own - 1);
         }

@@ -186,6 +186,11 @@ impl Index {
                 self.remember_loss(old, new, cache, now);
             }
             Some(Fields::App(_)) => {
+                let stacks = both.into_iter().filter_map(|fields| match fields {
+                    Some(Fields::App(app)) => app.stack(key),
+                    _ => None,
+                });
+                self.outdated.mark(List::Stacks, stacks);
                 let [old, new] = both.map(|fields| match fields {
                     Some(Fields::App(app)) => Some((&app.labels, app.may_be_off, app.title())),
                     _ => None,

@@ -12,6 +12,7 @@ mod networks;
 mod nodes;
 mod pods;
 mod services;
+mod stacks;
 mod volumes;
 pub(super) mod zones;
 
@@ -22,7 +23,7 @@ use pontoon_diagnosis::workload;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{
     CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINTS, INGRESSES, NETWORKS, NODES,
-    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES, STACKS,
 };
 
 use super::outdated::Outdated;
@@ -41,6 +42,7 @@ pub(super) fn rows(context: &Context, list: List, key: &Key, entry: &CachedObjec
         List::Volumes => volumes::row(context, key, entry).map(Rows::one),
         List::Networks => networks::row(context, key, entry).map(Rows::one),
         List::Configs => configs::row(context, key, entry).map(Rows::one),
+        List::Stacks => stacks::rows(context, key, entry),
         _ => None,
     }
 }
@@ -63,6 +65,7 @@ pub(super) fn mark_dependents(
         (NETWORKS, List::Networks),
         (CONFIG_MAPS, List::Configs),
         (SECRETS, List::Configs),
+        (STACKS, List::Stacks),
     ];
     if let Some((_, list)) = own.into_iter().find(|(resource, _)| key.is(resource)) {
         outdated.mark(list, [key.clone()]);
@@ -88,8 +91,6 @@ pub(super) fn mark_dependents(
         let states = change.states().filter_map(|state| state.get::<PersistentVolume>());
         outdated.mark(List::Volumes, states.filter_map(|volume| volumes::claim_of(volume)));
         outdated.mark(List::Pods, volumes::pods_with_named(cache, change));
-    } else if key.is(pontoon_model::resource::STACKS) {
-        outdated.mark(List::Apps, apps::of_changed_stack(change, cache));
     } else if key.is(NODES) {
         let [old, new] = [&change.old, &change.new]
             .map(|node| node.as_ref()?.get::<Node>().map(|node| node.is_recorded_down()));

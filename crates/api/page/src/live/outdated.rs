@@ -10,7 +10,7 @@ use super::row::List;
 pub(super) type Task = (List, Key);
 
 /// The lists are done in this order, so that few rows are computed twice.
-const ORDER: [List; 8] = [
+const ORDER: [List; 9] = [
     List::Pods,
     List::Apps,
     List::Services,
@@ -19,6 +19,7 @@ const ORDER: [List; 8] = [
     List::Volumes,
     List::Networks,
     List::Configs,
+    List::Stacks,
 ];
 
 /// The objects whose rows are outdated, by list.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pontoon_cache::Key;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::words::{cut, text};
-use pontoon_model::resource::NODES;
+use pontoon_model::resource::{NODES, STACKS};
 use pontoon_model::status::Status;
 use serde::Deserialize;
 
@@ -33,6 +33,9 @@ pub(super) struct Query {
     pub offset: usize,
     pub limit: Option<usize>,
     pub of: Option<Subject>,
+    /// Whether a plain list has the objects that the cluster has made for its own use.
+    #[serde(default)]
+    pub internal: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -120,7 +123,22 @@ impl Subject {
             Fields::Fit(_) => true,
             _ => false,
         };
-        belongs || self.is_of(row)
+        belongs || self.is_of(row) || (self.kind == STACKS.kind && self.has_in_stack(row))
+    }
+
+    /// Docker names the parts of a stack `STACK_PART`.
+    fn has_in_stack(&self, row: &Row) -> bool {
+        let is_part = |title: &Option<String>| {
+            text(title).strip_prefix(&self.name).is_some_and(|rest| rest.starts_with('_'))
+        };
+        row.namespace == self.namespace
+            && match &row.fields {
+                Fields::App(app) => {
+                    app.swarm.as_ref().is_some_and(|it| text(&it.stack) == self.name)
+                }
+                Fields::Host(host) => host.apps.iter().any(|app| is_part(&app.1)),
+                _ => is_part(&row.title),
+            }
     }
 
     /// Whether a row is its own.

@@ -59,6 +59,8 @@ pub(super) struct Relations {
     pub autoscalers: MultiMap<Key, Autoscale>,
     /// Apps by the namespace, name and value of their pods' labels.
     pub labelled: MultiMap<(String, String, String), Key>,
+    /// The ids of the apps of each stack.
+    pub apps_of_stack: MultiMap<Key, Arc<str>>,
     pub apps_of_claim: MultiMap<Key, Key>,
     pub pods_of_network: MultiMap<Key, Arc<str>>,
     pub node_loads: HashMap<String, Load>,
@@ -72,6 +74,9 @@ impl Relations {
         match &row.fields {
             Fields::Pod(pod) => self.count_pod(&row.id, pod, count),
             Fields::App(app) => {
+                if let Some(stack) = app.stack(key) {
+                    self.apps_of_stack.count(&stack, Arc::clone(&row.id), count);
+                }
                 for (name, value) in &app.labels {
                     let label = (row.namespace.clone(), name.clone(), value.clone());
                     self.labelled.count(&label, key.clone(), count);

@@ -24,6 +24,7 @@ pub(super) enum List {
     Pods,
     Networks,
     Configs,
+    Stacks,
     Changes,
     Problems,
     Search,
@@ -47,6 +48,12 @@ pub(super) struct Row {
     /// That of the first finding.
     pub state: State,
     pub status: String,
+    /// A few words for the first finding, if that is a problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<&'static str>,
+    /// Whether the cluster has made the object for its own use.
+    #[serde(skip)]
+    pub is_internal: bool,
     /// A user gets the first that their permissions allow.
     #[serde(flatten, serialize_with = "first")]
     pub findings: Vec<Finding>,
@@ -96,6 +103,8 @@ impl Row {
             title: None,
             state: State::Fine,
             status: cut(status),
+            verdict: None,
+            is_internal: false,
             findings: Vec::new(),
             created: None,
             fields,
@@ -116,6 +125,10 @@ impl Row {
         Self { title, ..self }
     }
 
+    pub(super) fn internal_if(self, is_internal: bool) -> Self {
+        Self { is_internal, ..self }
+    }
+
     pub(super) fn created(self, meta: &Meta) -> Self {
         Self { created: meta.creation_timestamp.map(jiff::Timestamp::as_second), ..self }
     }
@@ -124,10 +137,12 @@ impl Row {
     pub(super) fn finish(mut self, mut findings: Vec<Finding>) -> Arc<Self> {
         findings.sort_by_key(|finding| finding.state);
         self.state = findings.first().map_or(State::Fine, |finding| finding.state);
+        self.verdict =
+            findings.first().filter(|it| it.is_problem).and_then(|it| it.cause.verdict());
         let uses = findings.iter().fold(self.fields.uses(), |all, finding| all | finding.needs);
         let cause = findings.first().map(|finding| finding.cause.sentence()).unwrap_or_default();
         let mut texts = vec![text(&self.title), &*self.kind, self.status.as_str(), cause.as_str()];
-        texts.extend(self.fields.texts());
+        texts.extend(self.fields.texts().into_iter().chain(self.verdict));
         let text = format!("{}/{} {}", self.namespace, self.name, texts.join(" ")).to_lowercase();
         (self.uses, self.text, self.findings) = (uses, text.into(), findings);
         self.cause = cause.into();

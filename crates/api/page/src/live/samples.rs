@@ -176,10 +176,12 @@ impl Sampler {
             let mut by_claim: BTreeMap<(String, String), Vec<CopyFields>> = BTreeMap::new();
             for copy in copies {
                 let known = by_claim.entry((copy.namespace, copy.claim)).or_default();
-                known.extend(
-                    (known.len() < ITEMS_MAX)
-                        .then_some(CopyFields { node: copy.node, at: copy.at }),
-                );
+                known.extend((known.len() < ITEMS_MAX).then_some(CopyFields {
+                    name: copy.name,
+                    former: copy.is_former,
+                    node: copy.node,
+                    at: copy.at,
+                }));
             }
             let copies: Copies =
                 by_claim.into_iter().map(|(claim, all)| (claim, all.into())).collect();

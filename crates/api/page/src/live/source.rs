@@ -53,6 +53,9 @@ pub struct CopyOfVolume {
     pub namespace: String,
     pub claim: String,
     pub node: String,
+    pub name: String,
+    /// Whether it is the data that a restore or a move has replaced.
+    pub is_former: bool,
     /// The time of its data, in seconds since 1970.
     pub at: i64,
 }

@@ -80,7 +80,7 @@ impl Tables {
             rows.insert(Arc::clone(&row.id), Arc::clone(row));
         }
         self.versions[list as usize] += 1;
-        if list < List::Pods || list == List::Configs {
+        if list < List::Pods || matches!(list, List::Configs | List::Stacks) {
             let may_be_problem = |row: &&Arc<Row>| row.findings.iter().any(|one| one.is_problem);
             let problems = Vec::from_iter(new.iter().filter(may_be_problem).cloned());
             self.replace(List::Problems, prefix, &problems);

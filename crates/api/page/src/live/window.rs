@@ -11,7 +11,7 @@ use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::{
     CONFIG_MAPS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NETWORKS, NODES,
     PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, Resource, SECRETS,
-    SERVICES, STATEFUL_SETS,
+    SERVICES, STACKS, STATEFUL_SETS,
 };
 
 use super::fields::Fields;
@@ -46,9 +46,9 @@ type Seen<'s> = Cow<'s, Arc<Row>>;
 
 /// The kept lists that the rows of a list come from.
 pub(super) fn sources(list: &List) -> &[List] {
-    use List::{Apps, Configs, Hosts, Networks, Nodes, Pods, Services, Volumes};
+    use List::{Apps, Configs, Hosts, Networks, Nodes, Pods, Services, Stacks, Volumes};
     match list {
-        List::Search => &[Apps, Nodes, Hosts, Services, Volumes, Pods, Networks, Configs],
+        List::Search => &[Apps, Nodes, Hosts, Services, Volumes, Pods, Networks, Configs, Stacks],
         List::Zones => &[Nodes],
         List::Fit | List::Kinds | List::Custom => &[],
         kept => std::slice::from_ref(kept),
@@ -75,6 +75,7 @@ pub(super) fn check_permissions(query: &Query, access: &Access) -> Result<(), St
         List::Pods => &[PODS],
         List::Networks => &[NETWORKS],
         List::Configs => &[CONFIG_MAPS, SECRETS],
+        List::Stacks => &[STACKS],
         List::Changes | List::Problems | List::Search | List::Kinds | List::Custom => return Ok(()),
     };
     let check = |resources: &[&Resource], namespace: Option<&str>| {
@@ -155,6 +156,8 @@ fn matching<'s>(
     let kept =
         lists.iter().flat_map(|list| prefixes.iter().flat_map(move |one| tables.rows(*list, one)));
     let is_search = query.list == List::Search;
+    let hides_internal =
+        !query.internal && query.list != List::Problems && words.is_empty() && query.of.is_none();
     let mut last = ("", scene.access.everywhere);
     let visible = kept.chain(computed).filter_map(|row| {
         if !scene.access.by_namespace.is_empty() && last.0 != row.namespace {
@@ -167,6 +170,7 @@ fn matching<'s>(
             |word: &String| row.text.contains(word.as_str()) || (is_search && is_called(row, word));
         (query.list != List::Problems || row.is_problem())
             && query.of.as_ref().is_none_or(|of| of.has(row))
+            && !(row.is_internal && hides_internal)
             && words.iter().all(has)
             && !(is_search && is_also_app(row))
     };

@@ -44,12 +44,18 @@ impl ClusterMember {
         }
     }
 
-    /// On a manager, serves stacks, builds and the registry until this member stops. Does nothing
-    /// from the second time on.
-    pub(crate) fn serve_deployments(&self, server: &DockerServer, images: Arc<dyn ImageNode>) {
+    /// On a manager, serves stacks, builds, the registry and the shared part of the admin API until
+    /// this member stops. Does nothing from the second time on.
+    pub(crate) fn serve_deployments(
+        &self,
+        server: &DockerServer,
+        images: Arc<dyn ImageNode>,
+        daemon: Arc<dyn pontoon_admin::Daemon>,
+    ) {
         let (context, is_first) = (self.context(), self.inner.docker.get().is_none());
         let Some(manager) = context.manager.clone().filter(|_| is_first) else { return };
 
+        self.spawn_until_stop(pontoon_admin::share(daemon, &*manager.kube));
         self.spawn_until_stop(pontoon_registry::run(
             manager.clone(),
             Arc::clone(&images),

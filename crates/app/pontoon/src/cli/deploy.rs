@@ -1,8 +1,10 @@
-//! Options of `deploy`, `rollback` and `stack`.
+//! Options of `deploy`, `rollback`, `stack` and `template`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use pontoon_model::ingress_label::port_number;
+use pontoon_model::stack::DomainTarget;
 
 use super::values::{host_name, number, replicas, time_to_live};
 
@@ -28,6 +30,9 @@ pub(crate) struct DeployOptions {
     /// Name of the stack [default: that in the Compose file, or of the directory or repository]
     #[arg(long, short = 'p', visible_alias = "project-name", value_name = "NAME")]
     pub name: Option<String>,
+    /// Deploy a template of `pontoon template ls` in place of a directory; --host fills in its site
+    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy"])]
+    pub template: Option<String>,
     /// Compose file, relative to DIR; repeatable [default: compose.yaml]
     #[arg(long, short, value_name = "FILE")]
     pub file: Vec<PathBuf>,
@@ -187,6 +192,23 @@ pub(crate) enum StackCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
+    /// Serve a service at a host name, with HTTPS; later deployments keep the domain
+    #[command(
+        after_help = "Examples:\n  pontoon stack domain shop shop.example.com web:8000\n  pontoon stack domain shop shop.example.com --remove"
+    )]
+    Domain {
+        /// The stack
+        stack: String,
+        /// The host name
+        #[arg(value_parser = host_name)]
+        host: String,
+        /// A service of the Compose file, and the port of its containers
+        #[arg(value_name = "SERVICE:PORT", required_unless_present = "remove", value_parser = domain_target)]
+        target: Option<DomainTarget>,
+        /// Remove the domain
+        #[arg(long, conflicts_with = "target")]
+        remove: bool,
+    },
     /// Deploy a stack again; one that follows a branch builds the newest commit first
     #[command(after_help = "Examples:\n  pontoon stack redeploy shop")]
     Redeploy {
@@ -204,5 +226,52 @@ pub(crate) enum StackCommand {
     Rm {
         /// The stack
         stack: String,
+    },
+}
+
+fn domain_target(text: &str) -> Result<DomainTarget, String> {
+    let parts = text.rsplit_once(':').filter(|(service, _)| !service.is_empty());
+    let target = parts.and_then(|(service, port)| {
+        Some(DomainTarget { service: service.to_owned(), port: port_number(port)? })
+    });
+    target.ok_or_else(|| format!("{text:?} is not SERVICE:PORT, such as web:8000"))
+}
+
+#[derive(Args)]
+pub(crate) struct TemplateOptions {
+    #[command(subcommand)]
+    pub command: TemplateCommand,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum TemplateCommand {
+    /// List the templates
+    #[command(visible_alias = "list", after_help = "Examples:\n  pontoon template ls")]
+    Ls,
+    /// Print a template's Compose file
+    #[command(after_help = "Examples:\n  pontoon template show postgres > compose.yaml")]
+    Show {
+        /// The template
+        name: String,
+    },
+    /// Copy the files NAME.yaml of a directory or repository into the cluster; again to update them
+    #[command(
+        after_help = "Examples:\n  pontoon template add ./templates\n  pontoon template add https://git.example.com/me/templates.git"
+    )]
+    Add {
+        /// A directory, or a repository that needs no login
+        #[arg(value_name = "DIR|URL")]
+        source: String,
+        /// Name of the source [default: that of the directory or repository]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Remove the templates of a source; their stacks stay
+    #[command(after_help = "Examples:\n  pontoon template rm templates")]
+    Rm {
+        /// The source, as `template ls` names it
+        source: String,
     },
 }

@@ -23,6 +23,9 @@ pub(crate) struct UiOptions {
     /// most]
     #[arg(long = "for", value_name = "TIME", value_parser = values::time_to_live)]
     pub lifetime: Option<u32>,
+    /// How long the link waits for its use, up to 7d, as for an invitation [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = values::time_to_live)]
+    pub valid: Option<u32>,
     /// Where the link leads: a manager's name, or another address of its port, such as a tunnel's
     /// [default: the published host, or this manager]
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
@@ -38,7 +41,8 @@ pub(crate) struct UiOptions {
     pub sign_out_all: bool,
 }
 
-const LINK_OPTIONS: [&str; 6] = ["user", "group", "read_only", "lifetime", "server", "host"];
+const LINK_OPTIONS: [&str; 7] =
+    ["user", "group", "read_only", "lifetime", "valid", "server", "host"];
 
 /// The page's port on a manager.
 #[derive(Args, Clone)]

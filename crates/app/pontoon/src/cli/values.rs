@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use jiff::{SignedDuration, Timestamp};
 use pontoon_config::{HIGHEST_MAX_PODS, HIGHEST_POD_PIDS_LIMIT, longest_prefix, parse_range};
 use pontoon_model::validate::name::dns_subdomain;
 
@@ -77,6 +78,16 @@ pub(super) fn time_to_live(text: &str) -> Result<u32, String> {
     let seconds = if text == "0" { Some(0) } else { with_unit };
     seconds.filter(|seconds| *seconds <= 3650 * 86_400).ok_or_else(|| {
         format!("{text:?} is not a duration up to 3650d, such as 30m, 24h or 7d, or 0")
+    })
+}
+
+/// A time: so long ago, a day in UTC, or one with its offset.
+pub(super) fn past(text: &str) -> Result<Timestamp, String> {
+    let ago =
+        time_to_live(text).ok().map(|it| Timestamp::now() - SignedDuration::from_secs(it.into()));
+    let time = ago.or(text.parse().ok()).or(format!("{text}T00:00Z").parse().ok());
+    time.ok_or_else(|| {
+        format!("{text:?} is not a time such as 30m, 2d, 2026-01-31 or 2026-01-31T12:00Z")
     })
 }
 

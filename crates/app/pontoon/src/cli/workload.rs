@@ -1,8 +1,10 @@
 //! Options of `run`, `service`, `ps`, `logs` and `exec`.
 
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 
-use super::values::{host_name, label, number, ports, published_ports, replicas, seconds};
+use super::ClusterChoice;
+use super::values::{host_name, label, number, past, ports, published_ports, replicas, seconds};
 
 /// The image of the demo application, which every node has.
 pub(crate) const DEMO_IMAGE: &str = "pontoon.local/hello";
@@ -117,8 +119,10 @@ pub(crate) struct NamespaceOptions {
 
 /// Options of `logs`.
 #[derive(Args)]
+#[command(group = clap::ArgGroup::new("search").multiple(true).conflicts_with_all(["follow", "previous"]))]
 pub(crate) struct Logs {
-    /// A pod, or an application or service for all its pods; also as KIND/NAME
+    /// A pod, or an application or service for all its pods; also as KIND/NAME. A search also
+    /// takes a stack, and NAMESPACE/NAME
     #[arg(value_name = "NAME")]
     pub pod: String,
     /// Namespace
@@ -136,6 +140,21 @@ pub(crate) struct Logs {
     /// The log of the container before its last restart
     #[arg(long, short)]
     pub previous: bool,
+    /// Search all nodes, also for the lines of deleted pods, from this time on: such as 2d, or
+    /// 2026-01-31T12:00Z
+    #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
+    pub since: Option<Timestamp>,
+    /// Search up to this time
+    #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
+    pub until: Option<Timestamp>,
+    /// Search for the lines that have this text
+    #[arg(long, value_name = "TEXT", group = "search", allow_hyphen_values = true)]
+    pub grep: Option<String>,
+    /// Let the letters A to Z of that text match in either case
+    #[arg(long, short, requires = "grep")]
+    pub ignore_case: bool,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
 }
 
 /// Options of `exec`.

@@ -8,7 +8,7 @@ use http::Method;
 use pontoon_builder::{BuildSummary, LocalBuild};
 use pontoon_compose::{LocalFiles, ProjectOptions};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
+use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec};
 use pontoon_stacks::{
     KEY_CA, KEY_PASSWORD, KEY_USERNAME, KEY_WEBHOOK, Source, SourceBuilder, SourceTree,
 };
@@ -34,9 +34,10 @@ pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Resu
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
     let client = StackClient { cluster, name: &name };
 
-    let stack = match &options.repository.git {
-        Some(url) => follow(client, &options, url).await?,
-        None => send(client, &options).await?,
+    let stack = match (&options.repository.git, &options.template) {
+        (Some(url), _) => follow(client, &options, url).await?,
+        (None, Some(template)) => super::template::deploy(client, &options, template).await?,
+        (None, None) => send(client, &options).await?,
     };
     if options.detach {
         let text = format!("{name} is being deployed; see `pontoon stack history {name}`");
@@ -70,7 +71,7 @@ fn project_of(options: &DeployOptions) -> anyhow::Result<ProjectOptions> {
 }
 
 fn name(options: &DeployOptions) -> anyhow::Result<String> {
-    Ok(match (&options.name, &options.repository.git) {
+    Ok(match (options.name.as_ref().or(options.template.as_ref()), &options.repository.git) {
         (Some(name), _) => name.clone(),
         (None, None) => pontoon_compose::kept_name(&project_of(options)?, &LocalFiles)?,
         (None, Some(url)) => {
@@ -130,9 +131,8 @@ async fn send(client: StackClient<'_>, options: &DeployOptions) -> anyhow::Resul
     let replace = |stack: &mut Stack| {
         let spec = &mut stack.spec;
         // Others may have changed them during the build.
-        let mut variables = std::mem::take(&mut spec.version.variables);
-        variables.extend(options.env.clone());
-        spec.version = StackVersion { variables, ..version.clone() };
+        spec.version = version.inheriting(&spec.version);
+        spec.version.variables.extend(options.env.clone());
         (spec.request, spec.rollback_to) = (request.clone(), None);
         spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
         Ok(())

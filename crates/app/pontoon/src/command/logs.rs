@@ -1,6 +1,7 @@
 //! `pontoon logs` for an application: the logs of all its pods, with a prefix for each.
 
 mod application;
+mod search;
 mod stream;
 
 use std::cmp::Reverse;
@@ -16,7 +17,7 @@ use pontoon_backoff::{Backoff, Schedule};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::cli::{Logs, OutputFormat};
+use crate::cli::{Global, Logs, OutputFormat};
 use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, Stdout};
 pub(super) use application::Application;
@@ -29,6 +30,18 @@ const STREAMS_MAX: usize = 100;
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses before a log that has failed repeatedly is read again.
 const BACKOFF: Schedule = Schedule::new(LIST_INTERVAL, Duration::from_secs(16));
+
+/// `pontoon logs`.
+pub(super) async fn run(global: &Global, options: &Logs) -> anyhow::Result<()> {
+    let client = match options.cluster.kubeconfig.is_some() || options.cluster.context.is_some() {
+        true => DaemonClient::choose(global, &options.cluster).await?,
+        false => DaemonClient::new(&global.run_dir),
+    };
+    match options.since.is_some() || options.until.is_some() || options.grep.is_some() {
+        true => search::print(&client, global.output, options).await,
+        false => super::kube::logs(&client, global.output, options).await,
+    }
+}
 
 /// Prints the logs of an application.
 ///

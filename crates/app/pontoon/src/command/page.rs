@@ -42,16 +42,20 @@ pub(super) async fn run(
             "published the page: point {host} at the nodes; `pontoon ingress ls` shows its certificate"
         ));
     }
-    let body = json!({
+    let mut body = json!({
         "user": options.user, "groups": options.group, "readOnly": options.read_only,
         "lifetime": options.lifetime, "server": options.server,
     });
+    options.valid.iter().for_each(|seconds| body["valid"] = json!(seconds));
     let link = client.post(LINKS, &body).await?;
     // Only the link goes to standard output, for `xdg-open "$(pontoon ui)"`.
     output::print_result(output, &link, &text(&link["url"]))?;
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
         let user = text(&link["user"]);
-        output::note(&format!("The link signs in as {user}, once, within five minutes."));
+        let end = options.valid.map_or("within five minutes".to_owned(), |_| {
+            format!("until {}", text(&link["expires"]))
+        });
+        output::note(&format!("The link signs in as {user}, once, {end}."));
         if link["host"].is_null() {
             output::note(
                 "Browsers warn of a manager's own certificate; `pontoon ui --host NAME` gets a real one.",

@@ -47,6 +47,18 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
             };
             deploy_change(of(stack), output, unset).await
         }
+        StackCommand::Domain { stack, host, target, .. } => {
+            let set = |spec: &mut StackSpec| {
+                let before = spec.version.domains.remove(host);
+                ensure!(
+                    before.is_some() || target.is_some(),
+                    "domain {host} not found; see `pontoon stack show {stack}`"
+                );
+                spec.version.domains.extend(target.clone().map(|target| (host.clone(), target)));
+                Ok(())
+            };
+            deploy_change(of(stack), output, set).await
+        }
         StackCommand::Redeploy { stack } => redeploy(of(stack), output).await,
         StackCommand::Unfollow { stack } => {
             let unfollow = |spec: &mut StackSpec| {

@@ -88,6 +88,14 @@ impl Typed for Stack {
                 errors.invalid(&version.child("app").child("hosts"), host, "must be a DNS name");
             }
         }
+        for (host, target) in &spec.version.domains {
+            let at = version.child("domains");
+            if ingress_label::host_name(host).as_ref() != Some(host) {
+                errors.invalid(&at, host, "must be a DNS name in lower case");
+            } else if target.service.is_empty() || target.port == 0 {
+                errors.invalid(&at, host, "must lead to a service and a port");
+            }
+        }
         let timeout = spec.timeout_seconds.filter(|s| !(1..=TIMEOUT_SECONDS_MAX).contains(s));
         if let Some(seconds) = timeout {
             let why = format!("must be between 1 and {TIMEOUT_SECONDS_MAX}, inclusive");

@@ -155,6 +155,7 @@ impl Agent {
         let mut directories = [ended_tasks::DIRECTORY, pontoon_devices::DIRECTORY]
             .map(|name| data_dir.join(name))
             .to_vec();
+        directories.push(self.log_archive().path().to_owned());
         if are_all_pods_gone {
             let mount_points = data_dir.join(mount_points::DIRECTORY);
             directories.extend([data_dir.join("pods"), run_dir.join("pods"), mount_points]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_cache::{CachedObject, Key};
 use pontoon_diagnosis::Finding;
 use pontoon_diagnosis::app::{self, AppCase, AppFindings, AutoscalerFailure};
 use pontoon_diagnosis::words::{cut, text};
@@ -15,7 +15,6 @@ use pontoon_model::names::{
     ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
 };
 use pontoon_model::resource::JOBS;
-use pontoon_model::stack::Stack;
 
 use super::changes;
 use super::context::{Context, Rows, printed};
@@ -36,25 +35,6 @@ pub(in crate::live) fn autoscaled(autoscaler: &CachedObject) -> Option<(Key, Aut
     Some((app, Autoscale { min, max, autoscaler: Key::of(&autoscaler.object), failure }))
 }
 
-/// The apps of a stack, if its findings have changed.
-pub(super) fn of_changed_stack(change: &CacheChange, cache: &Cache) -> Vec<Key> {
-    let findings = |state: &Option<Arc<CachedObject>>| {
-        state
-            .as_ref()
-            .and_then(|state| state.get::<Stack>())
-            .map(|stack| pontoon_diagnosis::stack::findings(stack))
-    };
-    if findings(&change.old) == findings(&change.new) {
-        return Vec::new();
-    }
-    let all = workload::KINDS
-        .into_iter()
-        .flat_map(|kind| cache.entries(kind, Some(change.key.namespace())));
-    let own =
-        all.filter(|(_, app)| app.meta().labels.get(LABEL_DOCKER_STACK) == Some(&change.key.name));
-    own.map(|(key, _)| key.clone()).collect()
-}
-
 fn of_autoscaler(context: &Context, app: &AppFields) -> Option<Finding> {
     let Autoscale { autoscaler, failure, .. } = app.autoscale.as_ref()?;
     failure.as_ref()?.finding(autoscaler, app.ready, &context.clock)
@@ -73,9 +53,6 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     fields.autoscale = relations.autoscalers.get(key).next().cloned();
     fields.volume_nodes = items(relations.volume_nodes.get(key));
     findings.extend(of_autoscaler(context, &fields));
-    let stack = entry.meta().labels.get(LABEL_DOCKER_STACK);
-    let stack = stack.and_then(|name| context.cache.get::<Stack>(Some(key.namespace()), name));
-    findings.extend(stack.into_iter().flat_map(|stack| pontoon_diagnosis::stack::findings(stack)));
     let title = fields.title().cloned();
     let row = Row::new(List::Apps, key, &status, Fields::App(Box::new(fields))).titled(title);
     let row = row.created(entry.meta()).finish(findings);

@@ -19,6 +19,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{DAEMON_SETS, EVENTS, NODES, PODS};
+use pontoon_model::stack::{DeploymentPhase, Stack};
 use serde::Deserialize;
 
 use super::context::Context;
@@ -94,6 +95,19 @@ pub(super) fn of_node(
         _ => {}
     }
     rows.into_iter().flatten().collect()
+}
+
+/// How a stack's newest deployment has ended.
+pub(super) fn of_stack(context: &Context, key: &Key, stack: &Stack) -> Option<Arc<Row>> {
+    let (number, time) = (stack.status.latest, stack.status.since?.as_second());
+    let end = match stack.status.phase? {
+        DeploymentPhase::Succeeded => "succeeded",
+        DeploymentPhase::RolledBack => "failed, and was rolled back",
+        DeploymentPhase::Failed => "failed",
+        _ => return None,
+    };
+    let status = format!("deployment {number} {end}");
+    Some(change(context, key, &format!("o{number}"), &status, at(time))?.finish(Vec::new()))
 }
 
 /// That a pod replaces one of a lost node.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pontoon_cache::{CachedObject, Key};
 use pontoon_diagnosis::words::cut;
+use pontoon_model::names::{CONFIG_MAP_ROOT_CA, NAMESPACE_SYSTEM};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -43,5 +44,8 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
 
     let fields = Fields::Config { keys, kind, backups: None };
     let row = Row::new(List::Configs, key, &status, fields).titled(docker_title(entry.meta()));
-    Some(row.created(entry.meta()).finish(Vec::new()))
+    let is_own = key.namespace() == NAMESPACE_SYSTEM && key.name.starts_with("pontoon-");
+    let is_internal =
+        is_own || key.name == CONFIG_MAP_ROOT_CA || key.name.starts_with("pontoon-tls-");
+    Some(row.internal_if(is_internal).created(entry.meta()).finish(Vec::new()))
 }

@@ -1,6 +1,6 @@
 //! The list `hosts`: a row for each host of an Ingress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::Ingress;
@@ -12,7 +12,7 @@ use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::SERVICES;
 
 use super::context::{Context, Rows};
-use crate::live::fields::{Certificate, Fields, HostFields, Ref};
+use crate::live::fields::{Certificate, Fields, HostFields};
 use crate::live::row::{List, Row, id_of};
 use crate::live::words::{ITEMS_MAX, items};
 
@@ -45,14 +45,14 @@ fn fields(context: &Context, key: &Key, summary: &HostSummary) -> HostFields {
     let routes = summary.routes.iter();
     let backends =
         BTreeSet::from_iter(routes.clone().map(|route| (&route.backend, route.endpoints)));
-    let mut apps = BTreeSet::new();
+    let mut apps = BTreeMap::new();
     for (backend, _) in &backends {
         let name = backend.split(':').next().unwrap_or_default();
         let service = id_of(&Key::new(SERVICES, key.namespace.as_deref(), name));
         if let Some(Fields::Service(service)) =
             context.tables.row(List::Services, &service).map(|row| &row.fields)
         {
-            apps.extend(service.apps.iter().map(|app| &app.0));
+            apps.extend(service.apps.iter().map(|app| (&app.0, app)));
         }
     }
     HostFields {
@@ -63,7 +63,7 @@ fn fields(context: &Context, key: &Key, summary: &HostSummary) -> HostFields {
             issuer: cut(if certificate.self_signed { "self-signed" } else { &certificate.issuer }),
             expires: certificate.not_after.as_second(),
         }),
-        apps: apps.into_iter().take(ITEMS_MAX).map(Ref::untitled).collect(),
+        apps: apps.into_values().take(ITEMS_MAX).cloned().collect(),
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
         selector,
     };
     let row = Row::new(List::Services, key, kind, Fields::Service(Box::new(fields)));
+    // A label or an annotation of a workload has asked for a site.
+    let row = row.internal_if(entry.meta().controller().is_some() && key.name.contains("-ingress"));
     Some(row.titled(docker_title(entry.meta())).created(entry.meta()).finish(findings))
 }
 

@@ -16,7 +16,7 @@ use super::{Client, Cluster, everything, tab};
 use crate::endpoint::Action;
 use crate::live::row::List;
 
-const KEPT: [List; 10] = [
+const KEPT: [List; 11] = [
     List::Apps,
     List::Nodes,
     List::Hosts,
@@ -25,6 +25,7 @@ const KEPT: [List; 10] = [
     List::Pods,
     List::Networks,
     List::Configs,
+    List::Stacks,
     List::Changes,
     List::Problems,
 ];

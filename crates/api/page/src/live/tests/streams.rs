@@ -57,7 +57,15 @@ impl Source for Fixed {
 
     fn copies(&self) -> BoxFuture<'_, Vec<CopyOfVolume>> {
         let [namespace, claim, node] = ["shop", "data", "b"].map(str::to_owned);
-        ready(vec![CopyOfVolume { namespace, claim, node, at: 5 }]).boxed()
+        ready(vec![CopyOfVolume {
+            namespace,
+            claim,
+            node,
+            name: "c".to_owned(),
+            is_former: false,
+            at: 5,
+        }])
+        .boxed()
     }
 }
 

@@ -10,7 +10,7 @@ use crate::cli::Logs;
 use crate::client::{DaemonClient, is_not_found};
 
 /// A CronJob counts if it is a service of Swarm: nothing else selects its pods.
-const KINDS: [&Resource; 5] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS, CRON_JOBS];
+pub(super) const KINDS: [&Resource; 5] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS, CRON_JOBS];
 
 /// A workload.
 pub(in crate::command) struct Application {

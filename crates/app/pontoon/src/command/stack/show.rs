@@ -67,6 +67,8 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
     let (summary, version) = (summary(&stack), &stack.spec.version);
     let files = version.files.keys().chain(version.binary_files.keys());
     let images = version.builds.values().map(|built| &built.image);
+    let domains =
+        version.domains.iter().map(|(host, to)| format!("{host} → {}:{}", to.service, to.port));
     let number =
         |number: u32| if number == 0 { String::new() } else { format!("deployment {number}") };
     let fields = [
@@ -83,6 +85,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Files", joined(&json!(Vec::from_iter(files)))),
         ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
         ("Variables", joined(&json!(Vec::from_iter(version.variables.keys())))),
+        ("Domains", Vec::from_iter(domains).join(", ")),
         ("Problem", joined(&summary["problems"])),
     ];
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {

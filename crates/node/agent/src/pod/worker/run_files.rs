@@ -85,6 +85,7 @@ impl RunFiles {
 
         let is_first = containers(pod).first().is_some_and(|first| first.name == name);
         for (run, files) in runs {
+            self.shared.archive_run(pod, name, &files);
             if !is_first || !is_task(pod) {
                 files.iter().try_for_each(fs::remove_file)?;
                 continue;
@@ -100,8 +101,9 @@ impl RunFiles {
         Ok(())
     }
 
-    /// Keeps the logs of the last tasks of a pod that is removed.
+    /// Keeps the logs of a pod that is removed: in the archive, and as those of its last tasks.
     pub(super) fn keep_last_logs(&self, pod: &Pod) {
+        self.shared.archive_logs(pod);
         if let Some(container) = containers(pod).first().filter(|_| is_task(pod)) {
             // A pod that never ran has no logs.
             drop(self.retire_logs(pod, &container.name, u32::MAX));

@@ -388,6 +388,7 @@ impl WorkerFixture {
             Timestamp::UNIX_EPOCH + elapsed
         };
         let shared = Arc::new(WorkerContext {
+            log_archive: pontoon_logs::LogArchive::new(&dir.path().join("data")),
             config: AgentConfig::new(
                 "n1",
                 address,

@@ -1,0 +1,241 @@
+//! The channels of notifications and their silences, on managers. A channel is a Secret, so the
+//! permissions on Secrets decide.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use pontoon_apiserver::{DeleteOptions, ListOptions};
+use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_http::{Body, UrlQuery};
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::resource::{NAMESPACES, PODS, SECRETS};
+use pontoon_model::status::Status;
+use pontoon_model::validate::name::dns_label;
+use pontoon_notify::channel::{CHANNELS_MAX, Channel, ChannelData, SECRET_PREFIX, StoredChannel};
+use pontoon_notify::records::Records;
+use pontoon_notify::silence::Silence;
+use pontoon_page::sessions::page_url;
+use pontoon_store::Read;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+
+use crate::caller::Caller;
+
+const SILENCE_SECONDS_MAX: u32 = 365 * 86_400;
+const TEXT_BYTES_MAX: usize = 256;
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
+const VIEW_PAUSE: Duration = Duration::from_millis(10);
+/// How many test messages are under way at once.
+static TESTS: Semaphore = Semaphore::const_new(8);
+
+/// Handles a request. `path` has the segments after `channels`, and `node` is this manager.
+pub(crate) async fn serve(
+    caller: Caller<'_>,
+    node: &str,
+    (method, path, query): (&Method, &[&str], &UrlQuery),
+    body: Body,
+) -> Result<Value, RpcError> {
+    let (namespace, name, action) = match path {
+        [] if method == Method::GET => return list(caller).await,
+        [namespace, name, action @ ..] => (*namespace, *name, action),
+        _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    };
+    if let Some(why) = dns_label(name).first() {
+        return Err(RpcError::bad_request(format!("the name of a channel is invalid: {why}")));
+    }
+
+    let own = OneChannel { caller, node, namespace, name };
+    match (method, action) {
+        (&Method::PUT, []) => {
+            let is_tested = query.first("test").is_none_or(|value| value != "false");
+            own.save(read_json(body).await?, is_tested).await?;
+        }
+        (&Method::POST, ["test"]) => own.test_stored().await?,
+        (&Method::DELETE, []) => own.delete().await?,
+        _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    }
+    Ok(json!({"namespace": namespace, "name": name}))
+}
+
+async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
+    let outboxes = Records::new(&caller.manager.store).outboxes(Read::Local).await?;
+    let mut all = StoredChannel::all(&caller.manager.view.read());
+    all.retain(|stored| caller.may("list", SECRETS, &stored.namespace));
+
+    let describe = |StoredChannel { namespace, name, uid, channel }| {
+        let (outbox, valid) =
+            (outboxes.iter().find(|it| it.uid == uid), Result::as_ref(&channel).ok());
+        let mut value = json!({
+            "namespace": namespace, "name": name, "invalid": Result::as_ref(&channel).err(),
+            "type": valid.map(|it: &Channel| it.kind), "target": valid.map(Channel::target),
+            "logs": valid.is_some_and(|it| it.sends_logs),
+            "lastSent": outbox.and_then(|it| it.last_sent), "failure": outbox.and_then(|it| it.failure.as_ref()),
+        });
+        value.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
+        value
+    };
+    Ok(json!({ "channels": Vec::from_iter(all.into_iter().map(describe)) }))
+}
+
+struct OneChannel<'r> {
+    caller: Caller<'r>,
+    node: &'r str,
+    namespace: &'r str,
+    name: &'r str,
+}
+
+impl OneChannel<'_> {
+    fn secret_name(&self) -> String {
+        format!("{SECRET_PREFIX}{}", self.name)
+    }
+
+    fn explain(&self, status: Status) -> RpcError {
+        match status.is_not_found() {
+            true => RpcError::not_found(format!(
+                "channel {:?} not found; see `pontoon notify ls`",
+                self.name
+            )),
+            false => status.into(),
+        }
+    }
+
+    async fn save(&self, data: ChannelData, is_tested: bool) -> Result<(), RpcError> {
+        let Self { caller, namespace, .. } = *self;
+        ["create", "update"]
+            .into_iter()
+            .try_for_each(|verb| caller.require(verb, SECRETS, namespace))?;
+        let channel = Channel::parse(namespace, &data).map_err(RpcError::bad_request)?;
+        if channel.sends_logs {
+            caller.require_logs(namespace)?;
+        }
+
+        let objects = caller.manager.with_quorum()?.objects.as_user(Arc::new(caller.user.clone()));
+        objects.get(NAMESPACES, None, namespace).await?;
+        let mut all: Vec<Secret> =
+            objects.list_as(Some(namespace), &ListOptions::default()).await?;
+        all.retain(|it| {
+            it.metadata.name.as_ref().is_some_and(|name| name.starts_with(SECRET_PREFIX))
+        });
+        let existing = all.iter().find(|it| it.metadata.name == Some(self.secret_name())).cloned();
+        if existing.is_none() && all.len() >= CHANNELS_MAX {
+            return Err(RpcError::conflict(format!(
+                "a namespace has at most {CHANNELS_MAX} channels"
+            )));
+        }
+        if is_tested {
+            self.test(&channel, ", so the channel is not saved").await?;
+        }
+
+        let mut secret = existing.unwrap_or_default();
+        (secret.metadata.namespace, secret.metadata.name) =
+            (Some(namespace.to_owned()), Some(self.secret_name()));
+        secret.data =
+            Some(data.into_iter().map(|(key, value)| (key, ByteString(value.into()))).collect());
+        let written = match secret.metadata.uid {
+            Some(_) => objects.update_as(&secret).await?,
+            None => objects.create_as(&secret).await?,
+        };
+        self.wait_until_listed_as(StoredChannel::of(written)).await;
+        Ok(())
+    }
+
+    /// The list is made from the view, which is a moment behind the store.
+    async fn wait_until_listed_as(&self, wanted: Option<StoredChannel>) {
+        let is_own = |it: &StoredChannel| it.namespace == self.namespace && it.name == self.name;
+        let listed =
+            || StoredChannel::all(&self.caller.manager.view.read()).into_iter().find(is_own);
+        let deadline = Instant::now() + VIEW_TIMEOUT;
+        while listed() != wanted && Instant::now() < deadline {
+            sleep(VIEW_PAUSE).await;
+        }
+    }
+
+    async fn test_stored(&self) -> Result<(), RpcError> {
+        self.caller.require("update", SECRETS, self.namespace)?;
+        let found =
+            self.caller.manager.objects.get_as(Some(self.namespace), &self.secret_name()).await;
+        let stored = StoredChannel::of(found.map_err(|status| self.explain(status))?);
+        let channel = stored.map_or(Err(String::new()), |stored| stored.channel);
+        self.test(
+            &channel.map_err(|why| RpcError::conflict(format!("the channel is invalid: {why}")))?,
+            "",
+        )
+        .await
+    }
+
+    async fn test(&self, channel: &Channel, consequence: &str) -> Result<(), RpcError> {
+        let (manager, _turn) = (self.caller.manager, TESTS.acquire().await);
+        let page = page_url(&manager.store, self.node).await;
+        let sent = pontoon_notify::send_test(&manager.view, channel, page).await;
+        sent.map_err(|why| {
+            RpcError::conflict(format!("the test message has failed{consequence}: {why}"))
+        })
+    }
+
+    async fn delete(&self) -> Result<(), RpcError> {
+        let Self { caller, namespace, .. } = *self;
+        caller.require("delete", SECRETS, namespace)?;
+        let objects = caller.manager.with_quorum()?.objects.as_user(Arc::new(caller.user.clone()));
+        let (name, options) = (self.secret_name(), DeleteOptions::default());
+        objects
+            .delete(SECRETS, Some(namespace), &name, &options)
+            .await
+            .map_err(|it| self.explain(it))?;
+        self.wait_until_listed_as(None).await;
+        Ok(())
+    }
+}
+
+/// The silences of the namespaces whose apps the user sees.
+pub(crate) async fn silences(caller: Caller<'_>) -> Result<Value, RpcError> {
+    let mut all = Records::new(&caller.manager.store).silences(caller.manager.best_read()).await?;
+    all.retain(|it| caller.may("list", PODS, it.namespace.as_deref().unwrap_or_default()));
+    Ok(json!({ "silences": all }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewSilence {
+    namespace: Option<String>,
+    name: Option<String>,
+    /// 0 ends the silence.
+    seconds: u32,
+    comment: Option<String>,
+}
+
+pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value, RpcError> {
+    let [namespace, name, comment] =
+        [new.namespace, new.name, new.comment].map(|it| it.filter(|it| !it.is_empty()));
+    caller.require("update", SECRETS, namespace.as_deref().unwrap_or(NAMESPACE_SYSTEM))?;
+    if new.seconds > SILENCE_SECONDS_MAX {
+        return Err(RpcError::bad_request("a silence lasts 365d at most"));
+    }
+    if [&namespace, &name, &comment].into_iter().flatten().any(|text| text.len() > TEXT_BYTES_MAX) {
+        return Err(RpcError::bad_request(format!(
+            "a name or comment has at most {TEXT_BYTES_MAX} bytes"
+        )));
+    }
+
+    let silence = Silence {
+        until: Timestamp::now() + SignedDuration::from_secs(new.seconds.into()),
+        comment: comment.unwrap_or_default(),
+        user: caller.user.user.clone(),
+        is_of_cluster: caller.may("update", SECRETS, NAMESPACE_SYSTEM),
+        namespace,
+        name,
+    };
+    let had_one =
+        Records::new(&caller.manager.with_quorum()?.store).set_silence(silence.clone()).await?;
+    if new.seconds == 0 && !had_one {
+        return Err(RpcError::not_found(
+            "there is no such silence that you may end; see `pontoon notify ls`",
+        ));
+    }
+    Ok(json!(silence))
+}

@@ -1,0 +1,86 @@
+//! Adds the domains of a kept stack to the sites that its files have.
+
+use std::collections::BTreeMap;
+
+use pontoon_model::ingress_label::{self, LABEL_ROUTES};
+use pontoon_model::stack::DomainTarget;
+use serde_json::json;
+
+use crate::error::{ComposeError, ComposeResult};
+use crate::service::StackService;
+use crate::stack::Stack;
+
+pub(super) fn add(
+    stack: &mut Stack,
+    domains: &BTreeMap<String, DomainTarget>,
+) -> ComposeResult<()> {
+    for (host, DomainTarget { service, port }) in domains {
+        let wrong = |why: &str| {
+            let undo = format!("`pontoon stack domain {} {host} --remove` removes it", stack.name);
+            ComposeError::new(format!(
+                "the domain {host} leads to the service {service}, {why}; {undo}"
+            ))
+        };
+        let has_site = |other: &&StackService| {
+            other.name != *service
+                && other.routes().iter().any(|it| it.host == *host && it.path == "/")
+        };
+        if let Some(other) = stack.services.iter().find(has_site) {
+            return Err(wrong(&format!("but the file gives it to {}", other.name)));
+        }
+
+        // A sidecar has the network of its host.
+        let sidecar = stack.sidecars.iter().find(|sidecar| sidecar.name == *service);
+        let name =
+            sidecar.and_then(|it| it.host.as_ref()).map_or(service, |host| &host.service).clone();
+        let Some(target) = stack.services.iter_mut().find(|one| one.name == name) else {
+            return Err(wrong("which the stack does not have"));
+        };
+
+        let label = &mut target.spec["Labels"][LABEL_ROUTES];
+        let routes = match label.as_str() {
+            Some(earlier) => format!("{earlier},{host}:{port}"),
+            None => format!("{host}:{port}"),
+        };
+        ingress_label::parse(&routes).map_err(|why| wrong(&format!("but {why}")))?;
+        *label = json!(routes);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::StackVersion;
+
+    use super::*;
+
+    fn sites(host: &str, service: &str, port: u16) -> Result<String, String> {
+        let file = "services: {web: {image: a, x-ports: ['a.test:80/https']}, db: {image: b}}";
+        let version = StackVersion {
+            files: [("compose.yaml".to_owned(), file.to_owned())].into(),
+            domains: [(host.to_owned(), DomainTarget { service: service.to_owned(), port })].into(),
+            ..StackVersion::default()
+        };
+        let stack = crate::load_kept("shop", &version).map_err(|error| error.to_string())?;
+        let routes = stack
+            .services
+            .iter()
+            .flat_map(|it| it.routes().into_iter().map(|route| (&it.name, route)));
+        Ok(Vec::from_iter(routes.map(|(name, it)| format!("{}→{name}:{}", it.host, it.port)))
+            .join(" "))
+    }
+
+    #[test]
+    fn a_domain_joins_the_sites_of_the_file() {
+        assert_eq!(sites("b.test", "web", 81).unwrap(), "a.test→web:80 b.test→web:81");
+        assert_eq!(sites("a.test", "web", 80).unwrap(), "a.test→web:80");
+        for (host, service, why) in [
+            ("b.test", "gone", "which the stack does not have"),
+            ("a.test", "db", "but the file gives it to web"),
+            ("a.test", "web", "leads to the ports 80 and 81"),
+        ] {
+            let error = sites(host, service, 81).unwrap_err();
+            assert!(error.contains(why) && error.contains("--remove"), "{error}");
+        }
+    }
+}

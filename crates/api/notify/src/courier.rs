@@ -1,0 +1,178 @@
+//! The leader's task for one channel. It records a message after its delivery, so a leader that
+//! dies in between leaves it to be sent again.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_backoff::Schedule;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_dialect::ManagerContext;
+use pontoon_logs::LogQuery;
+use pontoon_logs::cluster::Found;
+use pontoon_model::pod_state::PodExt;
+use pontoon_store::Read;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::channel::{Channel, ChannelType};
+use crate::incident::{Incident, Incidents};
+use crate::leader;
+use crate::message::{Entry, Message};
+use crate::outbox::{Audience, Failure, Outbox};
+use crate::problem::{Problem, ProblemSource};
+use crate::records::{Records, Versioned};
+use crate::send::{SendError, send};
+
+/// The least time between two messages. Telegram takes 20 a minute for a group.
+const SPACING: Duration = Duration::from_secs(3);
+const BACKOFF: Schedule = Schedule::new(SPACING, Duration::from_secs(300));
+/// How often silences are read again.
+const RECHECK: Duration = Duration::from_secs(5);
+/// How often Alertmanager gets the open alerts again.
+const REFRESH: Duration = Duration::from_secs(60);
+/// How many problems of a message get their logs, how many lines, and how long that may take.
+const LOGS_MAX: usize = 3;
+const LOG_LINES: usize = 10;
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct Courier {
+    pub manager: ManagerContext,
+    pub source: Arc<dyn ProblemSource>,
+    pub incidents: watch::Receiver<Arc<Incidents>>,
+    /// The uid and the name of the channel's Secret.
+    pub uid: String,
+    pub secret: String,
+    pub channel: Channel,
+    pub report: watch::Sender<Option<Failure>>,
+}
+
+impl Courier {
+    /// Never returns.
+    pub(crate) async fn run(mut self) {
+        let (records, mut backoff) = (Records::new(&self.manager.store), leader::BACKOFF.start());
+        loop {
+            let Err(error) = match self.channel.kind {
+                ChannelType::Heartbeat => self.beat(&records).await,
+                _ => self.deliver(&records).await,
+            };
+            tracing::warn!(channel = self.secret, error = error.message, "cannot record a message");
+            sleep(backoff.next_delay()).await;
+        }
+    }
+
+    fn audience(&self) -> Audience<'_> {
+        Audience { namespace: self.channel.namespace.as_deref(), secret: &self.secret }
+    }
+
+    async fn load(&self, records: &Records) -> Result<(Outbox, Versioned<Outbox>), RpcError> {
+        let stored = records.outbox(&self.uid).await?;
+        let outbox = match stored.revision {
+            0 => Outbox::new(&self.uid, &self.incidents.borrow()),
+            _ => stored.value.clone(),
+        };
+        self.report.send_replace(outbox.failure.clone());
+        Ok((outbox, stored))
+    }
+
+    async fn deliver(&mut self, records: &Records) -> Result<Infallible, RpcError> {
+        let (mut outbox, mut stored) = self.load(records).await?;
+        let (mut backoff, mut next_refresh) = (BACKOFF.start(), Instant::now());
+        loop {
+            let (all, now) = (self.incidents.borrow_and_update().clone(), Timestamp::now());
+            let silences = records.silences(Read::Local).await?;
+            let mut batch = outbox.next_batch(&all, self.audience(), &silences, now);
+            let is_alertmanager = self.channel.kind == ChannelType::Alertmanager;
+            if batch.is_empty() && is_alertmanager && Instant::now() >= next_refresh {
+                batch = outbox.firing(&all, self.audience(), &silences, now);
+                next_refresh = Instant::now() + REFRESH;
+            }
+            if batch.is_empty() {
+                records.save_outbox(&outbox, &mut stored).await?;
+                drop(timeout(RECHECK, self.incidents.changed()).await);
+                continue;
+            }
+
+            // A leader that is cut off does not know yet that another has taken over.
+            if records.outbox(&self.uid).await?.revision != stored.revision {
+                return Err(RpcError::conflict("another manager has sent a message"));
+            }
+            let message = self.compose(&batch, &all).await;
+            let result = send(&self.manager.view, &self.channel, &message).await;
+            let pause = match &result {
+                Ok(()) => SPACING,
+                Err(error) => backoff.next_delay().max(error.wait.unwrap_or(SPACING)),
+            };
+            result.iter().for_each(|()| backoff.reset());
+
+            self.note(&mut outbox, &batch, result);
+            records.save_outbox(&outbox, &mut stored).await?;
+            sleep(pause).await;
+        }
+    }
+
+    /// Sends heartbeats while the managers have a quorum. Only a change of the result is stored.
+    async fn beat(&self, records: &Records) -> Result<Infallible, RpcError> {
+        let (mut outbox, mut stored) = self.load(records).await?;
+        let message = Message::test(None, None, Timestamp::now());
+        loop {
+            let next = Instant::now() + self.channel.every;
+            records.head().await?;
+
+            let result = send(&self.manager.view, &self.channel, &message).await;
+            self.note(&mut outbox, &[], result);
+            outbox.last_sent = None;
+            records.save_outbox(&outbox, &mut stored).await?;
+            tokio::time::sleep_until(next).await;
+        }
+    }
+
+    fn note(&self, outbox: &mut Outbox, batch: &[Arc<Incident>], result: Result<(), SendError>) {
+        match result {
+            Ok(()) => outbox.record_delivery(batch, Timestamp::now()),
+            Err(SendError { message, .. }) => {
+                if outbox.failure.is_none() {
+                    tracing::warn!(channel = self.secret, error = message, "cannot send a message");
+                }
+                outbox.record_failure(message, Timestamp::now());
+            }
+        }
+        self.report.send_replace(outbox.failure.clone());
+    }
+
+    async fn compose(&self, batch: &[Arc<Incident>], all: &Incidents) -> Message {
+        let page = self.source.page_url().await;
+        let entry =
+            |incident: &Arc<Incident>| Entry::of(incident, all, self.audience(), page.as_deref());
+        let mut entries = Vec::from_iter(batch.iter().map(entry));
+
+        let open =
+            entries.iter_mut().filter(|entry| entry.incident.is_open() && self.channel.sends_logs);
+        let with_pods =
+            Vec::from_iter(open.filter(|it| it.incident.problem.pod.is_some()).take(LOGS_MAX));
+        for entry in with_pods {
+            entry.log = self.last_lines(&entry.incident.problem).await.unwrap_or_default();
+        }
+        Message::of(entries, &self.uid, page.as_deref())
+    }
+
+    async fn last_lines(&self, problem: &Problem) -> Option<Vec<String>> {
+        let (namespace, name) = (problem.subject.namespace.clone(), problem.pod.clone()?);
+        let pod = self.manager.view.read().get::<Pod>(Some(&namespace), &name).cloned()?;
+        let since = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let query =
+            LogQuery { namespace, name, since, tail: Some(LOG_LINES), ..LogQuery::default() };
+
+        let nodes = vec![pod.node_name()?.to_owned()];
+        let found = pontoon_logs::cluster::search(&self.manager.dialer, nodes, &query);
+        let found: Vec<Found> = timeout(LOG_TIMEOUT, found.collect()).await.ok()?;
+        let line = |found| match found {
+            Found::Line(line) => Some(line.line),
+            Found::Gap { .. } => None,
+        };
+        Some(found.into_iter().filter_map(line).collect())
+    }
+}

@@ -1,0 +1,66 @@
+//! A problem from its beginning to its end, as the store keeps it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::problem::Problem;
+
+pub type Incidents = BTreeMap<u64, Arc<Incident>>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Incident {
+    /// Counts up, and is never used again.
+    pub id: u64,
+    #[serde(flatten)]
+    pub problem: Problem,
+    /// When the leader recorded it.
+    pub opened: Timestamp,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<Outcome>,
+    /// The incident that explains it. A channel that is told of that one is not told of this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<u64>,
+    /// Whether only the time points to the parent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_guessed: bool,
+    /// How often the problem had ended shortly before.
+    pub repeats: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    Resolved,
+    /// The object is gone.
+    Deleted,
+    /// The warning has become a failure, which is a new incident.
+    Worsened,
+}
+
+impl Incident {
+    #[must_use]
+    pub fn began(&self) -> Timestamp {
+        self.problem.since.unwrap_or(self.opened)
+    }
+
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.ended.is_none()
+    }
+
+    /// Its parent, and that one's.
+    pub(crate) fn ancestors<'i>(
+        &self,
+        all: &'i Incidents,
+    ) -> impl Iterator<Item = &'i Self> + use<'i> {
+        let parent =
+            |child: &Self| all.get(&child.parent.filter(|id| *id < child.id)?).map(|it| &**it);
+        std::iter::successors(parent(self), move |child| parent(child))
+    }
+}

@@ -1,0 +1,272 @@
+//! The leader's loop: it records incidents and changes, and runs a courier for each channel.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use jiff::{SignedDuration, Timestamp};
+use pontoon_backoff::Schedule;
+use pontoon_cache::Key;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_diagnosis::cause::Topic;
+use pontoon_diagnosis::words::cut;
+use pontoon_dialect::ManagerContext;
+use pontoon_model::resource::SECRETS;
+use pontoon_model::settings::HISTORY_RETENTION;
+use pontoon_store::Read;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::channel::StoredChannel;
+use crate::courier::Courier;
+use crate::incident::Incidents;
+use crate::outbox::Failure;
+use crate::problem::{Change, Observer, Problem, ProblemSource, Subject};
+use crate::records::{Records, Versioned};
+use crate::retention;
+use crate::tracker::Tracker;
+
+const TICK: Duration = Duration::from_secs(1);
+/// Changes are saved in every fifth tick, and old records are deleted in every 60th.
+const TICKS_PER_SAVE: u64 = 5;
+const TICKS_PER_EXPIRY: u64 = 60;
+pub(crate) const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(30));
+/// The most changes in one save. The others follow, while they are less than an hour old.
+const SAVED_MAX: usize = 50;
+const ENDED_MAX: usize = 2_000;
+/// Even without a history, a channel that is down has this long to hear of an incident.
+const DELIVERY_SECONDS: i64 = 86_400;
+/// A channel that fails for this long is a problem itself.
+const CHANNEL_PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+
+/// Keeps the history and sends the notifications while this manager leads, until the future is
+/// dropped.
+pub fn run(manager: ManagerContext, source: Arc<dyn ProblemSource>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        manager.view.wait_until_synced().await;
+        let mut leadership = manager.store.leadership();
+        while let Ok(term) = leadership.wait_for(|now| now.is_me).await.map(|now| now.term) {
+            tokio::select! {
+                () = lead(&manager, &source) => {}
+                _ = leadership.wait_for(|now| !now.is_me || now.term != term).map(drop) => {}
+            }
+        }
+    })
+}
+
+/// After any failure it starts again from what is stored. Never returns.
+async fn lead(manager: &ManagerContext, source: &Arc<dyn ProblemSource>) {
+    let mut backoff = BACKOFF.start();
+    loop {
+        let Err(error) = async { Leader::load(manager, source).await?.run().await }.await;
+        tracing::warn!(error = error.message, "cannot record the cluster's problems");
+        sleep(backoff.next_delay()).await;
+    }
+}
+
+/// A channel, and its courier unless it is invalid.
+struct Running {
+    stored: StoredChannel,
+    failure: watch::Receiver<Option<Failure>>,
+    _task: Option<AbortOnDropHandle<()>>,
+}
+
+struct Leader<'m> {
+    manager: &'m ManagerContext,
+    source: &'m Arc<dyn ProblemSource>,
+    records: Records,
+    head: Versioned<u64>,
+    tracker: Tracker,
+    /// What is stored. Couriers send nothing else.
+    published: watch::Sender<Arc<Incidents>>,
+    /// By the uids of their Secrets.
+    channels: BTreeMap<String, Running>,
+    /// With whether it reads the nodes' counters.
+    observer: Option<(bool, Box<dyn Observer>)>,
+    /// `None` until the diagnosis is complete.
+    problems: Option<Vec<Problem>>,
+    /// The changes of the last hour, and which of them are stored.
+    changes: Vec<Change>,
+    saved: HashSet<(Timestamp, String, String)>,
+}
+
+fn identity(change: &Change) -> (Timestamp, String, String) {
+    (change.at, change.id.clone(), change.what.clone())
+}
+
+impl<'m> Leader<'m> {
+    async fn load(
+        manager: &'m ManagerContext,
+        source: &'m Arc<dyn ProblemSource>,
+    ) -> Result<Self, RpcError> {
+        let (records, now) = (Records::new(&manager.store), Timestamp::now());
+        let head = records.head().await?;
+        let incidents = records.incidents(Read::Linearizable).await?;
+        let saved = records.changes(now - SignedDuration::from_hours(1), Read::Local).await?;
+
+        Ok(Self {
+            published: watch::Sender::new(Arc::new(incidents.clone())),
+            tracker: Tracker::new(incidents, head.value.max(1), now),
+            saved: saved.iter().map(identity).collect(),
+            channels: BTreeMap::new(),
+            observer: None,
+            problems: None,
+            changes: Vec::new(),
+            manager,
+            source,
+            records,
+            head,
+        })
+    }
+
+    async fn run(mut self) -> Result<std::convert::Infallible, RpcError> {
+        let mut tick = 0_u64;
+        loop {
+            let (now, retention) =
+                (Timestamp::now(), self.manager.view.read().setting(HISTORY_RETENTION));
+            self.follow_channels();
+            self.observe(retention > 0);
+            self.record_incidents(now).await?;
+
+            tick += 1;
+            if tick.is_multiple_of(TICKS_PER_SAVE) && retention > 0 {
+                self.record_changes(now.as_second() - retention).await?;
+            }
+            if tick.is_multiple_of(TICKS_PER_EXPIRY) {
+                self.expire(now.as_second(), retention).await?;
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    fn follow_channels(&mut self) {
+        let all = StoredChannel::all(&self.manager.view.read());
+        let mut before = std::mem::take(&mut self.channels);
+        for stored in all {
+            let same = before.remove(&stored.uid).filter(|running| running.stored == stored);
+            let uid = stored.uid.clone();
+            self.channels.insert(uid, same.unwrap_or_else(|| self.start(stored)));
+        }
+    }
+
+    fn start(&self, stored: StoredChannel) -> Running {
+        let (report, failure) = watch::channel(None);
+        let task = stored.channel.clone().ok().map(|channel| {
+            let courier = Courier {
+                manager: self.manager.clone(),
+                source: Arc::clone(self.source),
+                incidents: self.published.subscribe(),
+                uid: stored.uid.clone(),
+                secret: stored.secret_name(),
+                channel,
+                report,
+            };
+            AbortOnDropHandle::new(tokio::spawn(courier.run().boxed()))
+        });
+        Running { stored, failure, _task: task }
+    }
+
+    /// The diagnosis runs only for a history or a channel.
+    fn observe(&mut self, has_history: bool) {
+        let has_channels = !self.channels.is_empty();
+        if !has_history && !has_channels {
+            (self.observer, self.problems) = (None, Some(Vec::new()));
+            return;
+        }
+
+        if self.observer.as_ref().is_none_or(|(reads_counters, _)| *reads_counters != has_channels)
+        {
+            (self.observer, self.problems) =
+                (Some((has_channels, self.source.observe(has_channels))), None);
+        }
+        if let Some(problems) = self.observer.as_mut().and_then(|(_, observer)| observer.problems())
+        {
+            self.problems = Some(problems);
+        }
+    }
+
+    async fn record_incidents(&mut self, now: Timestamp) -> Result<(), RpcError> {
+        let Some(problems) = &self.problems else { return Ok(()) };
+        let of_channels = Vec::from_iter(self.channels.values().filter_map(|it| it.problem(now)));
+        let exists = |subject: &Subject| {
+            let namespace = Some(subject.namespace.as_str()).filter(|it| !it.is_empty());
+            let key =
+                subject.resource().map(|resource| Key::new(resource, namespace, &subject.name));
+            key.is_some_and(|key| self.manager.view.read().entry(&key).is_some())
+        };
+
+        let changed = self.tracker.step(problems.iter().chain(&of_channels), exists, now);
+        self.save(Vec::from_iter(changed)).await
+    }
+
+    async fn save(&mut self, ids: Vec<u64>) -> Result<(), RpcError> {
+        if !ids.is_empty() {
+            self.head.value = self.tracker.next_id;
+            self.records.save_incidents(&self.tracker.incidents, &ids, &mut self.head).await?;
+            self.published.send_replace(Arc::new(self.tracker.incidents.clone()));
+        }
+        Ok(())
+    }
+
+    async fn record_changes(&mut self, oldest: i64) -> Result<(), RpcError> {
+        if let Some(changes) = self.observer.as_mut().and_then(|(_, observer)| observer.changes()) {
+            let present = HashSet::<_>::from_iter(changes.iter().map(identity));
+            self.saved.retain(|change| present.contains(change));
+            self.changes = changes;
+        }
+
+        self.changes
+            .retain(|it| it.at.as_second() >= oldest && !self.saved.contains(&identity(it)));
+        self.changes.sort_by_key(|change| std::cmp::Reverse(change.at));
+        let batch = Vec::from_iter(self.changes.iter().take(SAVED_MAX));
+        self.records.save_changes(&batch).await?;
+        self.saved.extend(batch.into_iter().map(identity));
+        Ok(())
+    }
+
+    async fn expire(&mut self, now: i64, retention: i64) -> Result<(), RpcError> {
+        let kept =
+            if self.channels.is_empty() { retention } else { retention.max(DELIVERY_SECONDS) };
+        let ended = self.tracker.incidents.values().filter_map(|incident| {
+            Some((
+                incident.id,
+                incident.problem.subject.namespace.as_str(),
+                incident.ended?.as_second(),
+            ))
+        });
+        let ids = retention::expired(ended, now - kept, ENDED_MAX);
+        ids.iter().for_each(|id| drop(self.tracker.incidents.remove(id)));
+        self.save(ids).await?;
+        self.records.expire_changes(now - retention).await?;
+
+        let uids = self.records.outboxes(Read::Local).await?.into_iter().map(|outbox| outbox.uid);
+        let unused = uids.filter(|uid| !self.channels.contains_key(uid)).collect();
+        self.records.delete_outboxes(unused).await
+    }
+}
+
+impl Running {
+    fn problem(&self, now: Timestamp) -> Option<Problem> {
+        let failure = self.failure.borrow().clone();
+        let (cause, since) = match &self.stored.channel {
+            Err(why) => (format!("The channel is invalid: {why}"), None),
+            Ok(_) => {
+                let Failure { since, message } =
+                    failure.filter(|it| now.duration_since(it.since) >= CHANNEL_PATIENCE)?;
+                (format!("Messages do not arrive: {message}"), Some(since))
+            }
+        };
+
+        let subject = Subject {
+            kind: SECRETS.kind.to_owned(),
+            namespace: self.stored.namespace.clone(),
+            name: self.stored.secret_name(),
+            title: format!("channel {}", self.stored.name),
+        };
+        let (topic, verdict) = (Topic::Notifications, "Not delivering".to_owned());
+        Some(Problem { subject, topic, verdict, cause: cut(&cause), since, ..Problem::default() })
+    }
+}

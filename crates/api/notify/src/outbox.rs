@@ -1,0 +1,134 @@
+//! What a channel has been told, and what it must hear next. Pure.
+//!
+//! There is no queue of messages. The next one follows from the incidents, so after any outage a
+//! channel gets what has ended meanwhile, and then what is open.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::incident::{Incident, Incidents, Outcome};
+use crate::silence::Silence;
+
+/// The most incidents in a message.
+const BATCH_MAX: usize = 100;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Outbox {
+    /// The uid of the channel's Secret.
+    pub uid: String,
+    /// The first incident that has not been looked at.
+    next: u64,
+    /// The incidents that the channel has not heard of, and those whose end it must still hear.
+    untold: BTreeSet<u64>,
+    told: BTreeSet<u64>,
+    pub last_sent: Option<Timestamp>,
+    pub failure: Option<Failure>,
+}
+
+/// Why the last attempt has failed, and since when all have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub since: Timestamp,
+    pub message: String,
+}
+
+/// Who reads a channel.
+#[derive(Clone, Copy)]
+pub(crate) struct Audience<'c> {
+    /// `None` for a channel of the cluster.
+    pub namespace: Option<&'c str>,
+    /// The name of the channel's own Secret.
+    pub secret: &'c str,
+}
+
+impl Audience<'_> {
+    pub(crate) fn sees(self, incident: &Incident) -> bool {
+        let subject = &incident.problem.subject;
+        let home = self.namespace.unwrap_or(pontoon_model::names::NAMESPACE_SYSTEM);
+        let is_itself = subject.name == self.secret && subject.namespace == home;
+        !is_itself && self.namespace.is_none_or(|own| own == subject.namespace)
+    }
+
+    fn is_spared(
+        self,
+        incident: &Incident,
+        all: &Incidents,
+        silences: &[Silence],
+        now: Timestamp,
+    ) -> bool {
+        let mut silences =
+            silences.iter().filter(|it| it.is_of_cluster || self.namespace.is_some());
+        silences.any(|silence| silence.covers(&incident.problem.subject, now))
+            || incident.ancestors(all).any(|parent| self.sees(parent))
+    }
+}
+
+impl Outbox {
+    /// A new channel hears of what is open, but not of the past.
+    pub(crate) fn new(uid: &str, all: &Incidents) -> Self {
+        let next = all.keys().next_back().map_or(0, |last| last + 1);
+        let untold = all.values().filter(|it| it.is_open()).map(|it| it.id).collect();
+        Self { uid: uid.to_owned(), next, untold, ..Self::default() }
+    }
+
+    /// The incidents of the next message: all have ended, or all are open.
+    pub(crate) fn next_batch(
+        &mut self,
+        all: &Incidents,
+        audience: Audience<'_>,
+        silences: &[Silence],
+        now: Timestamp,
+    ) -> Vec<Arc<Incident>> {
+        for (id, _) in all.range(self.next..) {
+            self.untold.insert(*id);
+            self.next = id + 1;
+        }
+
+        let find = |id: &u64| all.get(id).filter(|it| it.outcome != Some(Outcome::Worsened));
+        let is_spared = |incident: &Incident| audience.is_spared(incident, all, silences, now);
+        self.told.retain(|id| find(id).is_some());
+        self.untold.retain(|id| {
+            find(id).is_some_and(|it| audience.sees(it) && (it.is_open() || !is_spared(it)))
+        });
+
+        let known = self.told.union(&self.untold).filter_map(find);
+        let mut batch = Vec::from_iter(known.filter(|it| !it.is_open()).take(BATCH_MAX).cloned());
+        if batch.is_empty() {
+            let due = self.untold.iter().filter_map(find).filter(|it| !is_spared(it));
+            batch.extend(due.take(BATCH_MAX).cloned());
+        }
+        batch
+    }
+
+    /// The open incidents that the channel knows, unless they are silenced by now.
+    pub(crate) fn firing(
+        &self,
+        all: &Incidents,
+        audience: Audience<'_>,
+        silences: &[Silence],
+        now: Timestamp,
+    ) -> Vec<Arc<Incident>> {
+        let open = self.told.iter().filter_map(|id| all.get(id)).filter(|it| it.is_open());
+        open.filter(|it| !audience.is_spared(it, all, silences, now)).cloned().collect()
+    }
+
+    pub(crate) fn record_delivery(&mut self, batch: &[Arc<Incident>], now: Timestamp) {
+        for incident in batch {
+            self.untold.remove(&incident.id);
+            match incident.is_open() {
+                true => self.told.insert(incident.id),
+                false => self.told.remove(&incident.id),
+            };
+        }
+        (self.last_sent, self.failure) = (Some(now), None);
+    }
+
+    pub(crate) fn record_failure(&mut self, message: String, now: Timestamp) {
+        let since = self.failure.as_ref().map_or(now, |failure| failure.since);
+        self.failure = Some(Failure { since, message });
+    }
+}

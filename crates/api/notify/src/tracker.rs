@@ -1,0 +1,247 @@
+//! Turns the problems of each moment into incidents: it waits out blips, damps flapping, and finds
+//! the incident that explains another. Pure.
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use pontoon_diagnosis::cause::Topic;
+
+use crate::incident::{Incident, Incidents, Outcome};
+use crate::problem::{Origin, Problem, Severity, Subject};
+
+/// All times are in seconds. How long a problem must last. A site may be without a backend for
+/// longer, as while its only task is replaced.
+const HOLD: i64 = 5;
+const HOLD_OF_SITE: i64 = 30;
+/// How long it must be gone. Each recent repetition multiplies that by four.
+const CLEAR: i64 = 15;
+const CLEAR_MAX: i64 = 3_600;
+const REPEAT_WINDOW: i64 = 2 * 3_600;
+/// How long a new leader takes to read the nodes' counters.
+const WARM_UP: i64 = 120;
+/// What begins this soon after the loss of a node is put down to that loss, for a while. The window
+/// covers the default of `failover-grace-period`.
+const FALLOUT_WINDOW: i64 = 360;
+const GUESS_LIFETIME: i64 = 900;
+/// How long a problem may outlast its parent before it stands alone.
+const RECOVERY: i64 = 120;
+/// A warning that turns into a failure after this time is a new incident.
+const ESCALATION: i64 = 600;
+/// The least time between two updates of an incident's cause.
+const REFRESH: i64 = 60;
+/// The most open incidents of a namespace, and of all. Nodes always get one.
+const NAMESPACE_OPEN_MAX: usize = 200;
+const OPEN_MAX: usize = 2_000;
+
+type Key = (Subject, Topic);
+
+fn key_of(problem: &Problem) -> Key {
+    (problem.subject.clone(), problem.topic)
+}
+
+fn is_node_loss((subject, topic): &Key) -> bool {
+    subject.is_node() && *topic == Topic::Health
+}
+
+/// A problem that has no incident yet.
+struct Pending {
+    first: i64,
+    last: i64,
+    worst: Problem,
+}
+
+struct Open {
+    id: u64,
+    gone_since: Option<i64>,
+    refreshed: i64,
+}
+
+pub(crate) struct Tracker {
+    pub incidents: Incidents,
+    pub next_id: u64,
+    open: BTreeMap<Key, Open>,
+    pending: BTreeMap<Key, Pending>,
+    began: i64,
+    changed: BTreeSet<u64>,
+}
+
+impl Tracker {
+    /// Continues with what an earlier leader has stored.
+    pub(crate) fn new(incidents: Incidents, next_id: u64, now: Timestamp) -> Self {
+        let began = now.as_second();
+        let open = incidents.values().filter(|it| it.is_open()).map(|incident| {
+            (
+                key_of(&incident.problem),
+                Open { id: incident.id, gone_since: None, refreshed: began },
+            )
+        });
+        let (open, pending, changed) = (open.collect(), BTreeMap::new(), BTreeSet::new());
+        Self { incidents, next_id, open, pending, began, changed }
+    }
+
+    /// Takes all present problems. Returns the ids of the incidents that have changed.
+    pub(crate) fn step<'p>(
+        &mut self,
+        problems: impl Iterator<Item = &'p Problem>,
+        exists: impl Fn(&Subject) -> bool,
+        now: Timestamp,
+    ) -> BTreeSet<u64> {
+        let present = BTreeMap::from_iter(problems.map(|problem| (key_of(problem), problem)));
+        for key in Vec::from_iter(self.open.keys().cloned()) {
+            match present.get(&key) {
+                Some(problem) => self.follow(&key, problem, now),
+                None => self.clear(&key, exists(&key.0), now.as_second()),
+            }
+        }
+
+        let second = now.as_second();
+        self.pending.retain(|_, pending| (0..=CLEAR).contains(&(second - pending.last)));
+        let mut new =
+            Vec::from_iter(present.iter().filter(|(key, _)| !self.open.contains_key(key)));
+        for (key, problem) in &new {
+            let seen = || Pending { first: second, last: second, worst: (**problem).clone() };
+            let pending = self.pending.entry((*key).clone()).or_insert_with(seen);
+            pending.last = second;
+            if problem.severity >= pending.worst.severity {
+                pending.worst.clone_from(problem);
+            }
+        }
+
+        // Parents come before their children.
+        new.sort_by_key(|(key, it)| (!key.0.is_node(), matches!(it.origin, Origin::Apps(_))));
+        new.into_iter().for_each(|(key, _)| self.open_if_due(key, now));
+        std::mem::take(&mut self.changed)
+    }
+
+    fn edit(&mut self, id: u64, change: impl FnOnce(&mut Incident)) {
+        if let Some(incident) = self.incidents.get_mut(&id) {
+            change(Arc::make_mut(incident));
+            self.changed.insert(id);
+        }
+    }
+
+    /// Updates the incident of a problem that goes on.
+    fn follow(&mut self, key: &Key, problem: &Problem, now: Timestamp) {
+        let Some(open) = self.open.get_mut(key) else { return };
+        let Some(incident) = self.incidents.get(&open.id).cloned() else { return };
+        let (second, known) = (now.as_second(), &incident.problem);
+        let age = second - incident.opened.as_second();
+        open.gone_since = None;
+
+        if problem.severity > known.severity && age >= ESCALATION {
+            return self.end(key, Outcome::Worsened, second);
+        }
+        if problem.cause != known.cause
+            && problem.severity >= known.severity
+            && (second - open.refreshed).abs() >= REFRESH
+        {
+            open.refreshed = second;
+            let Problem { severity, since, changes, .. } = known.clone();
+            let needs = BTreeSet::from_iter(known.needs.iter().chain(&problem.needs).cloned());
+            let needs = needs.into_iter().collect();
+            self.edit(incident.id, |it| {
+                it.problem = Problem { severity, since, changes, needs, ..problem.clone() };
+            });
+        }
+
+        let parent_end = incident.ancestors(&self.incidents).next().map(|parent| parent.ended);
+        let stands_alone = match parent_end {
+            Some(None) => incident.is_guessed && age >= GUESS_LIFETIME,
+            Some(Some(ended)) => second - ended.as_second() >= RECOVERY,
+            None => incident.parent.is_some(),
+        };
+        if stands_alone {
+            self.edit(incident.id, |it| (it.parent, it.is_guessed) = (None, false));
+        }
+    }
+
+    /// Ends the incident of a problem that has been gone for long enough.
+    fn clear(&mut self, key: &Key, exists: bool, now: i64) {
+        let Some(open) = self.open.get_mut(key) else { return };
+        let Some(incident) = self.incidents.get(&open.id) else { return };
+        if incident.problem.is_sampled && (0..WARM_UP).contains(&(now - self.began)) {
+            return;
+        }
+
+        let since = *open.gone_since.insert(open.gone_since.unwrap_or(now).min(now));
+        let repeats = if exists { incident.repeats } else { 0 };
+        if now - since >= CLEAR.saturating_mul(4_i64.saturating_pow(repeats)).min(CLEAR_MAX) {
+            self.end(key, if exists { Outcome::Resolved } else { Outcome::Deleted }, since);
+        }
+    }
+
+    fn end(&mut self, key: &Key, outcome: Outcome, at: i64) {
+        let Some(open) = self.open.remove(key) else { return };
+        let ended = Timestamp::from_second(at).unwrap_or_default();
+        self.edit(open.id, |it| (it.ended, it.outcome) = (Some(ended), Some(outcome)));
+    }
+
+    fn open_if_due(&mut self, key: &Key, now: Timestamp) {
+        let Some(pending) = self.pending.get(key).filter(|it| it.last - it.first >= HOLD) else {
+            return;
+        };
+        let (waited, parent) = (now.as_second() - pending.first, self.parent_of(key, pending));
+        let is_lone_site = parent.is_none() && matches!(pending.worst.origin, Origin::Apps(_));
+        // A node that is about to get its incident may explain this one.
+        let is_young =
+            |other: &Pending| other.last == pending.last && other.last - other.first < HOLD;
+        let awaits_node = !key.0.is_node()
+            && waited < HOLD_OF_SITE
+            && self.pending.iter().any(|(key, other)| is_node_loss(key) && is_young(other));
+        if (is_lone_site && waited < HOLD_OF_SITE) || awaits_node || !self.has_room(&key.0) {
+            return;
+        }
+
+        let Some(Pending { first, worst: mut problem, .. }) = self.pending.remove(key) else {
+            return;
+        };
+        let first = Timestamp::from_second(first).unwrap_or(now);
+        problem.since = Some(problem.since.map_or(first, |since| since.min(first)));
+        let is_repeated = |earlier: &&Arc<Incident>| {
+            let ended = earlier.ended.filter(|_| earlier.outcome == Some(Outcome::Resolved));
+            ended.is_some_and(|ended| now.as_second() - ended.as_second() < REPEAT_WINDOW)
+                && (&earlier.problem.subject, earlier.problem.topic) == (&key.0, key.1)
+        };
+        let repeats = self.incidents.values().rfind(is_repeated).map_or(0, |it| it.repeats + 1);
+
+        let (id, is_guessed) = (self.next_id, parent.is_some_and(|(_, is_guessed)| is_guessed));
+        let (parent, opened) = (parent.map(|(id, _)| id), now);
+        let incident =
+            Incident { id, problem, opened, parent, is_guessed, repeats, ..Incident::default() };
+        self.incidents.insert(id, Arc::new(incident));
+        self.open.insert(key.clone(), Open { id, gone_since: None, refreshed: now.as_second() });
+        self.changed.insert(id);
+        self.next_id += 1;
+    }
+
+    fn has_room(&self, subject: &Subject) -> bool {
+        let own = self.open.keys().filter(|(other, _)| other.namespace == subject.namespace);
+        subject.is_node() || (self.open.len() < OPEN_MAX && own.count() < NAMESPACE_OPEN_MAX)
+    }
+
+    /// The open incident that explains a problem, and whether that is a guess.
+    fn parent_of(&self, key: &Key, pending: &Pending) -> Option<(u64, bool)> {
+        let of_health = |subject: &Subject| self.open.get(&(subject.clone(), Topic::Health));
+        let lost_nodes = || self.open.iter().filter(|(key, _)| is_node_loss(key));
+        let certain = match &pending.worst.origin {
+            Origin::Node(name) => lost_nodes().find(|(key, _)| key.0.name == *name).map(|it| it.1),
+            Origin::Apps(apps) => apps.iter().find_map(of_health),
+            Origin::Unknown => None,
+        };
+        if certain.is_some() || key.0.is_node() || key.1 == Topic::Certificate {
+            return certain.map(|open| (open.id, false));
+        }
+
+        let began = pending.worst.since.map_or(pending.first, Timestamp::as_second);
+        let mut losses = lost_nodes().filter_map(|(_, open)| self.incidents.get(&open.id));
+        let is_fallout = |loss: &&Arc<Incident>| {
+            loss.problem.severity == Severity::Failing
+                && (-HOLD..FALLOUT_WINDOW).contains(&(began - loss.began().as_second()))
+        };
+        losses.find(is_fallout).map(|loss| (loss.id, true))
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests of the tracker together with an outbox: what a channel hears of a course of events.
+
+use proptest::prelude::{any, prop, prop_assert, prop_assert_eq, proptest};
+
+use super::*;
+use crate::outbox::{Audience, Outbox};
+use crate::silence::Silence;
+
+pub(crate) fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(1_800_000_000 + second).unwrap()
+}
+
+/// A failure of `NAMESPACE/NAME`, or of the node `/NAME`.
+pub(crate) fn problem(name: &str) -> Problem {
+    let (namespace, name) = name.split_once('/').unwrap();
+    let kind = if namespace.is_empty() { "Node" } else { "Deployment" };
+    let [kind, namespace, name, title] = [kind, namespace, name, name].map(str::to_owned);
+    let (subject, severity) = (Subject { kind, namespace, name, title }, Severity::Failing);
+    Problem { subject, severity, ..Problem::default() }
+}
+
+fn caused(name: &str, origin: Origin) -> Problem {
+    Problem { origin, ..problem(name) }
+}
+
+struct World {
+    tracker: Tracker,
+    outbox: Outbox,
+    namespace: Option<&'static str>,
+    silences: Vec<Silence>,
+    is_channel_up: bool,
+    now: i64,
+}
+
+impl World {
+    fn new(namespace: Option<&'static str>) -> Self {
+        let (tracker, outbox) = (Tracker::new(Incidents::new(), 1, at(0)), Outbox::default());
+        Self { tracker, outbox, namespace, silences: Vec::new(), is_channel_up: true, now: 0 }
+    }
+
+    /// Lets the problems last. Returns the messages: `+` or `-` for an all-clear, and the names.
+    fn run(&mut self, seconds: i64, problems: &[Problem]) -> Vec<String> {
+        let mut messages = Vec::new();
+        for _ in 0..seconds {
+            self.now += 1;
+            self.tracker.step(problems.iter(), |_| true, at(self.now));
+
+            let audience = Audience { namespace: self.namespace, secret: "" };
+            let all = &self.tracker.incidents;
+            let batch = self.outbox.next_batch(all, audience, &self.silences, at(self.now));
+            if let Some(first) = batch.first().filter(|_| self.is_channel_up) {
+                let names = Vec::from_iter(batch.iter().map(|it| it.problem.subject.name.as_str()));
+                messages.push(format!(
+                    "{}{}",
+                    if first.is_open() { '+' } else { '-' },
+                    names.join(",")
+                ));
+                self.outbox.record_delivery(&batch, at(self.now));
+            }
+        }
+        messages
+    }
+
+    fn change_leader(&mut self) {
+        let Tracker { incidents, next_id, .. } = &self.tracker;
+        let stored = serde_json::to_string(&(incidents, &self.outbox)).unwrap();
+        let (incidents, outbox) = serde_json::from_str(&stored).unwrap();
+        (self.tracker, self.outbox) = (Tracker::new(incidents, *next_id, at(self.now)), outbox);
+    }
+}
+
+const NOTHING: [&str; 0] = [];
+
+#[test]
+fn a_problem_is_one_message_and_a_blip_is_none() {
+    let (mut world, web) = (World::new(None), [problem("shop/web")]);
+    assert_eq!([world.run(HOLD, &web), world.run(60, &[])].concat(), NOTHING);
+
+    assert_eq!(world.run(HOLD + 1, &web), ["+web"]);
+    assert_eq!([world.run(CLEAR, &[]), world.run(600, &web)].concat(), NOTHING);
+    assert_eq!(world.run(CLEAR + 1, &[]), ["-web"]);
+}
+
+#[test]
+fn flapping_is_damped() {
+    let (mut world, web) = (World::new(None), [problem("shop/web")]);
+    let flaps = (0..100).flat_map(|_| [world.run(30, &web), world.run(200, &[])].concat());
+    assert_eq!(Vec::from_iter(flaps), ["+web", "-web", "+web", "-web", "+web"]);
+    assert_eq!(world.run(240, &[]), ["-web"]);
+}
+
+fn dead_node() -> Vec<Problem> {
+    let stranded = (0..40).map(|n| caused(&format!("bank/{n}"), Origin::Node("b".to_owned())));
+    let site = caused("shop/site", Origin::Apps(vec![problem("shop/db").subject]));
+    let db = caused("shop/db", Origin::Node("b".to_owned()));
+    stranded.chain([site, db, problem("/b")]).collect()
+}
+
+#[test]
+fn a_dead_node_is_one_message() {
+    let (mut world, all) = (World::new(None), dead_node());
+    let (_, without_node) = all.split_last().unwrap();
+
+    assert_eq!([world.run(2, without_node), world.run(7_200, &all)].concat(), ["+b"]);
+    assert_eq!([world.run(60, without_node), world.run(600, &[])].concat(), ["-b"]);
+}
+
+#[test]
+fn a_namespace_hears_only_of_itself() {
+    let mut world = World::new(Some("shop"));
+    assert_eq!(world.run(600, &dead_node()), ["+db"]);
+    assert_eq!(world.run(600, &[]), ["-db"]);
+}
+
+#[test]
+fn a_dead_node_hides_no_other_problem_for_good() {
+    let (mut world, node) = (World::new(None), problem("/b"));
+    let db = caused("shop/db", Origin::Node("b".to_owned()));
+    let all = [node.clone(), db.clone(), problem("shop/soon"), problem("shop/late")];
+
+    assert_eq!([world.run(60, &all[..2]), world.run(600, &all[..3])].concat(), ["+b"]);
+    assert_eq!(world.run(10, &all), ["+late"]);
+    assert_eq!(world.run(GUESS_LIFETIME, &all), ["+soon"]);
+    assert_eq!(world.run(RECOVERY + 5, &all[1..]), ["-b", "+db"]);
+}
+
+#[test]
+fn an_old_warning_that_becomes_a_failure_is_told_again() {
+    let (mut world, failure) = (World::new(None), [problem("shop/web")]);
+    let warning = [Problem { severity: Severity::Warning, ..failure[0].clone() }];
+
+    assert_eq!(world.run(ESCALATION + 10, &warning), ["+web"]);
+    assert_eq!([world.run(60, &failure), world.run(60, &warning)].concat(), ["+web"]);
+    assert_eq!(world.run(60, &[]), ["-web"]);
+}
+
+#[test]
+fn a_silence_holds_back_what_is_still_open_at_its_end() {
+    let (mut world, all) = (World::new(None), [problem("shop/web"), problem("shop/db")]);
+    let namespace = Some("shop".to_owned());
+    world.silences = vec![Silence { namespace, until: at(100), ..Silence::default() }];
+    assert_eq!(world.run(30, &[problem("shop/cart")]), ["+cart"], "it is only the namespace's");
+
+    world.silences[0].is_of_cluster = true;
+    assert_eq!([world.run(20, &all), world.run(49, &all[..1])].concat(), ["-cart"]);
+    assert_eq!(world.run(60, &all[..1]), ["+web"]);
+}
+
+#[test]
+fn a_channel_that_was_down_ends_with_the_present_state() {
+    let (mut world, all) = (World::new(None), [problem("shop/web"), problem("shop/db")]);
+    world.is_channel_up = false;
+    for problems in [&all[..], &[], &all[..1]] {
+        assert_eq!(world.run(60, problems), NOTHING);
+    }
+
+    world.is_channel_up = true;
+    assert_eq!(world.run(60, &all[..1]), ["-db,web", "+web"]);
+}
+
+#[test]
+fn a_new_leader_waits_for_the_counters() {
+    let mut world = World::new(None);
+    assert_eq!(world.run(300, &[Problem { is_sampled: true, ..problem("shop/site") }]), ["+site"]);
+
+    world.change_leader();
+    assert_eq!(world.run(WARM_UP, &[]), NOTHING);
+    assert_eq!(world.run(CLEAR + 1, &[]), ["-site"]);
+}
+
+proptest! {
+    #[test]
+    fn messages_and_all_clears_alternate_whoever_leads(
+        course in prop::collection::vec((1..80_i64, any::<bool>(), any::<bool>()), 0..12),
+    ) {
+        let (mut world, web, mut messages) = (World::new(None), [problem("shop/web")], Vec::new());
+        for (seconds, is_broken, has_new_leader) in course {
+            if has_new_leader {
+                world.change_leader();
+            }
+            messages.extend(world.run(seconds, &web[..usize::from(is_broken)]));
+            let is_told = messages.last().is_some_and(|last| last == "+web");
+            prop_assert!(is_told || !is_broken || seconds <= HOLD);
+        }
+
+        messages.extend(world.run(CLEAR_MAX + 1, &[]));
+        prop_assert_eq!(&messages, &["+web", "-web"].repeat(world.tracker.incidents.len()));
+    }
+}

@@ -1,0 +1,59 @@
+//! The list `stacks`.
+
+use pontoon_cache::{CachedObject, Key};
+use pontoon_diagnosis::words::cut;
+use pontoon_diagnosis::{Cause, Finding, State};
+use pontoon_model::stack::{DeploymentPhase, Stack};
+
+use super::changes;
+use super::context::{Context, Rows};
+use crate::live::fields::{Fields, StackFields};
+use crate::live::row::{List, Row};
+use crate::live::words::items;
+
+pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
+    let stack = entry.get::<Stack>()?;
+    let ids = context.relations.apps_of_stack.get(key);
+    let apps = Vec::from_iter(ids.filter_map(|id| context.tables.row(List::Apps, id)));
+    let fields = StackFields {
+        latest: stack.status.latest,
+        current: stack.status.current,
+        urls: items(&stack.status.urls),
+        repository: stack.spec.git.as_ref().map(|git| cut(&git.url)),
+        apps: apps.len(),
+        ready: apps.iter().filter(|app| app.state == State::Fine).count(),
+    };
+
+    let mut findings = pontoon_diagnosis::stack::findings(stack);
+    // The app is the problem, so the stack only repeats its state.
+    let worst = apps.iter().min_by_key(|app| app.state).filter(|app| app.state != State::Fine);
+    let repeated = worst.filter(|_| findings.is_empty()).and_then(|app| {
+        let (finding, name) = (app.findings.first()?, app.title.as_ref().unwrap_or(&app.name));
+        let cause = Cause::Member(name.clone(), Box::new(finding.cause.clone()));
+        let repeated = Finding::new(finding.state, pontoon_diagnosis::Show::Pods, cause);
+        Some(
+            Finding { is_problem: false, needs: finding.needs | app.needs, ..repeated }
+                .since(finding.since),
+        )
+    });
+    findings.extend(repeated);
+    findings.iter_mut().for_each(|finding| finding.remark = None);
+
+    let status = status(stack, &fields);
+    let row = Row::new(List::Stacks, key, &status, Fields::Stack(Box::new(fields)));
+    let changes = Vec::from_iter(changes::of_stack(context, key, stack));
+    Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], changes })
+}
+
+fn status(stack: &Stack, fields: &StackFields) -> String {
+    let word = match stack.status.phase {
+        _ if stack.metadata.deletion_timestamp.is_some() => "Removing",
+        _ if stack.status.git.as_ref().is_some_and(|git| git.is_building) => "Building",
+        None => "Pending",
+        Some(phase) if !phase.is_final() || phase == DeploymentPhase::Superseded => "Deploying",
+        _ if fields.current == 0 => "Not deployed",
+        _ if fields.ready == fields.apps => "Running",
+        _ => return format!("{}/{} services ready", fields.ready, fields.apps),
+    };
+    word.to_owned()
+}

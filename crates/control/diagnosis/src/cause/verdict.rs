@@ -1,0 +1,164 @@
+//! A cause in a few words, and which aspect of its object it is about.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Ailment, AppCause, BackupCause, Cause, ClaimCause, ContainerCause, ExitKind, HostCause,
+    NodeCause, PodCause, Saved, ServiceCause,
+};
+
+/// The problems of an object begin and end independently if their topics differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Topic {
+    /// Whether it works.
+    #[default]
+    Health,
+    Disk,
+    /// Any other condition of a node.
+    Condition,
+    Certificate,
+    Backup,
+    Copies,
+    /// Whether the newest version of a stack runs.
+    Deployment,
+    Notifications,
+}
+
+impl Cause {
+    pub fn topic(&self) -> Topic {
+        use HostCause::{Expired, Expires, NoCertificate, NotIssued};
+        match self {
+            Self::Node(NodeCause::Ailing(Ailment::DiskPressure, _)) => Topic::Disk,
+            Self::Node(NodeCause::Ailing(..)) => Topic::Condition,
+            Self::Host(
+                NoCertificate { .. } | Expired { .. } | Expires { .. } | NotIssued { .. },
+            ) => Topic::Certificate,
+            Self::Backup(BackupCause::CopiesStopped(_))
+            | Self::Claim(ClaimCause::Unreplicated(_)) => Topic::Copies,
+            Self::Backup(_) => Topic::Backup,
+            Self::App(AppCause::NotDeployed { .. }) => Topic::Deployment,
+            _ => Topic::Health,
+        }
+    }
+
+    /// The node whose loss is the cause, or would be.
+    pub fn node(&self) -> Option<&str> {
+        match self {
+            Self::Pod(PodCause::NodeLost { node, .. })
+            | Self::Task(PodCause::NodeLost { node, .. })
+            | Self::Claim(ClaimCause::NodeLost { node })
+            | Self::Backup(
+                BackupCause::Failed { saved: Saved::Node(node), .. }
+                | BackupCause::Overdue { saved: Saved::Node(node), .. },
+            ) => Some(node),
+            _ => None,
+        }
+    }
+
+    /// The status of an object that has this cause as a problem. `None` if its own says as much.
+    pub fn verdict(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Pod(cause) | Self::Task(cause) => of_pod(cause),
+            Self::App(cause) => of_app(cause),
+            Self::Node(cause) => of_node(cause),
+            Self::Host(cause) => of_host(cause),
+            Self::Backup(cause) => of_backup(cause),
+            Self::Service(ServiceCause::NoAddress(_)) => "No address",
+            Self::Service(_) => "No pods",
+            Self::Claim(ClaimCause::Lost(_)) => "Lost",
+            Self::Claim(ClaimCause::AwaitsConsumer | ClaimCause::AwaitsVolume(_)) => "No volume",
+            Self::Claim(ClaimCause::NodeLost { .. }) => "Node lost",
+            Self::Claim(ClaimCause::Unusable(_)) => "Unusable",
+            Self::Claim(ClaimCause::Unreplicated(_)) => "Not replicated",
+            _ => return None,
+        })
+    }
+}
+
+fn of_pod(cause: &PodCause) -> &'static str {
+    match cause {
+        PodCause::Evicted(_) => "Evicted",
+        PodCause::Failed(_) => "Failed",
+        PodCause::NodeLost { .. } => "Node lost",
+        PodCause::Stopping | PodCause::AwaitsFinalizer { .. } | PodCause::StopUnconfirmed => {
+            "Not stopping"
+        }
+        PodCause::Unschedulable { cpu_millis: None, memory_bytes: None, .. }
+        | PodCause::AwaitsScheduler
+        | PodCause::Gated(_) => "No node",
+        PodCause::Unschedulable { .. } | PodCause::Preempting { .. } => "No room",
+        PodCause::MountFailed(_) => "No volume",
+        PodCause::SandboxFailed(_)
+        | PodCause::AwaitsInitContainer { .. }
+        | PodCause::Starting { .. }
+        | PodCause::Container(_, ContainerCause::CannotStart { .. }) => "Not starting",
+        PodCause::AwaitsReadinessGate { .. }
+        | PodCause::Container(_, ContainerCause::NotReady(_)) => "Not ready",
+        PodCause::Container(_, ContainerCause::NoImage { .. }) => "No image",
+        PodCause::Container(_, ContainerCause::LivenessFailed(_)) => "Unhealthy",
+        PodCause::Container(_, ContainerCause::Exited { exit, times, .. }) => match exit.kind {
+            ExitKind::OutOfMemory { .. } => "Out of memory",
+            ExitKind::NotStarted => "Not starting",
+            ExitKind::Unhealthy => "Unhealthy",
+            ExitKind::Plain if *times > 1 => "Crashing",
+            ExitKind::Plain => "Crashed",
+        },
+    }
+}
+
+fn of_app(cause: &AppCause) -> &'static str {
+    match cause {
+        AppCause::Short { .. } => "Not ready",
+        AppCause::RollingOut { .. } | AppCause::UpdatePaused(_) | AppCause::DeadlineExceeded => {
+            "Update stalled"
+        }
+        AppCause::PodsRefused(_) => "Pods refused",
+        AppCause::JobFailed(_) => "Failed",
+        AppCause::LastJobFailed(_) => "Last run failed",
+        AppCause::AutoscalerFailed(_) => "Not scaling",
+        AppCause::NotDeployed { .. } => "Not deployed",
+    }
+}
+
+fn of_node(cause: &NodeCause) -> &'static str {
+    match cause {
+        NodeCause::NotReported | NodeCause::NotReady(_) => "Not ready",
+        NodeCause::Silent | NodeCause::WasLost => "Not responding",
+        NodeCause::Ailing(Ailment::DiskPressure, _) => "Disk almost full",
+        NodeCause::Ailing(Ailment::MemoryPressure, _) => "Low on memory",
+        NodeCause::Ailing(Ailment::PidPressure, _) => "Low on processes",
+        NodeCause::Ailing(Ailment::NetworkUnavailable, _) => "No pod network",
+        NodeCause::Ailing(Ailment::StoreStalled, _) => "Store stalled",
+        NodeCause::Ailing(Ailment::IngressUnavailable, _) => "Not serving sites",
+    }
+}
+
+fn of_host(cause: &HostCause) -> &'static str {
+    match cause {
+        HostCause::Unserved => "Not served",
+        HostCause::Written(kind, _) if kind.closes_a_route() => "Route closed",
+        HostCause::Written(..) => "Misconfigured",
+        HostCause::NoEndpoint { .. } => "No backend",
+        HostCause::ServerErrors { .. } => "Server errors",
+        HostCause::NoCertificate { .. } | HostCause::NotIssued { .. } => "No certificate",
+        HostCause::Expired { .. } => "Certificate expired",
+        HostCause::Expires { .. } => "Certificate expiring",
+        HostCause::SelfSigned { .. } => "Self-signed",
+    }
+}
+
+fn of_backup(cause: &BackupCause) -> &'static str {
+    match cause {
+        BackupCause::Failed { .. } => "Backup failed",
+        BackupCause::Overdue { .. } => "Backup overdue",
+        BackupCause::CheckFailed(_) => "Check failed",
+        BackupCause::PruneFailed(_) => "Not pruned",
+        BackupCause::InvalidOption(_) => "Invalid option",
+        BackupCause::CopiesStopped(_) => "Copies stopped",
+        BackupCause::InvalidSettings(_)
+        | BackupCause::AwaitsRestore
+        | BackupCause::Unreachable(_)
+        | BackupCause::Unprotected(_) => "Not backed up",
+    }
+}
