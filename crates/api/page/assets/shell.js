@@ -1,11 +1,11 @@
 // What surrounds the views: the bar, warnings about the connection, and the open object.
 
 import { consul, criticalChecks } from './api/consul.js';
-import { listOf, may } from './api/kube.js';
+import { listOf, may, stackRef } from './api/kube.js';
 import { link, stayLive } from './api/live.js';
 import { access, declineLink, goToIssuer, renew, useLink } from './api/session.js';
 import { age, number, time } from './core/format.js';
-import { afterDraw, keep, lazy } from './core/frame.js';
+import { afterDraw, keep, lazy, loading } from './core/frame.js';
 import { html, keyed } from './core/html.js';
 import { CLOSED, isCatalogOnly, linkTo, opened, refText, route, set } from './core/route.js';
 import { dialog, isWritable } from './parts/dialog.js';
@@ -21,7 +21,15 @@ import { openAccount, openDeploy, openSearch } from './views/overlays.js';
 const LOGO = new URL('icon.svg', import.meta.url).href;
 const catalog = () => lazy('catalog', () => import('./catalog/lists.js'), (module) => module.catalog());
 /** @type {Record<string, [string, () => View]>} */
-export const VIEWS = { now: ['Now', now], apps: ['Apps', apps], nodes: ['Nodes', nodes], catalog: ['Catalog', catalog] };
+export const VIEWS = {
+  now: ['Now', now],
+  apps: ['Apps', apps],
+  nodes: ['Nodes', nodes],
+  catalog: ['Catalog', catalog],
+  // The path /ui/history is that of the graphs' data.
+  past: ['History', () => lazy('history', () => import('./history/history.js'), (module) => module.history())],
+  setup: ['Setup', () => lazy('setup', () => import('./setup/setup.js'), (module) => module.setup())],
+};
 
 export function page() {
   if (!isCatalogOnly && (!access.session || access.offer)) return door();
@@ -57,8 +65,8 @@ function aside(ref) {
   return html`<section id="detail" class="detail" tabindex="-1" aria-label="Details">${content}</section>`;
 }
 
-export const mayDeploy = () =>
-  !isCatalogOnly && may('patch', { kind: 'Deployment', namespace: route.params.ns ?? '', name: '' });
+const mayDeploy = () => !isCatalogOnly
+  && (may('create', stackRef('')) || may('patch', { kind: 'Deployment', namespace: route.params.ns ?? '', name: '' }));
 
 /** @param {number} problems */
 function bar(problems) {
@@ -74,7 +82,7 @@ function bar(problems) {
     ${route.view === 'catalog' ? '' : choice('Namespace', ns, namespaces, (name) => set({ ...CLOSED, ns: name }))}
     <button class="finder" aria-label="Search" aria-keyshortcuts="/ Control+K" @click=${openSearch}>
       ${icon('search')}<span>Search</span><kbd aria-hidden="true"></kbd></button>
-    ${mayDeploy() ? html`<button id="deploy" aria-label="Deploy" title="kubectl apply --server-side -f FILE"
+    ${mayDeploy() ? html`<button id="deploy" aria-label="Deploy" title="Deploy a template, an image, a file or a repository"
       ?disabled=${!isWritable()} @click=${openDeploy}>${icon('plus')}<span>Deploy</span></button>` : ''}
     ${isCatalogOnly ? '' : pulse()}
     <button class="plain account" aria-label="${access.session?.user ?? 'Your'} settings" @click=${openAccount}>
@@ -115,7 +123,7 @@ function warning() {
 /** Without a session, or with a link that would replace it. */
 function door() {
   const { session, offer, isSignedOut, refusal, error, issuer, issuerError } = access;
-  if (!isSignedOut && !error && !offer) return '';
+  if (!isSignedOut && !error && !offer) return loading;
   document.title = 'Sign in · Pontoon';
   const content = session && offer
     ? html`<h1>You are signed in as ${session.user}</h1>

@@ -28,6 +28,7 @@ const KINDS = new Map([
   ['ReplicationController', ['', 'replicationcontrollers', 'apps']],
   ['Job', ['batch', 'jobs', 'apps']],
   ['CronJob', ['batch', 'cronjobs', 'apps']],
+  ['Stack', ['pontoon.io', 'stacks', 'stacks']],
   ['Pod', ['', 'pods', 'pods']],
   ['Node', ['', 'nodes', 'nodes']],
   ['PersistentVolumeClaim', ['', 'persistentvolumeclaims', 'volumes']],
@@ -56,6 +57,9 @@ export const listOf = (kind) => (customGroup(kind) ? 'custom' : KINDS.get(kind)?
 /** A custom kind as the subject of a query. @param {string} name @returns {Ref} */
 export const kindRef = (name) => ({ kind: 'Kind', namespace: '', name });
 
+/** All stacks are in one namespace. @param {string} name @returns {Ref} */
+export const stackRef = (name) => ({ kind: 'Stack', namespace: 'default', name });
+
 /** The group and resource. Of a custom object, only its row has the latter. @param {Ref} ref */
 const resourceOf = ({ kind, plural }) => KINDS.get(kind) ?? [customGroup(kind), plural];
 
@@ -81,9 +85,12 @@ export const objectOf = (ref) => load(pathOf(ref), async (signal) => {
   return items[0];
 }, 3000);
 
-/** @param {string} path @param {object} json A list is a JSON patch, anything else a merge patch. */
-export function patch(path, json) {
-  const type = `application/${Array.isArray(json) ? 'json' : 'merge'}-patch+json`;
+/**
+ * @param {string} path @param {object} json A list is a JSON patch.
+ * @param {'merge' | 'strategic-merge'} [kind] What anything else is.
+ */
+export function patch(path, json, kind = 'merge') {
+  const type = `application/${Array.isArray(json) ? 'json' : kind}-patch+json`;
   return request(`${path}?fieldManager=pontoon-ui`, { method: 'PATCH', json, headers: { 'Content-Type': type } });
 }
 
@@ -118,6 +125,9 @@ export function may(verb, ref, subresource) {
     has(rule.verbs, verb) && has(rule.apiGroups, group) && has(rule.resources, ...wanted)
     && (!rule.resourceNames?.length || rule.resourceNames.includes(name)));
 }
+
+/** Whether `may` has its answers for a namespace yet. @param {string} namespace */
+export const knowsRules = (namespace) => rulesIn(namespace) === knownRules.get(namespace);
 
 /** kubectl's option for a namespace. @param {string} namespace */
 export const inNamespace = (namespace) => (namespace && namespace !== 'default' ? ` -n ${quote(namespace)}` : '');

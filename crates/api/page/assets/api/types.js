@@ -52,7 +52,10 @@
  * @property {number} [limit] At most 500, which is the default.
  * @property {Ref} [of] Only the rows of this object: its own row, or what belongs to it. Pods and
  *   changes of an app or node; hosts, services and volumes of an app; `fit` of a pod; nodes of
- *   the kind `Zone`. `custom` needs it: a row of `kinds`, or an object for itself and what it owns.
+ *   the kind `Zone`; apps, pods, hosts, volumes and changes of a stack. `custom` needs it: a row of
+ *   `kinds`, or an object for itself and what it owns.
+ * @property {boolean} [internal] Also the configs and services that the cluster makes for itself.
+ *   A query with `filter` or `of` has them anyway.
  */
 
 /**
@@ -98,6 +101,7 @@
  * @property {string} [title] What its users call it: its name in Docker, or a label's host.
  * @property {State} state
  * @property {string} status A few words, those of `kubectl get` where it has some.
+ * @property {string} [verdict] A few words for its problem, such as `Crashing`.
  * @property {string} [remark] What the status leaves out, such as `updating`.
  * @property {string} [cause] A sentence; if the state is fine, a note or nothing.
  * @property {Evidence} [evidence] Where the cause shows.
@@ -130,6 +134,12 @@
  * @property {string} [schedule] Of a CronJob.
  * @property {string[]} [volumes] The named volumes of a Swarm service.
  * @property {string[]} [volumeNodes] Where its tasks have them.
+ */
+
+/**
+ * `latest` is the number of its newest deployment, and `current` that of the newest good one.
+ * `ready` counts its apps.
+ * @typedef {{latest: number, current: number, urls: string[], repository?: string, apps: number, ready: number}} StackFields
  */
 
 /**
@@ -186,7 +196,8 @@
  * @property {string} [class]
  * @property {number} [size]
  * @property {Ref[]} apps
- * @property {{node: string, at?: number}[]} copies
+ * @property {{node: string, name: string, at?: number, former?: boolean}[]} copies `former` is the
+ *   data that a restore or a move has replaced.
  * @property {{node: string, writer: boolean, state: string, progress?: number}[]} [replicas]
  * @property {{protection: 'backups' | 'copies' | 'optedOut' | 'unprotected', at?: number, snapshot?: string}} [backup]
  */
@@ -198,6 +209,7 @@
  * @property {string[]} backends As in `/api → cart:80`.
  * @property {number} ready Endpoints.
  * @property {{issuer: string, expires?: number}} [certificate]
+ * @property {Ref[]} apps
  */
 
 /**
@@ -251,6 +263,7 @@
  * @property {Common & {list: keyof Lists, detail?: string}} search
  * @property {Common & ChangeFields} changes
  * @property {Common & AppFields} apps
+ * @property {Common & StackFields} stacks
  * @property {Common & PodFields} pods
  * @property {Common & NodeFields} nodes
  * @property {Common & ZoneFields} zones
@@ -282,5 +295,25 @@
  * @property {{path: string, object: Record<string, unknown>}[]} objects
  * @property {string[]} warnings
  */
+
+/**
+ * POST /ui/stack with `{"name": NAME, "version": VERSION}` checks a version of a stack, and changes
+ * nothing. A service's `ports` are those of its containers.
+ * @typedef {object} StackPlan
+ * @property {{name: string, fullName: string, image: string, ports: number[],
+ *   sites: {host: string, port: number}[], volumes: string[]}[]} services
+ * @property {string[]} notices
+ */
+
+/**
+ * GET /ui/templates has them as `templates`. `text` is a Compose file. In `note`, `STACK` stands
+ * for the stack's name.
+ * @typedef {{name: string, title: string, description: string, note?: string, source: string, text: string,
+ *   variables: {name: string, kind: 'password' | 'host' | 'text', description: string, default?: string}[]}} Template
+ */
+
+/** GET /ui/disks, by node. @typedef {Record<string, {capacity: number, used: number}>} Disks */
+
+/** POST /ui/invitations with `{"user": NAME}`: a link that signs in once. @typedef {{url: string, expires: string}} Invitation */
 
 export {};

@@ -3,6 +3,7 @@
 import { askConsul, consulAllows, stateOf, watch } from '../api/consul.js';
 import { link } from '../api/live.js';
 import { count, quote } from '../core/format.js';
+import { loading } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
 import { CLOSED, go, isCatalogOnly, linkWith } from '../core/route.js';
 import { facts, head, labelTags, mono, scrolling, section, table, tags } from '../detail/frame.js';
@@ -34,7 +35,7 @@ export function detail(ref) {
 
 /** @param {Ref} ref @param {{value?: unknown, error?: Error}} watched */
 const missing = (ref, { value, error }) => html`${head(html`<b>${cut(ref.name, 300)}</b>`, kindWord(ref))}
-  ${failure(error) || (value === undefined ? '' : empty('It is not there', 'It has been removed, or the token may not read it.'))}`;
+  ${failure(error) || (value === undefined ? loading : empty('It is not there', 'It has been removed, or the token may not read it.'))}`;
 
 /** @param {Check[]} checks */
 function checkTable(checks) {

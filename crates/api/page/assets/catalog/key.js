@@ -2,7 +2,7 @@
 
 import { askConsul, consulAllows, watch } from '../api/consul.js';
 import { bytes, quote } from '../core/format.js';
-import { focusSoon, keep } from '../core/frame.js';
+import { focusSoon, keep, loading } from '../core/frame.js';
 import { cut, html, valueOf } from '../core/html.js';
 import { CLOSED, go, linkOpen, linkWith } from '../core/route.js';
 import { facts, head, scrolling, section } from '../detail/frame.js';
@@ -32,7 +32,7 @@ export function key(name) {
       <button @click=${() => discard(draftKey)}>Discard</button></div>
       ${isStale ? failure('Somebody has changed this key since you began. Your text is kept, and you see both before you replace theirs.') : ''}${editor('Value', draft)}`;
   }
-  if (!entry) return html`${head(title, 'Key')}${failure(error) || (value === null ? empty('It is not there', 'It has been deleted, or never was.') : '')}`;
+  if (!entry) return html`${head(title, 'Key')}${failure(error) || (value === null ? empty('It is not there', 'It has been deleted, or never was.') : loading)}`;
   const edit = () => {
     drafts.set(draftKey, { base: text ?? '', text: text ?? '', version: String(entry.ModifyIndex) });
     focusSoon('#detail .editor');

@@ -37,7 +37,7 @@ const keyName = {
 const SECTIONS = {
   services: {
     title: 'Services', list: rows.services,
-    columns: [name('Service'), { ...status, title: 'Instances' }, text('Source', 0, 1, 2, 'quiet'), text('Tags', 1, 3, 1)],
+    columns: [name('Service', (row) => html`<b>${cut(row.title ?? row.name, 300)}</b>`), { ...status, title: 'Instances' }, text('Source', 0, 1, 2, 'quiet'), text('Tags', 1, 3, 1)],
     lesson: ['No services to see', 'The cluster’s Services appear here by themselves. This registers another:',
       'curl -X PUT -d \'{"Name":"db","Port":5432}\' 127.0.0.1:8500/v1/agent/service/register'],
   },
@@ -78,7 +78,7 @@ export function catalog() {
   const { rows: all, error } = list();
   const result = { ...selected(section, all), error: error && !(all && hasStatus(error, 0)) ? error.message : undefined };
   const more = isKeys && consulAllows('writeKeys') ? actionButton(newKey(route.params.folder ?? '')) : '';
-  return html`${top}${toolbar(title.toLowerCase(), result.counts, more, { failing: 'critical', fine: 'passing' })}
+  return html`${top}${toolbar(title.toLowerCase(), result, more, { failing: 'critical', fine: 'passing' })}
     ${isKeys ? folders() : ''}
     ${grid({
       id: `catalog-${section}`, label: title, columns, rows: () => (result.error ? { ...result, total: 0 } : result),

@@ -18,6 +18,8 @@ import { decoded } from '../parts/editor.js';
 
 /** Values are fetched only for so many keys at once. */
 const VALUES_MAX = 500;
+/** The Service that the cluster makes for the sites of an app: the app, two hashes, and the namespace. */
+const GENERATED = /^(.+?)(?:-[\da-f]{6})?-ingress-[a-z\d]{5}(-.+|)$/;
 
 /** @param {string} key */
 export const keyPath = (key) => `kv/${encodeURIComponent(key).replaceAll('%2F', '/')}`;
@@ -69,7 +71,7 @@ export function services() {
       const isDown = statuses.length && statuses.every((status) => status === 'critical');
       const isOurs = instances.some(([check]) => check.CheckID === `${check.ServiceID}/ready`);
       return {
-        id: name, kind: 'CatalogService', namespace: '', name,
+        id: name, kind: 'CatalogService', namespace: '', name, title: isOurs ? name.replace(GENERATED, '$1$2 (sites)') : name,
         state: isDown ? 'failing' : passing < statuses.length ? 'warning' : 'fine',
         status: statuses.length ? `${passing}/${statuses.length} passing` : 'no checks',
         texts: [isOurs ? 'Kubernetes' : name === 'consul' ? 'the managers' : 'registered', (tags ?? []).slice(0, 20).join(', ')],

@@ -18,7 +18,11 @@ export const percent = (part, whole) => `${whole ? Math.round((100 * part) / who
 
 /** In cores, or thousandths of one as Kubernetes writes them. @param {number} value */
 export const cores = (value) =>
-  (value && value < 1 ? `${value < 0.001 ? rounded(+(value * 1000).toFixed(2)) : Math.round(value * 1000)}m` : rounded(value));
+  (value && value < 1 ? `${Math.round(value * 1000)}m` : rounded(value));
+
+/** CPU in use, as a share of one core like in `docker stats`. @param {number} value */
+export const coreShare = (value) =>
+  (value && value < 0.0005 ? '<0.1%' : `${number(+(100 * value).toFixed(value < 0.1 ? 1 : 0))}%`);
 
 /** @param {number} value */
 export function bytes(value) {
@@ -42,9 +46,16 @@ export const time = (at) => new Date(at * 1000).toTimeString().slice(0, 8);
 /** @param {number} at */
 export const date = (at) => new Date(at * 1000).toLocaleString('sv');
 
+/** To the minute. @param {number | undefined} at */
+export const minute = (at) => (at ? date(at).slice(0, 16) : '');
+
 /** A word for a shell. @param {string} word */
 export const quote = (word) =>
   (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+/** The options of a command that have a value. @param {Record<string, string | undefined>} options */
+export const flags = (options) =>
+  Object.entries(options).map(([name, value]) => (value ? ` --${name} ${quote(value)}` : '')).join('');
 
 /** Without the registry's name and the digest. @param {string} image */
 export const shortImage = (image) => image.replace(/@.*/, '').replace(/^[^/]*[.:][^/]*\/(library\/)?/, '');

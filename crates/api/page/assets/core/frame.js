@@ -86,7 +86,7 @@ export const asError = (thrown) => (thrown instanceof Error ? thrown : new Error
 /**
  * Reads something now, and again while the tab is visible. After an error the last value stays.
  * @template T @param {string} key @param {(signal: AbortSignal) => Promise<T>} read
- * @param {number} [everyMs] @returns {Loaded<T>}
+ * @param {number | ((value: T | undefined) => number)} [everyMs] @returns {Loaded<T>}
  */
 export function load(key, read, everyMs = 5000) {
   return keep(key, (signal) => {
@@ -103,12 +103,16 @@ export function load(key, read, everyMs = 5000) {
     queueMicrotask(async () => {
       while (!signal.aborted) {
         if (!document.hidden) await once();
-        await pause(loaded.error || document.hidden ? 3000 : everyMs, signal);
+        const ms = typeof everyMs === 'number' ? everyMs : everyMs(loaded.value);
+        await pause(loaded.error || document.hidden ? 3000 : ms, signal);
       }
     });
     return loaded;
   });
 }
+
+/** Stands in for what has not arrived. It shows only if that takes a while. */
+export const loading = html`<p class="loading" role="status">Loading…</p>`;
 
 /** @type {Map<string, {module?: unknown, hasFailed?: boolean}>} */
 const modules = new Map();
@@ -125,7 +129,7 @@ export function lazy(name, fetch, view) {
     fetch().then((module) => (entry.module = module), () => (entry.hasFailed = true)).then(redraw);
   }
   if (entry.module) return view(/** @type {M} */ (entry.module));
-  if (!entry.hasFailed) return '';
+  if (!entry.hasFailed) return loading;
   return html`<p class="note">This part of the page did not load.
     <button @click=${() => location.reload()}>Reload</button></p>`;
 }

@@ -6,10 +6,10 @@ import { redraw } from './frame.js';
 /** @typedef {Record<string, string | undefined>} Params */
 
 export const isCatalogOnly = document.documentElement.dataset.mode === 'catalog';
-const VIEWS = isCatalogOnly ? ['catalog'] : ['now', 'apps', 'nodes', 'catalog'];
+const VIEWS = isCatalogOnly ? ['catalog'] : ['now', 'apps', 'nodes', 'catalog', 'past', 'setup'];
 /** The parameters that belong to the open object. */
 export const CLOSED = Object.fromEntries(
-  ['open', 'tab', 'pod', 'container', 'previous', 'find', 'line', 'host', 'wide'].map((n) => [n, '']));
+  ['open', 'tab', 'pod', 'container', 'previous', 'find', 'line', 'host', 'wide', 'old', 'number'].map((n) => [n, '']));
 
 /**
  * `shellFor` is the object whose terminal the user has asked for in this page. An address alone

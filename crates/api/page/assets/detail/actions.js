@@ -7,6 +7,7 @@ import { html, valueOf } from '../core/html.js';
 import { CLOSED, go, linkWith, refText, route } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
 import { fullName, kindWord, nameOf } from '../parts/pieces.js';
+import { changeImage, stackOfApp } from './settings.js';
 
 /** @import { KubeObject } from '../api/kube.js' */
 /** @import { Action } from '../parts/dialog.js' */
@@ -31,8 +32,9 @@ export function buttonsFor(row) {
   const isApp = 'desired' in row;
   return [
     isApp && SCALABLE.includes(row.kind) && may('patch', row, 'scale') && scale(row),
+    isApp && changeImage(row),
     isApp && RESTARTABLE.includes(row.kind) && mayPatch && restart(row),
-    isApp && row.undo && mayPatch && undo(row, row.undo),
+    isApp && row.undo && mayPatch && !stackOfApp(row).open && undo(row, row.undo),
     may('delete', row) && remove([row]),
   ].map((action) => (action ? actionButton(action) : ''));
 }
@@ -41,13 +43,15 @@ export function buttonsFor(row) {
 function scale(app) {
   let replicas = app.desired;
   const { swarm, autoscale } = app;
+  const stack = stackOfApp(app).open?.name;
   return {
     label: 'Scale',
     title: `Scale ${nameOf(app)}`,
     body: () => html`<label class="entry">Replicas<input type="number" min="0" max="100000" required autofocus
       value=${app.desired} @focus=${(/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select()}
       @input=${(/** @type {Event} */ event) => (replicas = Number(valueOf(event)))}></label>
-      ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}`,
+      ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}
+      ${stack && html`<p class="note">The next deployment of ${stack} may set this back. To keep it, write <code>deploy.replicas</code> in its file.</p>`}`,
     command: () => (swarm ? `docker service scale ${quote(swarm.service)}=${replicas}` : `${kubectl('scale', app)} --replicas ${replicas}`),
     async run() {
       await patch(`${pathOf(app)}/scale`, { spec: { replicas } });

@@ -9,12 +9,14 @@ import { cut, html } from '../core/html.js';
 import { linkOpen, linkWith } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
 import { icon } from '../parts/icons.js';
-import { ago, failure, fullName, nodeLink, none, prose } from '../parts/pieces.js';
+import { ago, awaited, failure, fullName, nodeLink, none, prose } from '../parts/pieces.js';
+import { silenceButton } from '../setup/silences.js';
 import { changesOf } from '../views/changes.js';
 import { undo } from './actions.js';
 import { events } from './events.js';
 import { facts, labelTags, mono, table } from './frame.js';
 import { withoutColours } from './log-buffer.js';
+import { changeImage, stackOfApp } from './settings.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Amount, Evidence, Ref, Row } from '../api/types.js' */
@@ -27,6 +29,8 @@ export function cause(row) {
   if (!row.cause) return '';
   const { evidence } = row;
   const pod = { kind: 'Pod', namespace: row.namespace, name: evidence?.pod ?? row.name };
+  // Channels hear of an app, not of its pods, and of no custom object.
+  const isProblem = ['failing', 'warning'].includes(row.state) && !('plural' in row) && !('app' in row);
   const shows = {
     fit: () => fit(row, pod),
     log: () => lastLines(pod, evidence),
@@ -38,7 +42,8 @@ export function cause(row) {
   };
   return html`<section class="why ${row.state}" aria-label="Cause">
     <header>${icon(row.state)}<p>${prose(row.cause)}</p><small>${ago(row.since)}</small></header>
-    <div class="evidence">${evidence && shows[evidence.show]?.()}</div></section>`;
+    <div class="evidence">${evidence && row.kind !== 'Stack' ? shows[evidence.show]?.() : ''}</div>
+    ${isProblem ? html`<footer>${silenceButton(row)}</footer>` : ''}</section>`;
 }
 
 /** @param {Ref} ref @param {string} words */
@@ -70,7 +75,7 @@ function lastLines(pod, evidence) {
   const path = `${pathOf(pod)}/log?${query}`;
   const { value, error } = load(path, async (signal) => (await textOf(await request(path, { signal })))
     .trimEnd().split(/\r?\n/).map((line) => cut(withoutColours(line), 500)).join('\n'), 10_000);
-  if (value === undefined) return failure(error);
+  if (value === undefined) return awaited(error);
   return html`<p class="label">The last lines of ${container || pod.name}${previous ? ' before it ended' : ''}</p>
     <pre>${value || 'It wrote nothing.'}</pre>
     <div class="buttons"><a class="button" href=${linkWith({ tab: 'logs', pod: pod.name, container, previous })}>Whole log</a></div>`;
@@ -79,9 +84,11 @@ function lastLines(pod, evidence) {
 /** @param {Row} row */
 function image(row) {
   const app = 'desired' in row ? row : undefined;
-  const back = app?.undo && may('patch', row) ? undo(app, app.undo) : undefined;
+  const back = app?.undo && may('patch', row) && !stackOfApp(app).open ? undo(app, app.undo) : undefined;
+  const change = app && changeImage(app);
   return html`${facts([['Now', mono(app?.images.join(', '))], ['Before', mono(app?.undo?.images.join(', '))]])}
-    <div class="buttons">${back && actionButton({ ...back, label: back.title }, 'primary')}${yamlLink(row, 'Change the image')}</div>`;
+    <div class="buttons">${back && actionButton({ ...back, label: back.title }, 'primary')}
+      ${change ? actionButton({ ...change, label: 'Change the image' }) : yamlLink(row, 'Change the image')}</div>`;
 }
 
 /** @param {Row} node @returns {View} */

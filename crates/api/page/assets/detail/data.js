@@ -7,7 +7,7 @@ import { focusSoon, keep, redraw } from '../core/frame.js';
 import { cut, html, valueOf } from '../core/html.js';
 import { actionButton, isWritable } from '../parts/dialog.js';
 import { decoded, difference, discard, drafts, editor, encoded, savedText } from '../parts/editor.js';
-import { copy, failure, iconButton, toggle } from '../parts/pieces.js';
+import { awaited, copy, failure, iconButton, toggle } from '../parts/pieces.js';
 
 /** @import { KubeObject } from '../api/kube.js' */
 /** @import { Action } from '../parts/dialog.js' */
@@ -22,7 +22,7 @@ export function data(ref) {
   const { value: object, error, reload } = objectOf(ref);
   const shown = keep(`shown ${pathOf(ref)}`, () => /** @type {Set<string>} */ (new Set()));
   const config = { ref, isSecret: ref.kind === 'Secret', mayEdit: may('patch', ref) && !object?.immutable, shown, reload };
-  if (!object) return failure(error);
+  if (!object) return awaited(error);
   const entries = Object.entries(object.data ?? {});
   return html`${object.immutable ? html`<p class="note">It is immutable.</p>` : ''}
     ${entries.slice(0, KEYS_MAX).map(([key, stored]) => entry(config, key, stored))}
@@ -84,7 +84,8 @@ function patchCommand({ ref, isSecret }, key, text) {
 const save = (config, key, draft, stored) => ({
   label: 'Save', title: `Save ${key}?`, isWide: true, isDangerous: stored !== draft.version,
   body: () => html`${stored === draft.version ? '' : failure('Somebody has changed this value since you began. Saving replaces their version.')}
-    ${difference((config.isSecret ? decoded(stored) : stored) ?? '', savedText(draft))}`,
+    ${difference((config.isSecret ? decoded(stored) : stored) ?? '', savedText(draft))}
+    <p class="note">An app that has this value in a variable keeps the old one until you restart it.</p>`,
   command: () => patchCommand(config, key, draft.text),
   async run() {
     await write(config, key, savedText(draft), stored);

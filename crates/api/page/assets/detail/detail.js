@@ -2,15 +2,17 @@
 
 import { listOf, may } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
-import { keep, lazy } from '../core/frame.js';
+import { keep, lazy, loading } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
-import { linkWith, refText, route } from '../core/route.js';
+import { linkTo, linkWith, refText, route } from '../core/route.js';
 import { mark } from '../parts/icons.js';
 import { empty, failure, fullName, kindWord, statusOf, tabs } from '../parts/pieces.js';
+import { stackParts } from '../stack/stack.js';
 import { buttonsFor } from './actions.js';
 import { events } from './events.js';
 import { head, scrolling } from './frame.js';
 import { overview } from './overview.js';
+import { appDomains, appVariables, hasDomains, hasVariables } from './settings.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Lists, Ref, Row } from '../api/types.js' */
@@ -28,16 +30,17 @@ export function detail(ref) {
   const own = rows.filter((row) => refText(row) === refText(ref));
   const row = (last.row = own[0] ?? last.row);
   if (!row) {
-    const missing = empty('It is not there', 'It has been deleted, or never was. Its events may say more.');
-    return html`${head(fullName(ref), kindWord(ref))}${asked && scrolling(failure(error) || html`${missing}${events(ref)}`)}`;
+    const missing = empty('It is not there', 'It has been deleted, or never was. Its events may say more.', ['apps', 'stacks', 'pods'].includes(list)
+      ? html`<a class="button" href=${linkTo('past/logs', { in: ref.namespace, name: ref.name, since: '30d' })}>Search its old logs</a>` : '');
+    return html`${head(fullName(ref), kindWord(ref))}${scrolling(asked ? failure(error) || html`${missing}${events(ref)}` : loading)}`;
   }
-  const views = tabsOf(row, list, own);
+  const { views, buttons } = 'latest' in row ? stackParts(row) : { views: tabsOf(row, list, own), buttons: buttonsFor(row) };
   const tab = Object.keys(views).find((title) => title.toLowerCase() === route.params.tab) ?? Object.keys(views)[0];
   const links = Object.keys(views).map((title, at) => ({
-    title, isCurrent: title === tab, link: linkWith({ tab: at ? title.toLowerCase() : '', find: '', line: '' }),
+    title, isCurrent: title === tab, link: linkWith({ tab: at ? title.toLowerCase() : '', find: '', line: '', old: '', number: '' }),
   }));
   const state = own.length ? mark(row.state, statusOf(row)) : mark('unknown', 'Deleted');
-  return html`${head(fullName(row), html`${kindWord(row)}${state}`, own.length ? buttonsFor(row) : '')}
+  return html`${head(fullName(row), html`${kindWord(row)}${state}`, own.length ? buttons : '')}
     ${tabs('Details', links)}${keyed(tab, views[tab]())}`;
 }
 
@@ -53,6 +56,8 @@ function tabsOf(row, list, own) {
       Data: () => scrolling(lazy('data', () => import('./data.js'), (module) => module.data(row))),
     }),
     Overview: () => scrolling(overview(row, list, own)),
+    ...('desired' in row && hasVariables(row) && { Variables: () => scrolling(appVariables(row)) }),
+    ...('desired' in row && hasDomains(row) && { Domains: () => scrolling(appDomains(row)) }),
     ...(runs && may('get', pod, 'log') && {
       Logs: () => lazy('logs', () => import('./logs.js'), (module) => module.logs(row)),
     }),

@@ -3,7 +3,7 @@
 import { requestJson } from '../api/http.js';
 import { inNamespace, isInGroupOf } from '../api/kube.js';
 import { number, seconds } from '../core/format.js';
-import { load } from '../core/frame.js';
+import { load, loading } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
 import { shape } from '../parts/icons.js';
 import { ago, command, failure } from '../parts/pieces.js';
@@ -45,6 +45,7 @@ export function events(of, isEvidence) {
       <p>${cut(event.message ?? '', 2000)}</p></div></li>`;
   const list = html`${failure(lists[0].error)}<ol class="timeline">${shown.map(entry)}</ol>`;
   if (isEvidence) return list;
+  if (!lists[0].value && !lists[0].error) return loading;
   return html`${shown.length || !lists[0].value ? list : html`<p class="note">No recent events.</p>`}
     ${pods.length > PODS_MAX ? html`<p class="note">Of its pods, these are the events of the ${PODS_MAX} worst.</p>` : ''}
     ${command(`kubectl events --for ${of.kind.toLowerCase()}/${of.name}${inNamespace(of.namespace)}`)}`;

@@ -22,8 +22,19 @@ export const head = (name, line, buttons = '') => html`<header>
 /** @param {View} content */
 export const scrolling = (content) => html`<div class="body" tabindex="0" role="group" aria-label="Content">${content}</div>`;
 
-/** @param {string} title @param {View} content */
-export const section = (title, content) => html`<section><h3>${title}</h3>${content}</section>`;
+/** @param {string} title @param {View} content @param {View} [buttons] */
+export const section = (title, content, buttons) => html`<section>${buttons
+  ? html`<header><h3>${title}</h3><div class="buttons">${buttons}</div></header>` : html`<h3>${title}</h3>`}${content}</section>`;
+
+/** The same in a view, where no name of an object is above it. @param {string} title @param {View} content @param {View} [buttons] */
+export const chapter = (title, content, buttons) =>
+  html`<section><header><h2>${title}</h2><div class="buttons">${buttons}</div></header>${content}</section>`;
+
+/** @param {View} text */
+export const note = (text) => html`<p class="note">${text}</p>`;
+
+/** The last cell of a table's row, whose column has no title. @param {View[]} buttons */
+export const rowButtons = (...buttons) => html`<div class="buttons">${buttons}</div>`;
 
 /** Those without a value are left out. @param {[string, View | undefined][]} pairs */
 export const facts = (pairs) => html`<dl class="facts">${pairs.map(([name, value]) =>
@@ -47,5 +58,5 @@ export const labelTags = (labels) => tags(Object.entries(labels ?? {}).map(([nam
  * @param {string[]} titles @param {(View | undefined)[][]} rows
  */
 export const table = (titles, rows) => html`<table>
-  <thead><tr>${titles.map((title) => html`<th scope="col">${title}</th>`)}</tr></thead>
+  <thead><tr>${titles.map((title) => html`<th scope="col">${title || html`<span class="unseen">Actions</span>`}</th>`)}</tr></thead>
   <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, at) => html`<td data-title=${titles[at]}>${cell}</td>`)}</tr>`)}</tbody></table>`;

@@ -5,12 +5,12 @@ import { pathOf } from '../api/kube.js';
 import { asError, pause, redraw } from '../core/frame.js';
 
 /** @import { Ref } from '../api/types.js' */
-/** @typedef {{id: number, stamp: string, pod: string, text: string}} LogLine */
+/** @typedef {{id: number, stamp: string, pod: string, tag: string, text: string}} LogLine */
 /**
  * `lasts` has the time of each pod's last line.
  * @typedef {{lines: LogLine[], characters: number, added: number, dropped: number, lasts: Map<string, string>}} LogBuffer
  */
-/** @typedef {{pod: Ref, container: string, previous: boolean, lines: string, isAlone: boolean}} LogSource */
+/** @typedef {{pod: Ref, tag: string, container: string, previous: boolean, lines: string, isAlone: boolean}} LogSource */
 
 export const LINES_MAX = 20_000;
 const CHARACTERS_MAX = 8_000_000;
@@ -36,15 +36,15 @@ function add(buffer, lines) {
   redraw();
 }
 
-/** @param {LogBuffer} buffer @param {string} pod @param {string} line A time, a space and the text. @returns {LogLine[]} */
-function parsed(buffer, pod, line) {
+/** @param {LogBuffer} buffer @param {string} pod @param {string} tag @param {string} line A time, a space and the text. @returns {LogLine[]} */
+function parsed(buffer, pod, tag, line) {
   const [head, second, fraction = ''] = /^(\d{4}-[\d-]+T[\d:]+)(?:\.(\d+))?Z /.exec(line) ?? [];
   if (!head) return [];
   const text = withoutColours(line.slice(head.length, head.length + LINE_MAX)).replace(/\r$/, '');
   const end = line.length > head.length + LINE_MAX ? '… (cut)' : '';
   // A slice would keep the whole chunk that it is from in memory.
   const [stamp, copy] = structuredClone([`${second}.${fraction.padEnd(9, '0')}Z`, text + end]);
-  return [{ id: (buffer.added += 1), stamp, pod, text: copy }];
+  return [{ id: (buffer.added += 1), stamp, pod, tag, text: copy }];
 }
 
 /**
@@ -52,7 +52,7 @@ function parsed(buffer, pod, line) {
  * they leave the page some connections.
  * @param {LogBuffer} buffer @param {LogSource} source @param {AbortSignal} signal
  */
-export function read(buffer, { pod, container, previous, lines, isAlone }, signal) {
+export function read(buffer, { pod, tag, container, previous, lines, isAlone }, signal) {
   /** @type {{error?: Error, hasBegun?: boolean}} */
   const state = {};
   let last = buffer.lasts.get(pod.name) ?? '';
@@ -66,7 +66,7 @@ export function read(buffer, { pod, container, previous, lines, isAlone }, signa
     redraw();
     const known = last;
     for await (const chunk of linesOf(response, 2 * LINE_MAX)) {
-      const fresh = chunk.flatMap((line) => parsed(buffer, pod.name, line)).filter((line) => line.stamp > known);
+      const fresh = chunk.flatMap((line) => parsed(buffer, pod.name, tag, line)).filter((line) => line.stamp > known);
       if (!fresh.length) continue;
       for (const { stamp } of fresh) if (stamp > last) last = stamp;
       if (buffer.lasts.size > LINES_MAX) buffer.lasts.clear();

@@ -1,17 +1,21 @@
-// The log of a pod or of a whole app, with search. It stays where one reads.
+// The log of a pod, or of a whole app or stack, with search. It stays where one reads.
 
 import { inNamespace } from '../api/kube.js';
 import { count, date, number, quote } from '../core/format.js';
-import { afterDraw, keep, redraw } from '../core/frame.js';
+import { afterDraw, focusSoon, keep, loading, redraw } from '../core/frame.js';
 import { current, html, repeat, valueOf, visible } from '../core/html.js';
 import { refText, route, set } from '../core/route.js';
 import { remember, settings } from '../core/settings.js';
+import { logSearch } from '../history/log-search.js';
 import { icon } from '../parts/icons.js';
-import { choice, copy, failure, iconButton, toggle } from '../parts/pieces.js';
+import { choice, copy, failure, iconButton, nameOf, saveFile, toggle } from '../parts/pieces.js';
 import { LINES_MAX, read } from './log-buffer.js';
+import { levelOf, literal, marked } from './log-line.js';
 import { chosenContainer, containerChoice, podChoice, PODS_MAX, podsOf } from './pods.js';
 
 /** @import { LogBuffer, LogLine } from './log-buffer.js' */
+/** @import { View } from '../core/html.js' */
+/** @import { Pod } from './pods.js' */
 /** @import { Ref } from '../api/types.js' */
 /**
  * @typedef {object} Reader
@@ -30,9 +34,25 @@ const element = () => document.getElementById('log');
 
 /** @param {Ref} of */
 export function logs(of) {
+  const isOld = Boolean(route.params.old);
+  const press = () => {
+    set({ old: isOld ? '' : '24h', line: '' });
+    focusSoon('#older');
+  };
+  const older = html`<button type="button" id="older" class="plain toggle" aria-pressed=${isOld}
+    title="Search the logs on all nodes, also those of deleted pods" @click=${press}>Older logs</button>`;
+  return isOld ? logSearch(of, older) : following(of, older);
+}
+
+/** Tells a pod's lines from those of others: the end of its name, or in a stack its service. @param {Ref} of @param {Pod} pod */
+const tagOf = (of, pod) => (of.kind === 'Stack' ? nameOf(pod.app).replace(`${of.name}_`, '') : pod.name.slice(pod.name.lastIndexOf('-') + 1).slice(-8));
+
+/** @param {Ref} of @param {View} older */
+function following(of, older) {
   const { pod: podName = '', previous, find = '' } = route.params;
   const { rows: all, total, asked } = podsOf(of);
-  const names = [...new Set(all.flatMap((pod) => [...pod.containers, ...pod.initContainers]))];
+  // The services of a stack each show their first container.
+  const names = of.kind === 'Stack' ? [] : [...new Set(all.flatMap((pod) => [...pod.containers, ...pod.initContainers]))];
   const memory = keep(`log container ${refText(of)}`, () => ({ container: '' }));
   const container = (memory.container = chosenContainer(names) ?? names[0] ?? memory.container);
   const key = `log ${refText(of)} ${podName} ${container} ${previous} ${settings.logLines}`;
@@ -43,7 +63,7 @@ export function logs(of) {
   const pods = all.filter((pod) => pod.node && (!podName || pod.name === podName) && (!previous || pod.restarts));
   const lines = String(Math.ceil(Math.min(Number(settings.logLines), LINES_MAX / (pods.length || 1))));
   const sources = pods.map((pod) => keep(`${key} ${pod.id}`, (signal) =>
-    read(buffer, { pod, container, previous: Boolean(previous), lines, isAlone: pods.length === 1 }, signal)));
+    read(buffer, { pod, tag: tagOf(of, pod), container: container || pod.containers[0], previous: Boolean(previous), lines, isAlone: pods.length === 1 }, signal)));
 
   const pattern = patternOf(find);
   const matches = pattern && matching(reader, reader.held ?? buffer.lines, pattern);
@@ -53,22 +73,22 @@ export function logs(of) {
   if (!reader.held) afterDraw(() => element()?.scrollTo({ top: 1e9 }));
   const hasPods = of.kind !== 'Pod' && !podName;
   const waits = !asked || sources.some((source) => !source.hasBegun && !source.error);
-  const why = buffer.lines.length ? 'No line matches.' : waits ? '' : pods.length ? 'Nothing has been written.'
+  const why = buffer.lines.length ? 'No line matches.' : pods.length ? 'Nothing has been written.'
     : previous ? 'No container has restarted.' : 'No pod has started.';
-  const line = `kubectl logs ${quote(podName || `${of.kind.toLowerCase()}/${of.name}`)}${inNamespace(of.namespace)}`
+  const line = of.kind === 'Stack' ? `pontoon logs ${quote(of.name)} --since 1h` : `kubectl logs ${quote(podName || `${of.kind.toLowerCase()}/${of.name}`)}${inNamespace(of.namespace)}`
     + `${hasPods ? ' --all-pods' : ''} -c ${quote(container)} ${previous ? '--previous' : '--follow'}`;
   return html`<div class="toolbar">
       ${finder(reader, buffer, shown, matches)}
       ${podChoice(all, podName, total > PODS_MAX ? `${PODS_MAX} of ${number(total)} pods` : `All ${count(total, 'pod')}`)}
       ${containerChoice(names, container)}
-      ${toggle('Previous', Boolean(previous), (isOn) => set({ previous: isOn ? 'true' : '', line: '' }))}
+      ${toggle('Previous', Boolean(previous), (isOn) => set({ previous: isOn ? 'true' : '', line: '' }))}${older}
     </div>
     ${buffer.lines.length ? '' : failure(sources.find((source) => source.error)?.error)}
     <div id="log" class="log ${settings.logWrap === 'on' ? 'wrap' : ''}" role="log" aria-live="off" aria-label="Log" tabindex="0"
       @scroll=${() => onScroll(reader, buffer, shown, first)}
       @keydown=${(/** @type {KeyboardEvent} */ event) => onKey(event, reader, buffer)}>
       ${shown.length ? repeat(shown.slice(first, first + WINDOW), (its) => its.id, (its) => row(its, reader, hasPods, pattern))
-      : html`<p class="note">${why}</p>`}
+      : waits && !buffer.lines.length ? loading : html`<p class="note">${why}</p>`}
     </div>
     ${footer(reader, buffer, shown, line, of)}`;
 }
@@ -79,7 +99,7 @@ function patternOf(find) {
   try {
     return source ? new RegExp(source, 'gi') : undefined;
   } catch {
-    return new RegExp(source.replace(/[^\w\s]/g, '\\$&'), 'gi');
+    return literal(source);
   }
 }
 
@@ -179,35 +199,18 @@ function row(line, reader, hasPods, pattern) {
     reader.sought = line.stamp;
     set({ line: isChosen ? '' : line.stamp });
   };
-  return html`<div id="line-${line.id}" class=${isChosen ? 'chosen' : ''}>${settings.logTime === 'off' ? ''
+  const level = levelOf(line.text);
+  return html`<div id="line-${line.id}" class="${isChosen ? 'chosen' : ''} ${level ?? ''}">${level && icon(level)}${settings.logTime === 'off' ? ''
     : html`<time title="${date(at / 1000)}; a click puts this line in the address" @click=${choose}>${clock}${line.stamp.slice(19, 23)}</time>`
-  }${hasPods ? html`<b title=${line.pod}>${line.pod.slice(line.pod.lastIndexOf('-') + 1).slice(-8)}</b>` : ''
-  }<span>${pattern ? marked(line.text, pattern) : line.text}</span></div>`;
-}
-
-/** @param {string} text @param {RegExp} pattern */
-function marked(text, pattern) {
-  const parts = [];
-  let end = 0;
-  for (const { 0: match, index } of text.matchAll(pattern)) {
-    if (parts.length > 20) break;
-    if (!match) continue;
-    parts.push(text.slice(end, index), html`<mark>${match}</mark>`);
-    end = index + match.length;
-  }
-  return [...parts, text.slice(end)];
+  }${hasPods ? html`<b title=${line.pod}>${line.tag}</b>` : ''
+  }<span>${marked(line.text, pattern)}</span></div>`;
 }
 
 /** @param {Reader} reader @param {LogBuffer} buffer @param {LogLine[]} shown @param {string} command @param {Ref} of */
 function footer(reader, buffer, shown, command, of) {
   if (!reader.held) reader.heldAt = buffer.added;
   const fresh = buffer.added - reader.heldAt;
-  const save = () => {
-    const text = shown.map((line) => `${line.stamp} ${line.pod} ${visible(line.text)}\n`);
-    const href = URL.createObjectURL(new Blob(text, { type: 'text/plain' }));
-    Object.assign(document.createElement('a'), { href, download: `${of.name}.log` }).click();
-    setTimeout(() => URL.revokeObjectURL(href), 60_000);
-  };
+  const save = () => saveFile(`${of.name}.log`, shown.map((line) => `${line.stamp} ${line.pod} ${visible(line.text)}\n`));
   const sizes = ['100', '1000', '10000'].map((size) => [size, `Last ${number(Number(size))}`]);
   return html`<footer class="toolbar">
     ${reader.held && html`<button class="primary floating" @click=${() => follow(reader)}>

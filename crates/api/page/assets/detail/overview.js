@@ -1,23 +1,25 @@
 // The first tab of an object: its cause, what belongs to it, and its facts.
 
-import { may, objectOf } from '../api/kube.js';
+import { may, objectOf, stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { age, bytes, date, seconds } from '../core/format.js';
 import { cut, html } from '../core/html.js';
-import { linkOpen } from '../core/route.js';
-import { backupsOfVolume } from '../parts/backups.js';
+import { linkOpen, refText } from '../core/route.js';
+import { hostLink } from '../parts/domains.js';
 import { grid } from '../parts/grid.js';
 import { mark, shape } from '../parts/icons.js';
-import { ago, command, nameOf, nodeLink, none, refLink, statusOf } from '../parts/pieces.js';
+import { ago, nameOf, nodeLink, none, refLink, statusOf } from '../parts/pieces.js';
 import { changesOf, timeline } from '../views/changes.js';
-import { certificate, COLUMNS, name as nameColumn } from '../views/columns.js';
+import { certificate, COLUMNS, name as nameColumn, realCopies, routesOf } from '../views/columns.js';
 import { handshake, linkTo, tunnel, way } from '../parts/tunnel.js';
-import { gauges } from '../views/nodes.js';
+import { disk, gauges } from '../views/nodes.js';
 import { autoscaler } from './autoscaler.js';
 import { cause } from './cause.js';
 import { customParts } from './custom.js';
 import { facts, labelTags, mono, section, table, tags } from './frame.js';
 import { shortPodName } from './pods.js';
+import { stackOfApp } from './settings.js';
+import { backups, copies } from './volume.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { KubeObject } from '../api/kube.js' */
@@ -33,7 +35,7 @@ const PARTS = {
   apps: (app) => ({
     first: html`${section(app.swarm ? 'Tasks' : 'Pods', pods(app))}${related(app)}`,
     facts: [
-      ['Stack', app.swarm?.stack],
+      ['Stack', app.swarm?.stack && (stackOfApp(app).open ? refLink(stackRef(app.swarm.stack)) : app.swarm.stack)],
       ['Mode', app.swarm?.mode],
       ['Replicas', app.schedule ? undefined : `${app.ready} ready, ${app.updated} up to date, ${app.desired} wanted`],
       ['Autoscaler', autoscaler(app)],
@@ -53,7 +55,7 @@ const PARTS = {
     ],
   }),
   nodes: (node, object) => ({
-    first: html`<div class="pair">${gauges(node)}</div>${section('Pods', pods(node))}`,
+    first: html`<div class="pair">${gauges(node)}${disk(node.name)}</div>${section('Pods', pods(node))}`,
     facts: [
       ['Role', node.role],
       ['Address', mono(node.address)],
@@ -67,14 +69,14 @@ const PARTS = {
     ],
   }),
   hosts: (_, __, own) => ({
-    first: section('Hosts', table(['Host', 'Status', 'Routes', 'Certificate'], own.map((host) =>
-      [hostLink(host), mark(host.state, statusOf(host)), mono(host.backends.join('\n')), certificate(host)]))),
+    first: section('Hosts', table(['Host', 'Status', 'Leads to', 'Certificate'], own.map((host) =>
+      [hostLink(host), mark(host.state, statusOf(host)), mono(routesOf(host).join('\n')), certificate(host)]))),
+    facts: [['Apps', links([...new Map(own.flatMap((host) => host.apps ?? []).map((app) => [refText(app), app])).values()])]],
   }),
   volumes: (volume, object) => ({
     first: html`${volume.replicas && section('Replication', table(['Node', 'Role', 'State'], volume.replicas.map(({ node, writer, state, progress }) =>
         [nodeLink(node), writer ? 'writer' : 'mirror', progress === undefined ? state : `${state}, ${progress}%`])))}
-      ${volume.backup && section('Backups', backupsOfVolume(volume.backup))}
-      ${section(volume.replicas ? 'Scheduled copies' : 'Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies']))}`,
+      ${backups(volume)}${copies(volume, object?.metadata.annotations?.['pontoon.io/copies'])}`,
     facts: [
       ['Node', nodeLink(volume.node)],
       [volume.docker ? 'Used' : 'Size', volume.size && bytes(volume.size)],
@@ -138,21 +140,6 @@ function pods(of) {
   });
 }
 
-/** @param {Lists['volumes']} volume @param {string | undefined} schedule */
-function copies({ copies, name, namespace }, schedule) {
-  if (copies.length) {
-    return table(['Node', 'Made'], copies.map(({ node, at }) => [nodeLink(node), at ? `${date(at)}, ${age(at)} ago` : 'not yet']));
-  }
-  if (schedule) return html`<p class="note">No copy has been made yet.</p>`;
-  return html`<p class="note">It has none. This keeps copies on another node:</p>
-    ${command(`kubectl annotate pvc ${name} -n ${namespace} pontoon.io/copies=every=1h,nodes=1,keep=3`)}`;
-}
-
-/** @param {Lists['hosts']} row */
-const hostLink = ({ host, certificate }) => (/^[\w.-]+$/.test(host)
-  ? html`<a href="${certificate ? 'https' : 'http'}://${host}/" target="_blank" rel="noreferrer">${host}</a>`
-  : host || '*');
-
 /** @param {Ref} of */
 function related(of) {
   const query = { of, limit: 20 };
@@ -160,10 +147,11 @@ function related(of) {
   const entry = (row, kind, title, words) => html`<li><span class="quiet">${kind}</span>${shape(row.state)}
     <a href=${linkOpen(row)}>${title}</a><span class="quiet">${words}</span></li>`;
   const entries = [
-    ...rowsOf('itsHosts', 'hosts', query).rows.map((row) => entry(row, 'Host', row.host || '*', row.certificate ? certificate(row) : row.status)),
-    ...rowsOf('itsServices', 'services', query).rows.map((row) => entry(row, 'Service', nameOf(row), [...row.addresses, ...row.ports].join(' · '))),
+    ...rowsOf('itsHosts', 'hosts', query).rows.map((row) => entry(row, 'Host', row.host || '*', row.certificate ? certificate(row) : statusOf(row))),
+    // The Service of its own sites is the cluster's business.
+    ...rowsOf('itsServices', 'services', query).rows.filter((row) => !/-ingress-[a-z\d]{5}$/.test(row.name)).map((row) => entry(row, 'Service', nameOf(row), [...row.addresses, ...row.ports].join(' · '))),
     ...rowsOf('itsVolumes', 'volumes', query).rows.map((row) => entry(row, 'Volume', row.title ?? row.name,
-      [row.size && bytes(row.size), row.node && `on ${row.node}`, row.copies.length ? `copied to ${row.copies.map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no copies')].filter(Boolean).join(' · '))),
+      [row.size && bytes(row.size), row.node && `on ${row.node}`, realCopies(row).length ? `copied to ${realCopies(row).map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no copies')].filter(Boolean).join(' · '))),
   ];
   return entries.length ? section('Connected', html`<ul class="related">${entries}</ul>`) : '';
 }

@@ -3,7 +3,7 @@
 import { sessionKey } from '../api/http.js';
 import { inNamespace, pathOf } from '../api/kube.js';
 import { quote } from '../core/format.js';
-import { focusSoon, keep, redraw } from '../core/frame.js';
+import { focusSoon, keep, loading, redraw } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
 import { refText, route } from '../core/route.js';
 import { mark } from '../parts/icons.js';
@@ -25,7 +25,7 @@ export function terminal(of) {
   // A change of the pods' order must not end the session.
   const chosen = keep(`terminal ${refText(of)} ${route.params.pod}`, () => /** @type {{pod?: Pod}} */ ({}));
   const pod = (chosen.pod ??= running.find(({ name }) => name === route.params.pod) ?? running[0]);
-  if (!pod) return asked ? empty('No pod runs', 'A terminal needs a running container.') : '';
+  if (!pod) return asked ? empty('No pod runs', 'A terminal needs a running container.') : loading;
   const container = chosenContainer(pod.containers) ?? pod.containers[0];
   if (route.shellFor !== route.params.open) {
     const start = () => {

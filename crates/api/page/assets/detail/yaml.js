@@ -10,7 +10,7 @@ import { cut, html } from '../core/html.js';
 import { ask, isWritable } from '../parts/dialog.js';
 import { difference, discard, drafts, editor } from '../parts/editor.js';
 import { mark } from '../parts/icons.js';
-import { copy, failure, iconButton } from '../parts/pieces.js';
+import { awaited, copy, failure, iconButton } from '../parts/pieces.js';
 
 /** @import { Draft } from '../parts/editor.js' */
 /** @import { Ref } from '../api/types.js' */
@@ -48,24 +48,27 @@ export function yaml(ref) {
         ${isChanged ? mark('pending', 'It has changed meanwhile. Both changes will be merged.') : ''}
       </div>${failure(draft.error)}${editor('YAML', draft)}`;
   }
-  if (value === undefined) return failure(error);
-  const edit = () => {
-    drafts.set(path, { base: withoutStatus(value), text: withoutStatus(value) });
-    focusSoon('#detail .editor');
-    requestAnimationFrame(() => {
-      const field = /** @type {HTMLTextAreaElement} */ (document.querySelector('#detail .editor'));
-      field.setSelectionRange(0, 0);
-      field.scrollTop = 0;
-    });
-  };
+  if (value === undefined) return awaited(error);
+  const edit = () => beginEdit(path, withoutStatus(value));
   return html`<div class="toolbar">
       ${mayEdit ? html`<button title=${kubectl('edit', ref)} ?disabled=${!isWritable()} @click=${edit}>Edit</button>` : ''}
       <span class="end"><code class="desktop">${kubectl('get', ref)} -o yaml</code>${iconButton('copy', 'Copy the YAML', () => copy(value))}</span>
     </div><div class="source" tabindex="0" role="group" aria-label="YAML">${highlighted(value)}</div>`;
 }
 
+/** Makes a draft, and puts the cursor at its start. @param {string} key @param {string} text */
+export function beginEdit(key, text) {
+  drafts.set(key, { base: text, text });
+  focusSoon('#detail .editor');
+  requestAnimationFrame(() => {
+    const field = /** @type {HTMLTextAreaElement} */ (document.querySelector('#detail .editor'));
+    field.setSelectionRange(0, 0);
+    field.scrollTop = 0;
+  });
+}
+
 /** @param {string} text */
-function highlighted(text) {
+export function highlighted(text) {
   const lines = text.trimEnd().split('\n');
   const shown = lines.slice(0, LINES_MAX).map((line) => {
     const key = /^[ -]*[\w./"-]+:(?= |$)/.exec(line.slice(0, 400))?.[0] ?? '';

@@ -7,18 +7,20 @@ import { html, keyed } from '../core/html.js';
 import { command, failure, tell } from './pieces.js';
 
 /** @import { View } from '../core/html.js' */
+/** What the user has to read or copy. It stays until it is closed. @typedef {{title: string, view: View}} Outcome */
 /**
  * @typedef {object} Action
  * @property {string} label Of its buttons.
  * @property {string} title
  * @property {() => string} command The command that does the same.
- * @property {() => Promise<string>} run Returns what has happened.
+ * @property {(report: (step: string) => void) => Promise<string | Outcome>} run Returns what has happened.
+ * @property {string} [verb] Of the dialog's button, if that differs.
  * @property {() => View} [body]
  * @property {boolean} [isDangerous]
  * @property {boolean} [isWide]
  */
 
-/** @type {{label: string, style: string, view: () => View, number: number} | undefined} */
+/** @type {{label: string, style: string, view: () => View, number: number, hasFocused?: boolean} | undefined} */
 let shown;
 let dialogs = 0;
 
@@ -43,15 +45,29 @@ export function close() {
 export function dialog() {
   if (!shown) return '';
   const { label, view, style, number } = shown;
-  afterDraw(() => element()?.open || element()?.showModal());
+  afterDraw(() => {
+    if (!element()?.open) element()?.showModal();
+    // A field that has waited for its data gets the focus late.
+    const first = /** @type {HTMLElement | null} */ (document.querySelector('dialog [autofocus]'));
+    if (shown?.number !== number || !first || shown.hasFocused) return;
+    shown.hasFocused = true;
+    first.focus();
+  });
   const closed = () => shown?.number === number && close();
   return keyed(String(number), html`<dialog class=${style} aria-label=${label} @close=${closed}
     closedby=${style === 'search' ? 'any' : undefined}>${view()}</dialog>`);
 }
 
+/** @param {string} line */
+export const inShell = (line) => html`<div><p class="label">The same in a shell</p>${command(line)}</div>`;
+
+/** @param {Outcome} outcome */
+const showOutcome = ({ title, view }) => show(title, () => html`<div class="sheet"><h2>${title}</h2>${view}
+  <footer><button class="primary" @click=${close}>Done</button></footer></div>`);
+
 /** Enter alone never does what is dangerous: the focus begins on Cancel. @param {Action} action */
 export function ask(action) {
-  /** @type {{isBusy?: boolean, error?: Error}} */
+  /** @type {{isBusy?: boolean, step?: string, error?: Error}} */
   const state = {};
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -60,10 +76,15 @@ export function ask(action) {
     Object.assign(state, { isBusy: true, error: undefined });
     redraw();
     try {
-      tell(await action.run());
+      const outcome = await action.run((step) => {
+        state.step = step;
+        redraw();
+      });
+      if (typeof outcome !== 'string') return showOutcome(outcome);
+      tell(outcome);
       if (shown === asked) close();
     } catch (error) {
-      Object.assign(state, { isBusy: false, error: asError(error) });
+      Object.assign(state, { isBusy: false, step: '', error: asError(error) });
       if (shown !== asked) tell(asError(error).message);
       redraw();
     }
@@ -71,16 +92,15 @@ export function ask(action) {
   show(action.title, () => html`<form @submit=${submit} @input=${redraw}>
     <h2>${action.title}</h2>
     ${action.body?.()}
-    <div><p class="label">The same in a shell</p>${command(action.command())}</div>
-    ${failure(state.error)}
-    <footer>
-      <button type="button" ?autofocus=${action.isDangerous} @click=${close}>Cancel</button>
+    ${inShell(action.command())}
+    <footer>${failure(state.error)}<small role="status">${state.step}</small>
+      <button type="button" ?autofocus=${action.isDangerous} @click=${close}>${state.step ? 'Hide' : 'Cancel'}</button>
       <button class=${action.isDangerous ? 'danger' : 'primary'} aria-busy=${Boolean(state.isBusy)}
-        ?disabled=${!isWritable()}>${action.label}</button>
+        ?disabled=${!isWritable()}>${action.verb ?? action.label}</button>
     </footer>
   </form>`, action.isWide ? 'wide' : '');
 }
 
-/** @param {Action} action @param {string} [style] */
-export const actionButton = (action, style = '') => html`<button type="button" class=${style}
+/** @param {Action} action @param {string} [style] @param {string} [subject] Tells the buttons of a table's rows apart. */
+export const actionButton = (action, style = '', subject) => html`<button type="button" class=${style} aria-label=${subject && `${action.label} ${subject}`}
   title=${action.command()} ?disabled=${!isWritable()} @click=${() => ask(action)}>${action.label}</button>`;

@@ -38,11 +38,11 @@ export const savedText = ({ base, text }) =>
 
 /** @param {string} before @param {string} after */
 export function difference(before, after) {
-  const lines = before.split('\n');
+  const lines = before ? before.split('\n') : [];
   /** @type {string[][]} */
   let shown = [];
   let end = 0;
-  hunks(lines, after.split('\n')).forEach(({ from, to, lines: added }, at, all) => {
+  hunks(lines, after ? after.split('\n') : []).forEach(({ from, to, lines: added }, at, all) => {
     const start = Math.max(end, from - CONTEXT_LINES);
     if (at && start > end) shown.push(['', '⋯']);
     end = Math.min(to + CONTEXT_LINES, all[at + 1]?.from ?? Infinity);

@@ -1,7 +1,7 @@
 // A list of any length. Only the rows in sight are elements, and only those near them are fetched.
 
 import { changedAt } from '../api/live.js';
-import { afterDraw, keep, redraw } from '../core/frame.js';
+import { afterDraw, keep, loading, redraw } from '../core/frame.js';
 import { current, html, keyed, repeat } from '../core/html.js';
 import { go, linkOpen, refText, route, set } from '../core/route.js';
 import { rowHeight, settings } from '../core/settings.js';
@@ -63,7 +63,7 @@ export function grid(grid) {
   const list = held(state, grid.rows(windowFor(first, inSight, grid.selection?.size ? state.anchor : undefined)));
   if (!list.total) {
     Object.assign(state, { top: 0, cursor: 0, isPointed: false });
-    return list.error ? failure(list.error) : list.asked === undefined ? '' : grid.empty();
+    return list.error ? failure(list.error) : list.asked === undefined ? loading : grid.empty();
   }
   afterDraw(() => attach(state, grid.id));
   state.cursor = Math.min(state.cursor, list.total - 1);

@@ -1,7 +1,7 @@
 // Small pieces that several views share.
 
 import { age, date, percent } from '../core/format.js';
-import { redraw } from '../core/frame.js';
+import { loading, redraw } from '../core/frame.js';
 import { current, cut, html, valueOf } from '../core/html.js';
 import { linkOpen } from '../core/route.js';
 import { icon } from './icons.js';
@@ -36,6 +36,17 @@ export const iconButton = (name, label, press) =>
 export const command = (text) =>
   html`<div class="command"><code>${text}</code>${iconButton('copy', 'Copy the command', () => copy(text))}</div>`;
 
+/** A link or a password to copy. @param {string} text @param {string} noun */
+export const copyable = (text, noun) =>
+  html`<div class="command value"><code>${text}</code>${iconButton('copy', `Copy the ${noun}`, () => copy(text))}</div>`;
+
+/** Saves a text as a file. @param {string} download Its name. @param {string[]} parts */
+export function saveFile(download, parts) {
+  const href = URL.createObjectURL(new Blob(parts, { type: 'text/plain' }));
+  Object.assign(document.createElement('a'), { href, download }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
 /** @param {string} title @param {View} text @param {View[]} steps */
 export const empty = (title, text, ...steps) =>
   html`<div class="empty"><h2>${title}</h2><p>${text}</p>${steps}</div>`;
@@ -51,6 +62,9 @@ export const failure = (error) => (error
 /** @param {number | undefined} at @param {string} [suffix] */
 export const ago = (at, suffix = '') => (at ? html`<span title=${date(at)}>${age(at)}${suffix}</span>` : '');
 
+/** For what `load` has not read: why, or that it still tries. @param {Error | string | undefined} error */
+export const awaited = (error) => failure(error) || loading;
+
 export const none = html`<span class="quiet">–</span>`;
 
 /** @param {Ref} ref */
@@ -64,8 +78,9 @@ export const nodeLink = (name) => (name ? refLink({ kind: 'Node', namespace: '',
 /** @param {Ref} row */
 export const nameOf = (row) => row.title ?? row.name;
 
-/** @param {{status: string, remark?: string}} row */
-export const statusOf = ({ status, remark }) => (remark ? `${status}, ${remark}` : status);
+/** A verdict replaces the status, unless that counts something. @param {{status: string, verdict?: string, remark?: string}} row */
+export const statusOf = ({ status, verdict, remark }) =>
+  [verdict, (!verdict || /^\d+\/\d/.test(status)) && status, remark].filter(Boolean).join(', ');
 
 /** @param {Named} row */
 export const fullName = (row) =>

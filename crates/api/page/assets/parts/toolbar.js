@@ -29,20 +29,23 @@ export const isFiltered = () => Boolean(route.params.q || route.params.state);
 export const noMatch = () => html`<div class="empty"><h2>Nothing matches</h2>
   <button @click=${() => set({ q: '', state: '' })}>Clear the filter</button></div>`;
 
+/** @param {string} noun */
+export const filterField = (noun) => html`<label class="field">${icon('search')}<input id="filter" type="search" maxlength="200"
+  spellcheck="false" autocomplete="off" placeholder="Filter ${noun}" aria-label="Filter ${noun}" .value=${current(route.params.q ?? '')}
+  @input=${(/** @type {Event} */ event) => set({ q: valueOf(event) })}></label>`;
+
 /**
- * @param {string} noun @param {Rows<unknown>['counts']} counts @param {View} [more]
+ * @param {string} noun @param {Rows<unknown>} list @param {View} [more]
  * @param {Partial<Record<State, string>>} [words] For the states.
  */
-export function toolbar(noun, counts, more = '', words = {}) {
-  const { q = '', state: chosen } = route.params;
+export function toolbar(noun, { counts, asked, error }, more = '', words = {}) {
+  const { state: chosen } = route.params;
   const all = STATES.reduce((sum, state) => sum + (counts[state] ?? 0), 0);
   const states = STATES.filter((state) => state === chosen || (counts[state] && counts.fine !== all));
   return html`<div class="toolbar">
-    <label class="field">${icon('search')}<input id="filter" type="search" maxlength="200" spellcheck="false"
-      autocomplete="off" placeholder="Filter ${noun}" aria-label="Filter ${noun}" .value=${current(q)}
-      @input=${(/** @type {Event} */ event) => set({ q: valueOf(event) })}></label>
+    ${filterField(noun)}
     <div class="chips" role="group" aria-label="State">
-      ${toggle(html`All <span class="quiet">${number(all)}</span>`, !chosen, () => set({ state: '' }))}
+      ${toggle(html`All ${asked === undefined || error ? '' : html`<span class="quiet">${number(all)}</span>`}`, !chosen, () => set({ state: '' }))}
       ${states.map((state) => toggle(
         html`${icon(state)}<span class="capital">${words[state] ?? state}</span>
           <span class="quiet">${number(counts[state] ?? 0)}</span>`,

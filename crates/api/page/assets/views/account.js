@@ -35,6 +35,7 @@ export function account() {
 /** @type {[string[], string, boolean?][]} Keys, what they do, and whether only in the whole page. */
 const KEYS = [
   [['1', '2', '3', '4'], 'Now, Apps, Nodes, Catalog', true],
+  [['5', '6'], 'History, Setup', true],
   [['/', 'Ctrl K'], 'Search everything'],
   [['f'], 'Filter the list'],
   [['j', 'k', '↓', '↑'], 'Next and previous row'],

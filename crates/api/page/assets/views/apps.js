@@ -1,29 +1,29 @@
 // Apps, and the lists of what belongs to them.
 
-import { may } from '../api/kube.js';
+import { may, stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { number } from '../core/format.js';
 import { keep, lazy, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
-import { linkTo, route } from '../core/route.js';
+import { linkTo, route, set } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
 import { grid } from '../parts/grid.js';
-import { tabs } from '../parts/pieces.js';
-import { isFiltered, listQuery, noMatch, toolbar } from '../parts/toolbar.js';
+import { tabs, toggle } from '../parts/pieces.js';
+import { isFiltered, listQuery, noMatch, toolbar, whole } from '../parts/toolbar.js';
 import { COLUMNS } from './columns.js';
 
 /** @import { Column } from '../parts/grid.js' */
 /** @import { Rows } from '../api/live.js' */
 /** @import { Common } from '../api/types.js' */
 
-const SECTIONS = /** @type {const} */ (['apps', 'pods', 'hosts', 'services', 'volumes', 'networks', 'configs', 'custom']);
+const SECTIONS = /** @type {const} */ (['apps', 'stacks', 'pods', 'hosts', 'services', 'volumes', 'networks', 'configs', 'custom']);
 
 /** @param {string} word */
 const capital = (word) => word[0].toUpperCase() + word.slice(1);
 
 export function apps() {
   const list = SECTIONS.find((section) => section === route.section) ?? 'apps';
-  const sections = SECTIONS.map((section) => ({
+  const sections = SECTIONS.filter((section) => section !== 'stacks' || section === list || may('list', stackRef(''))).map((section) => ({
     title: capital(section), link: linkTo(section === 'apps' ? 'apps' : `apps/${section}`), isCurrent: section === list,
   }));
   const content = list === 'custom' ? lazy('custom', () => import('./custom.js'), (module) => module.custom()) : listing(list);
@@ -33,27 +33,25 @@ export function apps() {
 /** @param {Exclude<(typeof SECTIONS)[number], 'custom'>} list */
 function listing(list) {
   const namespace = route.params.ns;
-  const query = { namespace, ...listQuery() };
+  const hasInternal = list === 'configs' || list === 'services';
+  const query = { namespace, ...listQuery(), internal: (hasInternal && Boolean(route.params.internal)) || undefined };
   // Nothing stays selected that a filter has hidden.
   /** @type {Map<string, Common>} */
   const selection = keep(`selection ${list} ${namespace} ${query.filter} ${query.state}`, () => new Map());
   const kind = { pods: 'Pod', apps: 'Deployment' }[/** @type {string} */ (list)];
   const isSelectable = kind && may('delete', { kind, namespace: namespace ?? '', name: '' });
-  /** @type {Rows<Common>['counts']} */
-  let counts = {};
+  /** @type {Rows<Common>} */
+  let result = whole([]);
   const rows = grid({
     id: `list-${list}`,
     label: capital(list),
     columns: /** @type {Column<Common>[]} */ (COLUMNS[list]),
     selection: isSelectable ? selection : undefined,
-    rows(window) {
-      const result = rowsOf('list', list, { ...query, ...window });
-      counts = result.counts;
-      return result;
-    },
+    rows: (window) => (result = rowsOf('list', list, { ...query, ...window })),
     empty: () => (isFiltered() ? noMatch() : lazy('teach', () => import('./teach.js'), (module) => module.teach(list))),
   });
-  return html`${toolbar(list, counts, selection.size ? selected(selection) : '')}${rows}`;
+  const internal = hasInternal ? toggle('Show the cluster’s own', Boolean(query.internal), (isOn) => set({ internal: isOn ? '1' : '' })) : '';
+  return html`${toolbar(list, result, selection.size ? selected(selection) : internal)}${rows}`;
 }
 
 /** @param {Map<string, Common>} selection */

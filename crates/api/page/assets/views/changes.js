@@ -2,6 +2,7 @@
 
 import { rowsOf } from '../api/live.js';
 import { date, number, time } from '../core/format.js';
+import { loading } from '../core/frame.js';
 import { html, repeat } from '../core/html.js';
 import { linkOpen, route } from '../core/route.js';
 import { shape } from '../parts/icons.js';
@@ -18,7 +19,7 @@ export function changesOf(of) {
 /** @param {import('../api/live.js').Rows<Lists['changes']>} changes @param {boolean} withNames */
 export function timeline({ rows, total, asked, error }, withNames) {
   if (error) return failure(error);
-  if (!total) return asked ? html`<p class="note">Nothing has changed in the last hour.</p>` : '';
+  if (!total) return asked ? html`<p class="note">Nothing has changed in the last hour.</p>` : loading;
   const entry = (/** @type {Lists['changes']} */ row) => html`<li>
     <time title=${date(row.at)}>${time(row.at)}</time>
     ${row.state === 'fine' ? html`<span class="dot"></span>` : shape(row.state)}

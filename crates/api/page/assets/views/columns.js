@@ -1,6 +1,6 @@
 // The columns of the cluster's lists.
 
-import { age, bytes, cores, duration, now, number, percent, shortImage } from '../core/format.js';
+import { age, bytes, coreShare, duration, now, number, percent, shortImage } from '../core/format.js';
 import { html } from '../core/html.js';
 import { backupOf } from '../parts/backups.js';
 import { mark, shape } from '../parts/icons.js';
@@ -39,19 +39,37 @@ export function certificate({ certificate }) {
   if (!certificate) return none;
   const { issuer, expires } = certificate;
   if (!expires) return issuer;
-  if (expires < now()) return mark('failing', `${issuer}, expired`);
-  return html`${issuer}<span class="quiet">, ${duration(expires - now())} left</span>`;
+  if (expires < now()) return mark('failing', `Expired, ${issuer}`);
+  return html`${duration(expires - now())} left<span class="quiet" title=${issuer}>, ${issuer}</span>`;
 }
 
-/** @type {{[L in 'apps' | 'pods' | 'nodes' | 'hosts' | 'volumes' | 'services' | 'networks' | 'configs']: Column<Lists[L]>[]}} */
+/** A host's routes. Those of an app's own sites have the app in place of the generated Service. @param {Lists['hosts']} row */
+export function routesOf({ backends, apps, title }) {
+  const routes = title && apps?.length === 1 ? backends.map((route) => route.replace(/→ [^:]+/, () => `→ ${nameOf(apps[0])}`)) : backends;
+  return routes.map((route) => route.replace(/^\/ → /, ''));
+}
+
+/** Without the data that a restore or a move has replaced. @param {Lists['volumes']} volume */
+export const realCopies = (volume) => volume.copies.filter((copy) => !copy.former);
+
+/** @type {{[L in 'apps' | 'stacks' | 'pods' | 'nodes' | 'hosts' | 'volumes' | 'services' | 'networks' | 'configs']: Column<Lists[L]>[]}} */
 export const COLUMNS = {
   apps: [
     name('App'),
-    { ...status, width: 156 },
+    { ...status, width: 168 },
     { title: 'Kind', width: 128, rank: 2, sort: 'kind', cell: (row) => html`<span class="quiet">${kindWord(row)}</span>` },
     { title: 'Stack', width: 96, rank: 6, cell: (row) => row.swarm?.stack ?? none },
     { title: 'Image', width: 160, grow: 2, rank: 1, cell: (row) => several(row.images.map(shortImage), 'mono') },
     { title: 'Hosts', width: 160, grow: 2, rank: 5, cell: (row) => several(row.hosts) },
+    created,
+  ],
+  stacks: [
+    name('Stack', (row) => html`<b>${row.name}</b>`),
+    { ...status, width: 168 },
+    { title: 'Services', width: 84, rank: 2, isNumber: true, cell: (row) => `${row.ready}/${row.apps}` },
+    { title: 'Addresses', width: 180, grow: 3, rank: 1, cell: (row) => several(row.urls) },
+    { title: 'Repository', width: 160, grow: 2, rank: 5, cell: (row) => several(row.repository ? [row.repository] : [], 'mono') },
+    { title: 'Deployment', width: 104, rank: 3, isNumber: true, cell: (row) => row.current || none },
     created,
   ],
   pods: [
@@ -63,7 +81,7 @@ export const COLUMNS = {
       cell: (row) => html`<span class=${row.restarts ? '' : 'quiet'}
         title=${row.restarted && `Last ${age(row.restarted)} ago`}>${number(row.restarts)}</span>`,
     },
-    { title: 'CPU', width: 72, rank: 3, isNumber: true, cell: (row) => metric(row.cpu, cores) },
+    { title: 'CPU', width: 72, rank: 3, isNumber: true, cell: (row) => html`<span title="Of one core">${metric(row.cpu, coreShare)}</span>` },
     {
       title: 'Memory', width: 92, rank: 3, isNumber: true,
       cell: (row) => html`<span title=${row.memoryLimit && `Limit ${bytes(row.memoryLimit)}`}>${metric(row.memory, bytes)}</span>`,
@@ -86,10 +104,10 @@ export const COLUMNS = {
   ],
   hosts: [
     { ...name('Host', (row) => html`<b>${row.host || '*'}</b>`), sort: 'host' },
-    status,
-    { title: 'Routes', width: 180, grow: 3, rank: 2, cell: (row) => several(row.backends, 'mono') },
+    { ...status, width: 150 },
+    { title: 'Leads to', width: 180, grow: 3, rank: 2, cell: (row) => several(routesOf(row)) },
     { title: 'Certificate', width: 180, grow: 2, rank: 1, cell: certificate },
-    { title: 'Ingress', width: 140, grow: 2, rank: 5, sort: 'name', cell: (row) => `${row.namespace}/${row.name}` },
+    { title: 'Namespace', width: 120, grow: 1, rank: 5, sort: 'name', cell: (row) => row.namespace },
     created,
   ],
   volumes: [
@@ -102,7 +120,7 @@ export const COLUMNS = {
       cell: (row) => several([
         ...(row.replicas ?? []).filter(({ writer }) => !writer)
           .map(({ node, state, progress }) => `${node} (${state}${progress === undefined ? '' : ` ${progress}%`})`),
-        ...row.copies.map(({ node, at }) => (at ? `${node} (${age(at)} old)` : node)),
+        ...realCopies(row).map(({ node, at }) => (at ? `${node} (${age(at)} old)` : node)),
       ]),
     },
     { title: 'Backup', width: 100, grow: 1, rank: 3, cell: ({ backup }) => backupOf(backup) },

@@ -8,7 +8,7 @@ import { linkOpen, linkTo, route } from '../core/route.js';
 import { grid } from '../parts/grid.js';
 import { icon } from '../parts/icons.js';
 import { command, empty, kindWord, nameOf, none } from '../parts/pieces.js';
-import { isFiltered, listQuery, noMatch, toolbar } from '../parts/toolbar.js';
+import { isFiltered, listQuery, noMatch, toolbar, whole } from '../parts/toolbar.js';
 import { created, name, several, status } from './columns.js';
 
 /** @import { Rows } from '../api/live.js' */
@@ -67,19 +67,15 @@ function columnsOf(kind) {
  * @param {Omit<Grid<Lists[L]>, 'id' | 'rows'>} options
  */
 function listing(list, of, options) {
-  /** @type {Rows<unknown>['counts']} */
-  let counts = {};
+  /** @type {Rows<Lists[L]>} */
+  let result = whole([]);
   const rows = grid({
     ...options,
     id: `list-${list}${of ? `-${of.name.replace(/\W/g, '-')}` : ''}`,
     empty: () => (isFiltered() ? noMatch() : options.empty()),
-    rows(window) {
-      const result = rowsOf('list', list, { of, namespace: route.params.ns, ...listQuery(), ...window });
-      counts = result.counts;
-      return result;
-    },
+    rows: (window) => (result = rowsOf('list', list, { of, namespace: route.params.ns, ...listQuery(), ...window })),
   });
-  return html`${toolbar(of ? 'objects' : 'kinds', counts)}${rows}`;
+  return html`${toolbar(of ? 'objects' : 'kinds', result)}${rows}`;
 }
 
 export function custom() {

@@ -1,19 +1,22 @@
 // Nodes: up to 12 as cards with their pods, up to 200 as rows, and more as a strip for each zone.
 
+import { isAdministrator } from '../api/admin.js';
+import { requestJson } from '../api/http.js';
 import { link, rowsOf } from '../api/live.js';
 import { bytes, count, number, percent } from '../core/format.js';
+import { load, loading } from '../core/frame.js';
 import { html, repeat, svg } from '../core/html.js';
-import { linkOpen, linkWith, refText, route, set } from '../core/route.js';
+import { linkOpen, linkTo as linkToView, linkWith, refText, route, set } from '../core/route.js';
 import { grid } from '../parts/grid.js';
 import { icon, mark } from '../parts/icons.js';
-import { command, empty, failure, meter, nameOf, none, prose, toggle } from '../parts/pieces.js';
-import { listQuery, noMatch, STATES, toolbar } from '../parts/toolbar.js';
+import { command, empty, failure, meter, nameOf, none, prose, statusOf, toggle } from '../parts/pieces.js';
+import { listQuery, noMatch, STATES, toolbar, whole } from '../parts/toolbar.js';
 import { handshake, linkTo, tunnel, tunnelLine, way } from '../parts/tunnel.js';
 import { COLUMNS } from './columns.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Rows } from '../api/live.js' */
-/** @import { Amount, Lists, State } from '../api/types.js' */
+/** @import { Amount, Disks, Lists, State } from '../api/types.js' */
 
 export const CARDS_MAX = 12;
 /** A card with more pods than this has squares without names. */
@@ -22,7 +25,7 @@ const ROWS_MAX = 200;
 const STRIP_COLUMNS = 125;
 
 export function nodes() {
-  if (!link.cluster) return '';
+  if (!link.cluster) return loading;
   if (!link.cluster.nodes) {
     return empty('Your roles do not include nodes', 'An administrator can add a role that reads them:',
       command('kubectl create clusterrole node-reader --verb get,list,watch --resource nodes'));
@@ -30,20 +33,18 @@ export function nodes() {
   const { total } = link.cluster.nodes;
   const forms = total <= CARDS_MAX ? ['cards', 'rows'] : total <= ROWS_MAX ? ['rows', 'strips'] : ['strips', 'rows'];
   const form = forms.find((known) => known === route.params.as) ?? forms[0];
-  /** @type {Rows<unknown>['counts']} */
-  let counts = {};
-  const rows = (/** @type {{offset?: number, limit?: number, sort?: string}} */ window) => {
-    const result = rowsOf('list', 'nodes', { ...listQuery(), ...window });
-    counts = result.counts;
-    return result;
-  };
+  /** @type {Rows<Lists['nodes']>} */
+  let result = whole([]);
+  const rows = (/** @type {{offset?: number, limit?: number, sort?: string}} */ window) =>
+    (result = rowsOf('list', 'nodes', { ...listQuery(), ...window }));
   const body = form === 'cards'
     ? map(rows({ sort: 'name', limit: CARDS_MAX }), total)
     : grid({ id: 'list-nodes', label: 'Nodes', columns: columns(), rows, empty: noMatch });
   const switcher = html`<a class="button plain" href=${linkOpen({ kind: 'Cluster', namespace: '', name: '' })}>Graphs</a>
     <div class="segments" role="group" aria-label="Form">${forms.map((known) =>
-      toggle(html`<span class="capital">${known}</span>`, known === form, () => set({ as: known })))}</div>`;
-  return html`${toolbar('nodes', counts, switcher)}${form === 'strips' ? strips() : ''}${body}`;
+      toggle(html`<span class="capital">${known}</span>`, known === form, () => set({ as: known })))}</div>
+    ${isAdministrator() ? html`<a class="button" href=${linkToView('setup/nodes')}>Add a node</a>` : ''}`;
+  return html`${toolbar('nodes', result, switcher)}${form === 'strips' ? strips() : ''}${body}`;
 }
 
 /** With one for the tunnel, if it is on. @returns {typeof COLUMNS.nodes} */
@@ -69,6 +70,16 @@ export function gauges({ cpu, memory, status }) {
   return html`${gauge('CPU', known(cpu), count(+cpu.capacity.toFixed(1), 'core'))}${gauge('Memory', known(memory), bytes(memory.capacity))}`;
 }
 
+/** The disk with a node's images, logs and volumes. @param {string} node */
+export function disk(node) {
+  const { value = {} } = load('disks', (signal) => /** @type {Promise<Disks>} */ (requestJson('/ui/disks', { signal })), 30_000);
+  if (!Object.hasOwn(value, node)) return '';
+  const { capacity, used } = value[node];
+  return html`<div class="gauge"><span>Disk <small>${bytes(capacity)}</small></span>
+    <small><b>${percent(used, capacity)}</b> used · ${bytes(Math.max(0, capacity - used))} free</small>
+    <span class="meter ${used > 0.85 * capacity ? 'warning' : ''}" .style=${`--requested:0;--used:${percent(used, capacity)}`}></span></div>`;
+}
+
 /** @param {Lists['nodes'][]} nodes @param {View} [last] */
 export function cards(nodes, last) {
   const pods = rowsOf('squares', 'pods', { namespace: route.params.ns }).rows.toSorted((a, b) => (a.id < b.id ? -1 : 1));
@@ -78,7 +89,7 @@ export function cards(nodes, last) {
 
 /** @param {Rows<Lists['nodes']>} list @param {number} total */
 function map(list, total) {
-  if (!list.total) return list.asked ? failure(list.error) || noMatch() : '';
+  if (!list.total) return list.asked ? failure(list.error) || noMatch() : loading;
   return html`<div class="scroll">${cards(list.rows, advice(total))}
     <p class="legend"><span>Pods:</span>${STATES.map((state) => html`<span><span class="pod ${state}">${icon(state)}</span>${state}</span>`)}</p>
   </div>`;
@@ -87,17 +98,17 @@ function map(list, total) {
 /** @param {Lists['nodes']} node @param {Lists['pods'][]} pods */
 function card(node, pods) {
   const square = (/** @type {Lists['pods']} */ pod) => {
-    const label = `${pod.namespace}/${nameOf(pod)}: ${pod.status}`;
+    const label = `${pod.namespace}/${nameOf(pod)}: ${statusOf(pod)}`;
     return html`<a class="pod ${pod.state}" href=${linkOpen(pod)} tabindex="-1" title=${label} aria-label=${label}>
       ${pod.state === 'fine' ? '' : icon(pod.state)}${pods.length > NAMED_PODS_MAX ? '' : html`<span>${nameOf(pod.app)}</span>`}</a>`;
   };
   return html`<article class="card ${node.state} ${refText(node) === route.params.open ? 'open' : ''}" aria-label=${node.name}>
     <header><h2><a class="name" href=${linkOpen(node)}>${node.name}</a></h2><span class="tag">${node.role}</span>
-      ${mark(node.state, node.status)}</header>
+      ${mark(node.state, statusOf(node))}</header>
     <small>${[node.address, node.zone, count(node.pods, 'pod')].filter(Boolean).join(' · ')}</small>
     ${tunnelLine(node.name)}
     ${node.cause && html`<p>${prose(node.cause)}</p>`}
-    ${gauges(node)}
+    ${gauges(node)}${disk(node.name)}
     <div class="pods">${repeat(pods, (pod) => pod.id, square)}
       ${node.pods > pods.length && !route.params.ns ? html`<small>and ${number(node.pods - pods.length)} more</small>` : ''}</div>
   </article>`;

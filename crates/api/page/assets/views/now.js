@@ -5,7 +5,7 @@ import { requestJson } from '../api/http.js';
 import { link, rowsOf } from '../api/live.js';
 import { access } from '../api/session.js';
 import { bytes, count, number, percent, quote, rounded } from '../core/format.js';
-import { lazy, load } from '../core/frame.js';
+import { lazy, load, loading } from '../core/frame.js';
 import { html, svg } from '../core/html.js';
 import { linkTo, route } from '../core/route.js';
 import { rowHeight } from '../core/settings.js';
@@ -45,7 +45,7 @@ export function now() {
   const apps = cluster?.pods.total || namespace ? undefined : rowsOf('anyApp', 'apps', { limit: 1 });
   const changes = changesOf();
   const checks = namespace ? [] : criticalChecks();
-  if (!cluster || !problems.asked) return '';
+  if (!cluster || !problems.asked) return loading;
   // Everybody whom the issuer knows can sign in.
   if (!cluster.nodes && !cluster.namespaces.length && !problems.total && !problems.error) {
     return empty('Your roles show nothing here', 'An administrator can give you one, for example to read most objects:',
@@ -71,6 +71,7 @@ export function now() {
     </section>
     <section class="changes" aria-labelledby="changes-title">
       <h2 id="changes-title">Changed in the last hour</h2>${timeline(changes, true)}
+      <p class="note"><a href=${linkTo('past/changes')}>Earlier changes</a></p>
     </section>
     ${cluster.nodes && cluster.nodes.total <= CARDS_MAX ? html`<section aria-labelledby="nodes-title">
       <h2 id="nodes-title">Nodes</h2>${cards(rowsOf('cards', 'nodes', { sort: 'name', limit: CARDS_MAX }).rows)}</section>` : ''}

@@ -7,7 +7,7 @@ import { search } from './search.js';
 export const openSearch = () => show('Search', search, 'search');
 
 export const openDeploy = () =>
-  show('Deploy', () => lazy('deploy', () => import('./deploy.js'), (module) => module.deploy()), 'wide');
+  show('Deploy', () => lazy('deploy', () => import('../deploy/deploy.js'), (module) => module.deploy()), 'wide');
 
 export const openKeys = () =>
   show('Keys', () => lazy('account', () => import('./account.js'), (module) => module.keyList()));

@@ -16,7 +16,8 @@ import { matcher } from '../parts/toolbar.js';
 /** Path, title, and what other products call it. */
 const PLACES = [
   ['now', 'Now', 'problems, changes, overview, dashboard'],
-  ['apps', 'Apps', 'deployments, Swarm services, stacks, jobs, workloads'],
+  ['apps', 'Apps', 'deployments, Swarm services, jobs, workloads'],
+  ['apps/stacks', 'Stacks', 'Compose projects, Git, templates'],
   ['apps/pods', 'Pods', 'tasks, allocations, containers'],
   ['apps/hosts', 'Hosts', 'ingresses, routes, certificates'],
   ['apps/services', 'Services', 'ports, load balancers'],
@@ -28,6 +29,12 @@ const PLACES = [
   ['catalog', 'Catalog', 'Consul’s services and checks'],
   ['catalog/keys', 'Keys', 'Consul’s key/value store, kv'],
   ['catalog/locks', 'Locks', 'Consul’s sessions'],
+  ['past', 'History', 'earlier problems, incidents, changes'],
+  ['past/logs', 'Log search', 'old logs, deleted pods'],
+  ['setup', 'Notifications', 'alerts, channels, silences, e-mail, webhooks'],
+  ['setup/backups', 'Backups', 'S3, restic, schedule'],
+  ['setup/users', 'Users', 'invite, roles, kubeconfig'],
+  ['setup/nodes', 'Add a node', 'join token, servers'],
 ];
 
 /** @param {string} text @returns {Match[]} */
@@ -36,7 +43,7 @@ function objects(text) {
   return rowsOf('search', 'search', { filter: text, limit: 20 }).rows.map((row) => ({
     sign: row.list === 'kinds' ? icon('right') : shape(row.state),
     name: fullName(row), detail: row.detail ?? statusOf(row), kind: kindWord(row), link: linkOpen(row),
-    logs: ['apps', 'pods'].includes(row.list) ? linkOpen(row, { tab: 'logs' }) : undefined,
+    logs: ['apps', 'stacks', 'pods'].includes(row.list) ? linkOpen(row, { tab: 'logs' }) : undefined,
   }));
 }
 

@@ -1,7 +1,7 @@
 // What empty lists say: the first step, as a command to copy.
 
 import { request } from '../api/http.js';
-import { inNamespace, may, pathOf } from '../api/kube.js';
+import { inNamespace, may, pathOf, stackRef } from '../api/kube.js';
 import { asError } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { go, linkOpen, route } from '../core/route.js';
@@ -22,9 +22,15 @@ const LESSONS = {
     'kubectl create configmap settings --from-literal colour=blue'],
 };
 
-/** @param {'apps' | 'pods' | keyof typeof LESSONS} list */
+/** @param {'apps' | 'stacks' | 'pods' | keyof typeof LESSONS} list */
 export function teach(list) {
   const namespace = route.params.ns ?? 'default';
+  if (list === 'stacks') {
+    const button = html`<button class="primary" ?disabled=${!isWritable()} @click=${openDeploy}>Deploy a stack</button>`;
+    return empty(namespace === 'default' ? 'No stacks yet' : 'Stacks are in the namespace default',
+      'A stack is an application that the cluster keeps, with its Compose file, variables, domains and deployments.',
+      command('pontoon deploy --template postgres'), may('create', stackRef('')) ? button : '');
+  }
   if (list !== 'apps' && list !== 'pods') {
     const [title, text, line] = LESSONS[list];
     return empty(title, text, command(line + (list === 'networks' ? '' : inNamespace(namespace))));
@@ -32,7 +38,7 @@ export function teach(list) {
   const line = `pontoon run hello --replicas 6 --port 80:8080${inNamespace(namespace)}`;
   const buttons = html`<div class="buttons">
     <button class="primary" title=${line} ?disabled=${!isWritable()} @click=${() => runHello(namespace)}>Run hello</button>
-    <button ?disabled=${!isWritable()} @click=${openDeploy}>Paste a Compose file or manifest</button></div>`;
+    <button ?disabled=${!isWritable()} @click=${openDeploy}>Deploy your own</button></div>`;
   return empty('Nothing runs here yet', 'Start six copies of a small web server. Its image is built in, so it needs no registry.',
     command(line), may('create', { kind: 'Deployment', namespace, name: '' }) ? buttons : '');
 }

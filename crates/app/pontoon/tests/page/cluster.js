@@ -1,6 +1,9 @@
 // The three machines that the cluster test has made, and waiting for conditions.
 
 import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { networkInterfaces } from 'node:os';
 import { dirname, join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
@@ -15,6 +18,8 @@ export function variable(name) {
 }
 
 const MACHINES = variable('PONTOON_MACHINES');
+/** A directory that all machines see. The cluster test removes it. */
+export const SHARED = join(dirname(MACHINES), 'shared');
 /** @type {Set<string>} */
 const dead = new Set();
 
@@ -53,6 +58,14 @@ export const apply = (...items) => kubectl('apply --server-side --force-conflict
 /** Consul's API of machine a. @param {string} path @param {string} [body] With one, it is a PUT. */
 export const consul = (path, body) => inside(
   ['curl', '-sS', '--fail-with-body', ...(body === undefined ? [] : ['-X', 'PUT', '--data-binary', '@-']), `127.0.0.1:8500/v1/${path}`], body);
+
+/** Starts a server that the machines reach, and returns its URL. @param {import('node:http').RequestListener} listener */
+export async function serve(listener) {
+  const address = Object.values(networkInterfaces()).flat().find((its) => its?.family === 'IPv4' && !its.internal)?.address;
+  const server = createServer(listener).on('connection', (socket) => socket.unref());
+  await once(server.listen(0, address).unref(), 'listening');
+  return `http://${address}:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}`;
+}
 
 /**
  * Polls until the result is true and nothing is thrown.

@@ -9,9 +9,12 @@ import { browser, faults, signedIn } from './browser.js';
 import { powerOn } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import * as failures from './failures.js';
+import * as jobs from './jobs.js';
 import { mergesKeepBothChanges } from './merge.js';
+import * as notifications from './notifications.js';
 import * as problems from './problems.js';
 import * as safety from './safety.js';
+import * as stacks from './stacks.js';
 import * as views from './views.js';
 import * as work from './work.js';
 
@@ -24,11 +27,12 @@ const [MAIN, OTHER] = [true, false];
  */
 const JOURNEYS = [
   [mergesKeepBothChanges, MAIN],
+  [stacks.formsChangeOneLineOfAFile, MAIN],
   [problems.aLinkSignsInOnce, MAIN],
   [problems.onePressRunsHello, MAIN],
   [problems.aPendingPodHasEachNodesReason, MAIN],
   [problems.aCrashLoopLeadsToItsLastLines, MAIN],
-  [problems.aPhoneWithAKeyboardFindsTheCause, OTHER],
+  [problems.aPhoneWithAKeyboardFindsTheCause, MAIN],
   [aCertificateSaysWhyItIsNotReady, MAIN],
   [work.theLogOfAnAppStaysWhereOneReads, MAIN],
   [work.aTerminalFollowsItsWindow, MAIN],
@@ -42,7 +46,16 @@ const JOURNEYS = [
   [views.axeFindsNothingInOtherSizes, OTHER],
   [safety.hostileTextStaysText, MAIN],
   [work.anEditSurvivesAnothersChange, MAIN],
-  [work.aComposeFileIsPasted, MAIN],
+  [jobs.aPhoneRunsAStack, MAIN],
+  [jobs.aPhoneChangesAnAppAndASecret, MAIN],
+  [jobs.aPhoneAddsANodeAndAUser, MAIN],
+  [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
+  [stacks.aTemplateGetsItsPassword, MAIN],
+  [stacks.aManifestIsPasted, MAIN],
+  [stacks.anImageBecomesAStack, OTHER],
+  [stacks.aBuildFromGitIsWatched, OTHER],
+  [notifications.theHistoryOutlivesAnApp, OTHER],
+  [work.aComposeFileIsPastedIntoANamespace, OTHER],
   [work.twentyPodsAreDeleted, OTHER],
   [problems.aBadImageIsRolledBack, OTHER],
   [views.nodesShowTheirTunnel, OTHER],

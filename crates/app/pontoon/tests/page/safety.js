@@ -38,7 +38,7 @@ export async function aViewerSeesNoSecret(admin) {
   await tab(page, 'YAML').click();
   await sees(details(page).locator('.source'), 'replicas: 3');
   assert.equal(await tab(page, 'Terminal').count(), 0);
-  assert.equal(await button(page, /^(Scale|Restart|Delete|Deploy|Edit)$/).count(), 0);
+  assert.equal(await button(page, /^(Scale|Restart|Delete|Deploy|Edit|Image)$/).count(), 0);
   await tab(page, 'Logs').click();
   await sees(page.getByRole('log'), 'GET /api/orders');
 

@@ -8,6 +8,11 @@ const ACCESS_LOG = `i=0; while :; do i=$((i+1)); case $((i%7)) in
   *) echo "INFO GET /api/orders/$i 200 in $((i%9+2)) ms";; esac; [ $i -lt 150 ] || sleep 1; done`;
 const CRASH = `echo "INFO payments 2.4.1 starts"; echo "INFO connecting to postgres://db:5432/payments"
   echo 'FATAL password authentication failed for user "payments"'; exit 3`;
+const BLOG = {
+  files: { 'compose.yaml': `services:\n  web:\n    image: ${HELLO}\n    environment:\n      TITLE: \${TITLE}\n` },
+  variables: { TITLE: 'News of the shop' },
+  domains: { 'blog.example.com': { service: 'web', port: 8080 } },
+};
 
 /** @param {string} kind @param {string} name @param {object} rest */
 export const object = (kind, name, rest, apiVersion = 'v1', namespace = 'shop') =>
@@ -53,6 +58,7 @@ function objects() {
     object('ConfigMap', 'web', { data: { 'web.conf': 'listen 8080;\ntimeout 30s;\n', currency: 'EUR' } }),
     object('Secret', 'db', { stringData: { password: 'correct horse' } }),
     object('Network', 'backend', { spec: {} }, 'pontoon.io/v1'),
+    object('Stack', 'blog', { spec: { version: BLOG } }, 'pontoon.io/v1', 'default'),
   ];
 }
 

@@ -10,7 +10,7 @@ import { shop } from './shop.js';
 
 const SCREENSHOTS = process.env.PONTOON_SCREENSHOTS;
 /** Those of the docs, with their themes. @type {Record<string, string>} */
-const PICTURES = { now: 'light', cause: 'light', logs: 'dark' };
+const PICTURES = { now: 'light', stack: 'light', cause: 'light', logs: 'dark' };
 
 /** Name, address, what shows once it has loaded, and a key to press. @type {[string, string, string, string?][]} */
 export const VIEWS = [
@@ -19,6 +19,10 @@ export const VIEWS = [
   ['logs', 'apps?open=Deployment/shop/orders&tab=logs', '.log time'],
   ['nodes', 'nodes', '.pods a'],
   ['apps', 'apps', '#list-apps'],
+  ['stack', 'apps/stacks?open=Stack/default/blog', '#detail .address'],
+  ['deployments', 'apps/stacks?open=Stack/default/blog&tab=deployments', '#detail tbody'],
+  ['history', 'past', '#view tbody'],
+  ['old logs', 'past/logs?in=shop&name=payments', '.log .failing'],
   ['pods', 'apps/pods', '#list-pods'],
   ['host', 'apps/hosts?open=Ingress/shop/web', '#detail tbody'],
   ['service', 'apps/services?open=Service/shop/web', '#detail .facts'],

@@ -212,20 +212,21 @@ export async function consulsPortShowsTheCatalog() {
 }
 
 /** @param {Page} page */
-export async function aComposeFileIsPasted(page) {
-  await visit(page, '');
+export async function aComposeFileIsPastedIntoANamespace(page) {
+  await shop();
+  await visit(page, '?ns=shop');
   await button(page, 'Deploy').click();
   await page.getByRole('textbox', { name: 'Compose file or manifest' })
-    .fill('name: blog\nservices:\n  front:\n    image: pontoon.local/hello\n    deploy:\n      replicas: ${COPIES}\n');
+    .fill('name: wiki\nservices:\n  front:\n    image: pontoon.local/hello\n    deploy:\n      replicas: ${COPIES}\n');
   await page.getByRole('textbox', { name: 'Variables' }).fill('COPIES=2');
   await button(page, 'Check').click();
   await button(page, /^Deploy \d/).waitFor();
   await audit(page, 'the checked file');
   await confirm(page, /^Deploy \d/);
-  await rows(page).filter({ hasText: 'blog_front' }).click();
+  await rows(page).filter({ hasText: 'wiki_front' }).click();
   await sees(details(page), /Swarm service\s*2\/2 running/);
   await sees(details(page), 'Tasks');
   await button(details(page), 'Scale').click();
-  await sees(page.getByRole('dialog'), 'docker service scale blog_front=2');
+  await sees(page.getByRole('dialog'), 'docker service scale wiki_front=2');
   await confirm(page, 'Cancel');
 }

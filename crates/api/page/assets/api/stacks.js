@@ -1,0 +1,118 @@
+// Stacks and their deployments, read and changed as `pontoon deploy` and `pontoon stack` do it.
+
+import { load } from '../core/frame.js';
+import { hasStatus, requestJson } from './http.js';
+import { listPathOf, pathOf, stackRef } from './kube.js';
+
+/** @import { Loaded } from '../core/frame.js' */
+/** @import { Ref, StackPlan } from './types.js' */
+/** @typedef {{hosts?: string[], port?: number}} AppSettings */
+/**
+ * What `kubectl explain stack.spec.version` describes. With `app`, there is no Compose file.
+ * @typedef {{files?: Record<string, string>, binaryFiles?: object, directory?: string, composeFiles?: string[],
+ *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
+ *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string}} Version
+ */
+/** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string}} GitSource */
+/** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource}} StackSpec */
+/**
+ * @typedef {{request: string, commit: string, isBuilding: boolean, buildError: string, fetchError: string,
+ *   log: {text: string}}} GitStatus
+ */
+/**
+ * @typedef {{metadata: {name: string, uid?: string, deletionTimestamp?: string}, spec: StackSpec,
+ *   status?: {latest: number, current: number, phase?: string, git?: GitStatus}}} Stack
+ */
+/**
+ * @typedef {{metadata: {creationTimestamp: string},
+ *   spec: {number: number, user: string, rollbackTo?: number, version: Version},
+ *   status?: {phase: string, progress: string, cause: string, finishedAt?: string, log: {text: string}}}} StackDeployment
+ */
+
+/** The leader writes the status meanwhile. */
+const TRIES = 20;
+const [BUSY_MS, IDLE_MS] = [700, 2500];
+
+/** @type {Ref} */
+export const DEPLOYMENTS = { kind: 'StackDeployment.pontoon.io', namespace: 'default', name: '', plural: 'stackdeployments' };
+
+/** 32 random hexadecimal digits, for a password or to tell a request from all others. */
+export const randomText = () =>
+  Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
+
+/** A stack that follows a branch begins without. @param {Version} version */
+export const hasSource = ({ files, binaryFiles, builds }) => Object.keys({ ...files, ...binaryFiles, ...builds }).length > 0;
+
+/** @param {string | undefined} phase */
+export const isUnderWay = (phase = 'Preparing') => ['Preparing', 'RollingOut', 'RollingBack'].includes(phase);
+
+/** Whether the leader fetches or builds a commit, or is about to. @param {Stack} stack */
+export const isBuilding = ({ spec, status }) =>
+  Boolean(spec.git && (status?.git?.isBuilding || (status?.git?.request ?? '') !== (spec.git.request ?? '')));
+
+/** `null` if there is no such stack. @param {string} name @param {AbortSignal} [signal] @returns {Promise<Stack | null>} */
+export const findStack = (name, signal) =>
+  requestJson(pathOf(stackRef(name)), { signal }).catch((error) => (hasStatus(error, 404) ? null : Promise.reject(error)));
+
+/** It needs no quorum, and a name without a stack is no error. @param {string} name @returns {Loaded<Stack | null>} */
+export const stackOf = (name) => load(`stack ${name}`, async (signal) => {
+  /** @type {{items: Stack[]}} */
+  const { items: [stack] } = await requestJson(listPathOf(stackRef(name)), { signal });
+  return stack ?? null;
+}, (stack) => (stack && (isBuilding(stack) || isUnderWay(stack.status?.phase)) ? BUSY_MS : IDLE_MS));
+
+/** The newest first. @param {string} name @param {number} [number] Only this one. @returns {Loaded<StackDeployment[]>} */
+export const deploymentsOf = (name, number) => load(`deployments ${name} ${number}`, async (signal) => {
+  const query = new URLSearchParams({ labelSelector: `pontoon.io/stack=${name}`, resourceVersion: '0' });
+  const path = number ? listPathOf({ ...DEPLOYMENTS, name: `${name}-${number}` }) : `${pathOf(DEPLOYMENTS)}?${query}`;
+  /** @type {{items: StackDeployment[]}} */
+  const { items } = await requestJson(path, { signal });
+  return items.sort((a, b) => b.spec.number - a.spec.number);
+}, (all) => (all?.length && !isUnderWay(all[0].status?.phase) ? IDLE_MS : BUSY_MS));
+
+/** @param {string} name @param {Version} version @returns {Promise<StackPlan>} */
+export const checkVersion = (name, version) => requestJson('/ui/stack', { method: 'POST', json: { name, version } });
+
+/** The services of a stack's version. @param {Stack} stack @returns {Loaded<StackPlan>} */
+export const planOf = ({ metadata: { name }, spec: { version, request } }) => load(`plan ${name} ${request}`,
+  async () => (hasSource(version) ? checkVersion(name, version) : { services: [], notices: [] }), 60_000);
+
+/**
+ * Changes the newest state of a stack.
+ * @param {string} name @param {(spec: StackSpec) => unknown} change
+ * @param {'existing' | 'new' | 'any'} [which] @returns {Promise<Stack>}
+ */
+export async function changeStack(name, change, which = 'existing') {
+  for (let tries = 1; ; tries += 1) {
+    const found = await findStack(name);
+    if (found?.metadata.deletionTimestamp) throw new Error(`${name} is being removed.`);
+    if (found && which === 'new') throw new Error(`The stack ${name} exists already. Choose another name.`);
+    if (!found && which === 'existing') throw new Error(`Somebody has removed ${name}.`);
+
+    const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { name }, spec: { version: {} } };
+    await change(json.spec);
+    try {
+      return await requestJson(`${pathOf(stackRef(found ? name : ''))}?fieldManager=pontoon-ui`, { method: found ? 'PUT' : 'POST', json });
+    } catch (error) {
+      if (!hasStatus(error, 409) || tries === TRIES) throw error;
+    }
+  }
+}
+
+/**
+ * Changes a stack's version, checks it, and has it deployed.
+ * @param {string} name @param {(spec: StackSpec) => unknown} change @param {'existing' | 'new' | 'any'} [which]
+ */
+export const deployChange = (name, change, which) => changeStack(name, async (spec) => {
+  Object.assign(spec, { request: randomText(), rollbackTo: undefined });
+  change(spec);
+  if (hasSource(spec.version)) await checkVersion(name, spec.version);
+  else if (spec.git) spec.git.request = spec.request;
+}, which);
+
+/** The paths of a version's text files, its Compose file first. @param {Version} version */
+export function filesOf({ files = {}, directory, composeFiles }) {
+  const names = composeFiles?.length ? composeFiles : ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml'];
+  const paths = names.map((name) => [directory, name.replace(/^\.\//, '')].filter(Boolean).join('/'));
+  return [...new Set([...paths.filter((path) => Object.hasOwn(files, path)), ...Object.keys(files)])];
+}

@@ -1,0 +1,90 @@
+// A pasted file is checked, and then deployed. A Compose file becomes a stack where that can be,
+// and anything else loose objects.
+
+import { inNamespace, may, stackRef } from '../api/kube.js';
+import { link } from '../api/live.js';
+import { checkVersion, deployChange, findStack } from '../api/stacks.js';
+import { count, quote } from '../core/format.js';
+import { afterDraw, keep } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { drafts, editor } from '../parts/editor.js';
+import { beside, pick } from '../parts/form.js';
+import { mark } from '../parts/icons.js';
+import { envFlags, parseVariables, variableNames } from '../parts/variables.js';
+import { versionDifference } from '../stack/change.js';
+import { checkObjects } from './objects.js';
+import { FILE, nameField, showStack } from './stacks.js';
+
+/** @import { View } from '../core/html.js' */
+/** @import { Version } from '../api/stacks.js' */
+/** @import { Values } from '../parts/form.js' */
+/** @import { Source } from './deploy.js' */
+/** @typedef {{text: string, namespace: string, project?: string, variables: string}} Input */
+/** What a check has found. Without `label`, it cannot be deployed. @typedef {{view: () => View, label?: string, apply: () => Promise<void>}} Plan */
+
+const EXAMPLE = 'services:\n  web:\n    image: pontoon.local/hello\n    ports: ["8080:8080"]\n    deploy:\n      replicas: 3';
+/** A path beside the file. */
+const NEEDS_FILES = /[\s"']\.\.?\/|env_file:|build:/;
+const DRAFTS = ['deploy', 'deploy variables'];
+
+/** @param {Values} values @returns {Source} */
+export function fromFile(values) {
+  const [draft, variables] = DRAFTS.map((key) => drafts.get(key) ?? { base: '', text: '' });
+  drafts.set(DRAFTS[0], draft).set(DRAFTS[1], variables);
+  const checked = keep('checked file', () => /** @type {{input?: string, plan?: Plan}} */ ({}));
+  const mayKeep = may('create', stackRef(''));
+  // A press can come before the frame that follows the last key.
+  const read = () => {
+    const isCompose = /^["']?(services|include)["']?:/m.test(draft.text);
+    const named = /^name: *["']?([\w-]+)["']? *(#.*)?$/m.exec(draft.text)?.[1] ?? '';
+    const input = { text: draft.text, namespace: values.namespace, project: values.name || undefined, variables: variables.text };
+    const plan = checked.input === JSON.stringify(input) ? checked.plan : undefined;
+    return { isCompose, isStack: isCompose && mayKeep && values.namespace === 'default', named, name: values.name || named, input, plan };
+  };
+  const { isCompose, isStack, named, name, plan } = read();
+  const namespaces = [...new Set([values.namespace, ...(link.cluster?.namespaces ?? [])])].sort().map((its) => [its]);
+  return {
+    fields: html`${editor('Compose file or manifest', draft, `# A Compose file, or a manifest of Kubernetes\n${EXAMPLE}`)}
+      <label class="entry" ?hidden=${!isCompose}>Variables, as in .env${editor('Variables, as in .env', variables, 'DB_PASSWORD=…')}</label>
+      ${beside(isCompose ? nameField(values, named) : '', pick('Namespace', values, 'namespace', namespaces,
+        isCompose && !isStack ? 'The cluster does not keep this file. Stacks are in default, and take a role there.' : ''))}
+      ${isCompose && NEEDS_FILES.test(draft.text) ? html`<p class="note">Pasted text has no files beside it. If it needs some, write
+        their content into it, deploy it from Git, or run the command below in its directory.</p>` : ''}
+      <div id="plan" class="plan" role="status">${plan?.view()}</div>`,
+    command: isStack ? `pontoon deploy --name ${quote(name || 'NAME')}${envFlags(variableNames(variables.text))}`
+      : isCompose ? `pontoon compose${values.name ? ` -p ${quote(values.name)}` : ''} -f FILE up`
+        : `kubectl apply --server-side --force-conflicts -f FILE${inNamespace(values.namespace)}`,
+    label: plan?.label ?? 'Check',
+    isEmpty: !draft.text.trim(),
+    async run() {
+      const { isStack, name, input, plan } = read();
+      if (plan?.label) return plan.apply().then(() => DRAFTS.forEach((key) => drafts.delete(key)));
+      const found = (/** @type {Plan} */ its) => Object.assign(checked, { input: JSON.stringify(input), plan: its });
+      if (isStack) found(await checkStack(name, input));
+      else await checkObjects(input, found);
+      afterDraw(() => document.getElementById('plan')?.scrollIntoView({ block: 'nearest' }));
+    },
+  };
+}
+
+/** @param {string} name @param {Input} input @returns {Promise<Plan>} */
+async function checkStack(name, { text, variables }) {
+  const given = parseVariables(variables);
+  /** Like `pontoon deploy`, it inherits variables and domains. @param {Version | undefined} earlier @returns {Version} */
+  const after = (earlier) => ({ files: { [FILE]: text }, variables: { ...earlier?.variables, ...given }, domains: earlier?.domains });
+  const present = (await findStack(name))?.spec;
+  const { services, notices } = await checkVersion(name, after(present?.version));
+  const warnings = [
+    ...(present ? [`This replaces the version of ${name}${present.git ? ', until its branch has a new commit' : ''}.`] : []), ...notices];
+  return {
+    label: `Deploy ${count(services.length, 'service')}`,
+    view: () => html`<ul class="names">${services.map(({ fullName, image, sites, volumes }) => html`<li><b>${fullName}</b>
+        <small>${[image, ...sites.map(({ host }) => host), ...volumes.map((volume) => `volume ${volume}`)].join(' · ')}</small></li>`)}
+      ${warnings.map((warning) => html`<li>${mark('warning', warning)}</li>`)}</ul>
+      ${present && versionDifference(present.version, after(present.version))}`,
+    async apply() {
+      await deployChange(name, (spec) => (spec.version = after(spec.version)), present ? 'existing' : 'new');
+      showStack(name);
+    },
+  };
+}

@@ -1,0 +1,70 @@
+// Converts a manifest or a Compose file to objects, tries each, and applies them one by one.
+
+import { request, requestJson } from '../api/http.js';
+import { count } from '../core/format.js';
+import { asError, redraw } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { go, linkTo } from '../core/route.js';
+import { close } from '../parts/dialog.js';
+import { mark } from '../parts/icons.js';
+import { fullName, tell } from '../parts/pieces.js';
+
+/** @import { Converted, Ref, State } from '../api/types.js' */
+/** @import { Input, Plan } from './file.js' */
+/** @typedef {Converted['objects'][number] & {state?: State, words?: string}} Step */
+
+/** @param {Step} step */
+function line({ object, state = 'unknown', words = 'waits' }) {
+  const { namespace = '', name = '', annotations } = /** @type {Partial<Ref> & {annotations?: Record<string, string>}} */ (object.metadata ?? {});
+  return html`<li>${fullName({ kind: '', namespace, name, title: annotations?.['pontoon.io/docker-name'] })} <small>${String(object.kind)}</small>${mark(state, words)}</li>`;
+}
+
+/** @param {Step} step @param {boolean} isCheck */
+const send = ({ path, object }, isCheck) => request(
+  `${path}?fieldManager=pontoon-ui&force=true&fieldValidation=Strict${isCheck ? '&dryRun=All' : ''}`,
+  { method: 'PATCH', json: object, headers: { 'Content-Type': 'application/apply-patch+yaml' } });
+
+/** @param {Input} json @param {(plan: Plan) => void} show Gets the plan while its objects are still being tried. */
+export async function checkObjects(json, show) {
+  /** @type {Converted} */
+  const { objects, warnings } = await requestJson('/ui/objects', { method: 'POST', json });
+  /** @type {Step[]} */
+  const steps = objects;
+  show({
+    get label() {
+      return steps.every(({ state }) => state && state !== 'failing') ? `Deploy ${count(steps.length, 'object')}` : undefined;
+    },
+    view: () => html`<ul class="names">${steps.map(line)}${warnings.map((warning) => html`<li>${mark('warning', warning)}</li>`)}</ul>`,
+    apply: () => apply(steps),
+  });
+  for (const step of steps) {
+    try {
+      const { status } = await send(step, true);
+      Object.assign(step, status === 201 ? { state: 'fine', words: 'new' } : { state: 'warning', words: 'exists, and is updated' });
+    } catch (error) {
+      // A dry run does not make the namespace or network that a later object needs.
+      const { message } = asError(error);
+      const words = message.split(/[\s"/]+/);
+      const needed = /not found/.test(message) && steps.find((its) => its.state === 'fine' && words.includes(its.path.split('/').pop() ?? ''));
+      Object.assign(step, needed ? { state: 'fine', words: 'new; checked when it is deployed' } : { state: 'failing', words: message });
+    }
+    redraw();
+  }
+}
+
+/** @param {Step[]} steps */
+async function apply(steps) {
+  for (const step of steps) {
+    try {
+      await send(step, false);
+      Object.assign(step, { state: 'fine', words: 'deployed' });
+      redraw();
+    } catch (error) {
+      Object.assign(step, { state: 'failing', words: asError(error).message });
+      throw new Error('The objects before this one are deployed; those after it are not.', { cause: error });
+    }
+  }
+  close();
+  go(linkTo('apps'));
+  tell(`Deployed ${count(steps.length, 'object')}`);
+}

@@ -1,0 +1,215 @@
+// The variables, domains and images of an app, in forms. Those of a stack's app go through the stack,
+// whose next deployment would undo any other change.
+
+import { requestJson } from '../api/http.js';
+import { kubectl, may, objectOf, patch, pathOf, stackRef } from '../api/kube.js';
+import { quote } from '../core/format.js';
+import { loading } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { actionButton } from '../parts/dialog.js';
+import { domainTable, hostField } from '../parts/domains.js';
+import { difference } from '../parts/editor.js';
+import { field } from '../parts/form.js';
+import { mark } from '../parts/icons.js';
+import { awaited, nameOf, refLink } from '../parts/pieces.js';
+import { variableDifference, variableFields, variableTable, variableValues } from '../parts/variables.js';
+import { deploy, openStack, ownFile, replaceFile } from '../stack/change.js';
+import { withImage } from '../stack/compose-text.js';
+import { stackDomains } from '../stack/domains.js';
+import { setVariable, stackVariables } from '../stack/variables.js';
+import { note, section } from './frame.js';
+
+/** @import { View } from '../core/html.js' */
+/** @import { KubeObject } from '../api/kube.js' */
+/** @import { Lists } from '../api/types.js' */
+/** @import { Action } from '../parts/dialog.js' */
+/** @import { Values } from '../parts/form.js' */
+/** @import { OpenStack } from '../stack/change.js' */
+/** @typedef {Lists['apps']} App */
+/**
+ * @typedef {{name: string, image: string, ports?: {containerPort: number}[], envFrom?: Record<string, any>[],
+ *   env?: {name: string, value?: string, valueFrom?: Record<string, any>}[]}} Container
+ */
+
+const SITES = 'pontoon.io/ingress';
+const WITH_SITES = ['Deployment', 'StatefulSet', 'DaemonSet'];
+
+/** @param {App} app */
+export const hasVariables = (app) => [...WITH_SITES, 'CronJob'].includes(app.kind) && may('get', app);
+/** @param {App} app */
+export const hasDomains = (app) => WITH_SITES.includes(app.kind) && may('get', app);
+
+/** The stack that the cluster keeps for an app. `waits` until it is known whether there is one. @param {App} app */
+export function stackOfApp({ swarm, namespace }) {
+  if (!swarm?.stack || namespace !== 'default' || !may('get', stackRef(swarm.stack))) return { waits: false };
+  const { open, isMissing, error } = openStack(swarm.stack, swarm.service.slice(swarm.stack.length + 1));
+  return { open, waits: !open && !isMissing && !error };
+}
+
+/** @param {KubeObject} object @returns {Container[]} */
+const containersOf = ({ spec }) => (spec.jobTemplate?.spec ?? spec).template.spec.containers;
+
+/** @param {App} app @param {object[]} containers Their names, and what changes. */
+function patchContainers(app, containers) {
+  const spec = { template: { spec: { containers } } };
+  return patch(pathOf(app), { spec: app.kind === 'CronJob' ? { jobTemplate: { spec } } : spec }, 'strategic-merge');
+}
+
+/** @param {App} app */
+const restarts = (app) => note(app.kind === 'CronJob' ? 'Its next job has the change.' : `Its ${app.swarm ? 'tasks' : 'pods'} are replaced, as in an update.`);
+
+/** @param {App} app @param {Record<string, any>} from @returns {View} */
+function sourceOf({ namespace }, from) {
+  const [secret, config] = [from.secretKeyRef ?? from.secretRef, from.configMapKeyRef ?? from.configMapRef];
+  if (!secret && !config) return html`<span class="quiet">from</span> <code>${from.fieldRef?.fieldPath ?? from.resourceFieldRef?.resource ?? 'elsewhere'}</code>`;
+  const [kind, { name, key }] = [secret ? 'Secret' : 'ConfigMap', secret ?? config];
+  return html`<span class="quiet">${key ?? 'All keys'} of the ${kind}</span> ${refLink({ kind, namespace, name })}`;
+}
+
+/** @param {App} app */
+export function appVariables(app) {
+  const [{ value: object, error, reload }, { open, waits }] = [objectOf(app), stackOfApp(app)];
+  if (!object || waits) return awaited(error);
+  const containers = containersOf(object);
+  const mayEdit = !open && may('patch', app);
+  const ofStack = (/** @type {string} */ name) => Object.hasOwn(open?.stack.spec.version.variables ?? {}, name);
+  return html`${open && stackVariables(open)}${containers.map((container) => {
+    const target = { app, container, reload };
+    const variables = (container.env ?? []).filter(({ name }) => !ofStack(name)).map(({ name, value = '', valueFrom }) => {
+      if (valueFrom) return { name, source: sourceOf(app, valueFrom), actions: mayEdit ? [unsetOwn(target, name)] : [] };
+      const throughStack = open?.mayEdit && ownFile(open.stack) && /^\w+$/.test(name) ? [setVariable(open, name, value)] : [];
+      return { name, value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack };
+    });
+    const files = (container.envFrom ?? []).map((from) => html`<p>${sourceOf(app, from)}</p>`);
+    if (open && !variables.length) return '';
+    const title = open ? 'Set in the Compose file' : containers.length > 1 ? `Variables of ${container.name}` : 'Variables';
+    return section(title, html`${variables.length ? variableTable(`${app.id} ${container.name}`, variables) : files.length ? '' : note('It has none.')}${files}`,
+      mayEdit ? actionButton(setOwn(target)) : '');
+  })}`;
+}
+
+/** @typedef {{app: App, container: Container, reload: () => void}} Target */
+
+/** @param {Target} target @param {string} [name] @param {string} [value] @returns {Action} */
+function setOwn({ app, container, reload }, name, value) {
+  const values = variableValues(name, value);
+  return {
+    label: name ? 'Change' : 'Add a variable', verb: 'Save', title: name ? `Change ${name}` : `Add a variable to ${nameOf(app)}`,
+    body() {
+      const before = container.env?.find((its) => its.name === values.name);
+      return html`${variableFields(values, !name, '[^=]+')}${variableDifference(values, before && (before.value ?? '…'))}${restarts(app)}`;
+    },
+    command: () => `${kubectl('set env', app)} -c ${quote(container.name)} ${quote(values.name || 'NAME')}=VALUE`,
+    async run() {
+      await patchContainers(app, [{ name: container.name, env: [{ name: values.name, value: values.value, valueFrom: null }] }]);
+      reload();
+      return `Saved ${values.name}`;
+    },
+  };
+}
+
+/** @param {Target} target @param {string} name @returns {Action} */
+const unsetOwn = ({ app, container, reload }, name) => ({
+  label: 'Remove', title: `Remove ${name}?`, isDangerous: true,
+  body: () => html`${difference(`${name}=••••••••`, '')}${restarts(app)}`,
+  command: () => `${kubectl('set env', app)} -c ${quote(container.name)} ${quote(`${name}-`)}`,
+  async run() {
+    await patchContainers(app, [{ name: container.name, env: [{ name, $patch: 'delete' }] }]);
+    reload();
+    return `Removed ${name}`;
+  },
+});
+
+/** @param {App} app */
+export function appDomains(app) {
+  const [{ value: object, error, reload }, { open, waits }] = [objectOf(app), stackOfApp(app)];
+  if (open) return stackDomains(open, app);
+  if (!object || waits) return awaited(error);
+  const routes = object.metadata.annotations?.[SITES]?.split(',').map((route) => route.trim()) ?? [];
+  const hostOf = (/** @type {string} */ route) => route.split(/[/:]/)[0].toLowerCase();
+  const mayEdit = may('patch', app);
+  const own = [...new Set(routes.map(hostOf))].map((host) => ({
+    host, target: `${nameOf(app)}:${/:(\d+)/.exec(routes.find((route) => hostOf(route) === host) ?? '')?.[1]}`,
+    remove: mayEdit ? {
+      label: 'Remove', title: `Remove ${host}?`, isDangerous: true,
+      ...changeSites(app, routes, () => routes.filter((route) => hostOf(route) !== host), reload),
+    } : undefined,
+  }));
+
+  /** @type {Values} */
+  const values = { host: '', port: String(containersOf(object).flatMap((its) => its.ports ?? [])[0]?.containerPort ?? '') };
+  const change = changeSites(app, routes, () => [...routes, `${values.host.toLowerCase() || 'HOST'}:${values.port || 'PORT'}`], reload);
+  const add = {
+    ...change, label: 'Add a domain', verb: 'Add', title: `Add a domain to ${nameOf(app)}`,
+    body: () => html`${hostField(values)}${field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'Where the program listens.' })}
+      ${values.host && change.body()}`,
+  };
+  return domainTable(app, own, 'From an Ingress or a label', mayEdit ? add : undefined);
+}
+
+/** @param {App} app @param {string[]} before @param {() => string[]} after @param {() => void} reload */
+const changeSites = (app, before, after, reload) => ({
+  body: () => difference(before.join('\n'), after().join('\n')),
+  command: () => `${kubectl('annotate', app)} ${after().length ? `--overwrite ${quote(`${SITES}=${after().join()}`)}` : `${SITES}-`}`,
+  async run() {
+    /** @type {KubeObject} */
+    const { metadata } = await requestJson(pathOf(app));
+    if ((metadata.annotations?.[SITES]?.replaceAll(' ', '') ?? '') !== before.join()) throw new Error('Somebody has just changed its domains. Cancel, and try again.');
+    await patch(pathOf(app), { metadata: { annotations: { [SITES]: after().join() || null } } });
+    reload();
+    return `Saved the domains of ${nameOf(app)}`;
+  },
+});
+
+/** @param {App} app @returns {Action | undefined} */
+export function changeImage(app) {
+  if (!hasVariables(app)) return undefined;
+  const { open, waits } = stackOfApp(app);
+  if (open) return open.mayEdit ? imageOfStack(app, open) : undefined;
+  if (waits || !may('patch', app)) return undefined;
+
+  /** @type {Values} */
+  const values = {};
+  /** @type {Container[]} */
+  let containers = [];
+  const imageOf = (/** @type {Container} */ { name, image }) => values[`image-${name}`] ?? image;
+  const changed = () => containers.filter((container) => imageOf(container) !== container.image);
+  return {
+    label: 'Image', verb: 'Save', title: `Change the image of ${nameOf(app)}`,
+    body() {
+      const { value: object } = objectOf(app);
+      if (!object) return loading;
+      containers = containersOf(object);
+      return html`${containers.map((container, at) => {
+        values[`image-${container.name}`] ??= container.image;
+        return field(containers.length > 1 ? `Image of ${container.name}` : 'Image', values, `image-${container.name}`, { isRequired: true, isFirst: !at, pattern: '\\S+' });
+      })}${difference(containers.map(({ image }) => image).join('\n'), containers.map(imageOf).join('\n'))}${restarts(app)}`;
+    },
+    command: () => `${kubectl('set image', app)} ${changed().map((its) => quote(`${its.name}=${imageOf(its)}`)).join(' ') || 'CONTAINER=IMAGE'}`,
+    async run() {
+      if (!changed().length) return 'Nothing has changed';
+      await patchContainers(app, changed().map((container) => ({ name: container.name, image: imageOf(container) })));
+      return `Updating ${nameOf(app)}`;
+    },
+  };
+}
+
+/** A service that is built, or comes from Git, has no image to change. @param {App} app @param {OpenStack} open @returns {Action | undefined} */
+function imageOfStack(app, open) {
+  const file = ownFile(open.stack);
+  if (!file || Object.hasOwn(open.stack.spec.version.builds ?? {}, open.service ?? '')) return undefined;
+  const values = { image: app.images[0].replace(/@.*/, '') };
+  const newText = () => withImage(file.text, open.service ?? '', values.image);
+  const advice = `The form cannot change this service in ${file.path}. Edit the file of the stack ${open.name}.`;
+  return {
+    label: 'Image', verb: 'Save and deploy', title: `Change the image of ${nameOf(app)}`,
+    body: () => html`${field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' })}
+      ${newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : html`<p>${mark('warning', advice)}</p>`}`,
+    command: () => `pontoon deploy --name ${quote(open.name)}`,
+    run: () => deploy(open, ({ version }) => {
+      const text = newText();
+      if (!text) throw new Error(advice);
+      replaceFile(version, file, text);
+    }, 'Saved the image'),
+  };
+}

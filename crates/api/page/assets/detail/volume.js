@@ -1,0 +1,109 @@
+// A volume's backups and copies, and the forms that make one and bring one back.
+
+import { adminPath, isAdministrator, polled, work } from '../api/admin.js';
+import { inNamespace, may } from '../api/kube.js';
+import { link } from '../api/live.js';
+import { age, bytes, date, flags, quote, seconds } from '../core/format.js';
+import { keep } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { actionButton } from '../parts/dialog.js';
+import { field, pick, tick } from '../parts/form.js';
+import { mark } from '../parts/icons.js';
+import { awaited, command, nameOf, nodeLink } from '../parts/pieces.js';
+import { backUp, setUpBackups } from '../setup/backups.js';
+import { realCopies } from '../views/columns.js';
+import { note, rowButtons, section, table } from './frame.js';
+
+/** @import { Loaded } from '../core/frame.js' */
+/** @import { Lists } from '../api/types.js' */
+/** @import { Action } from '../parts/dialog.js' */
+/** @import { Values } from '../parts/form.js' */
+/** @typedef {Lists['volumes']} Volume */
+/** @typedef {{id: string, time: string, bytes?: number, volumes: {claim: {name: string}, dockerName?: string}[]}} Snapshot */
+
+const SNAPSHOTS_MAX = 100;
+
+/** Whoever may run a pod with a claim can read and replace its data anyway. @param {Volume} volume */
+const mayUse = (volume) => may('update', volume) && may('create', { kind: 'Pod', namespace: volume.namespace, name: '' });
+
+/** Whether the cluster has a target, even if it takes no more backups. @param {Volume} volume */
+const hasTarget = ({ backup }) => Boolean(link.cluster?.backups?.schedule || backup?.at || backup?.protection === 'backups');
+
+/** @param {number | undefined} at */
+const when = (at) => (at ? html`${date(at)} <span class="quiet unbroken">${age(at)} ago</span>` : 'not yet');
+
+/** @param {Volume} volume @param {string} [subject] */
+export function backUpButton(volume, subject) {
+  if (!volume.backup || !mayUse(volume)) return '';
+  if (hasTarget(volume)) return actionButton(backUp(volume), '', subject);
+  return isAdministrator() ? actionButton(setUpBackups(), '', subject && `for ${subject}`) : '';
+}
+
+/** @param {Volume} volume */
+export function backups(volume) {
+  if (!volume.backup) return '';
+  const { protection, at } = volume.backup;
+  const state = protection === 'optedOut' ? note('It has opted out of scheduled backups.')
+    : protection === 'backups' ? '' : note(`It is not backed up: ${hasTarget(volume) ? 'backups are off' : 'an administrator has to set backups up'}.`);
+  const list = hasTarget(volume) && mayUse(volume) ? snapshots(volume) : at ? note(html`The last is of ${when(at)}.`) : state ? '' : note('It has none yet.');
+  return section('Backups', html`${state}${list}`, backUpButton(volume));
+}
+
+/** @param {Volume} volume */
+function snapshots(volume) {
+  const path = adminPath('backups/snapshots', { namespace: volume.namespace, volume: volume.name });
+  /** @type {Loaded<{snapshots: Snapshot[]}>} */
+  const { value, error, reload } = polled(path, 120_000);
+  // Each read is one of the target, so only a new backup is a reason for another.
+  const last = keep(`last of ${path}`, () => ({ snapshot: volume.backup?.snapshot }));
+  if (last.snapshot !== volume.backup?.snapshot) reload();
+  last.snapshot = volume.backup?.snapshot;
+  if (!value) return awaited(error);
+  const all = value.snapshots.toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time)).slice(0, SNAPSHOTS_MAX);
+  if (!all.length) return note('It has none yet.');
+  return table(['Made', 'Size', 'ID', ''], all.map(({ id, time, bytes: size, volumes }) => {
+    const others = volumes.filter(({ claim }) => claim.name !== volume.name).map((its) => its.dockerName ?? its.claim.name);
+    const action = restore(volume, { backup: id.slice(0, 8) }, `the backup of ${date(seconds(time) ?? 0)}`, others);
+    return [when(seconds(time)), bytes(size ?? 0), html`<code>${id.slice(0, 8)}</code>`, rowButtons(actionButton(action, '', id.slice(0, 8)))];
+  }));
+}
+
+/** @param {Volume} volume @param {string | undefined} schedule */
+export function copies(volume, schedule) {
+  const rows = (/** @type {Volume['copies']} */ some, /** @type {string} */ noun) => some.map(({ node, name, at }) => [
+    nodeLink(node), when(at),
+    rowButtons(at && name && mayUse(volume) ? actionButton(restore(volume, { copy: name }, `${noun} ${date(at)}`), '', name) : '')]);
+  const [real, former] = [realCopies(volume), volume.copies.filter((copy) => copy.former)];
+  const without = schedule ? note('No copy has been made yet.') : html`${note('It has none. This keeps copies on another node:')}
+    ${command(`kubectl annotate pvc ${volume.name} -n ${volume.namespace} pontoon.io/copies=every=1h,nodes=1,keep=3`)}`;
+  return html`${section(volume.replicas ? 'Scheduled copies' : 'Copies', real.length ? table(['Node', 'Made', ''], rows(real, 'the copy of')) : without)}
+    ${former.length ? section('Replaced data', html`${note('What a restore or a move has replaced stays for 7 days. It is no copy of the present data.')}
+      ${table(['Node', 'Replaced', ''], rows(former, 'the data that was replaced on'))}`) : ''}`;
+}
+
+/**
+ * @param {Volume} volume @param {{backup?: string, copy?: string}} source @param {string} words
+ * @param {string[]} [others] The volumes that were saved together with it. @returns {Action}
+ */
+function restore(volume, source, words, others = []) {
+  /** @type {Values} */
+  const values = { into: '', as: `${nameOf(volume)}-restored` };
+  const options = () => ({ ...source, as: values.into && values.as, only: values.into ? '' : values.only });
+  const users = volume.apps.map(nameOf).join(', ');
+  const warning = () => `This replaces all data in ${[nameOf(volume), ...(values.only ? [] : others)].join(' and ')}`
+    + `${source.copy && !values.only ? ', and in any volume that was copied with it,' : ''} by ${words}.`;
+  return {
+    label: 'Restore', title: `Restore ${nameOf(volume)}?`, isDangerous: true,
+    body: () => html`${source.backup ? pick('Restore into', values, 'into', [['', 'This volume'], ['new', 'A new volume']]) : ''}
+      ${values.into ? html`${field('Name', values, 'as', { isRequired: true })}<p>It gets ${words}. ${nameOf(volume)} stays as it is.</p>`
+      : html`<p>${mark('warning', warning())}</p>
+        <p>${users && `${users} stops for a moment. `}The present data stays on its node for 7 days.</p>
+        ${others.length || source.copy ? tick('Only this volume', values, 'only') : ''}`}`,
+    command: () => `pontoon volume restore ${quote(volume.name)}${inNamespace(volume.namespace)}${flags({ ...options(), only: '' })}${options().only ? ' --only' : ''}`,
+    async run(report) {
+      const path = `volumes/${encodeURIComponent(volume.namespace)}/${encodeURIComponent(volume.name)}/restore`;
+      await work(adminPath(path, options()), undefined, report);
+      return values.into ? `Made the volume ${values.as}` : `Restored ${nameOf(volume)}`;
+    },
+  };
+}

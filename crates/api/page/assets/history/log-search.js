@@ -1,0 +1,114 @@
+// A search through the logs on all nodes, which finds the lines of deleted pods, too.
+
+import { adminPath } from '../api/admin.js';
+import { linesOf, request } from '../api/http.js';
+import { inNamespace } from '../api/kube.js';
+import { count, date, flags, now, number, quote, seconds } from '../core/format.js';
+import { afterDraw, asError, keep, loading, redraw } from '../core/frame.js';
+import { cut, html, visible } from '../core/html.js';
+import { route, set } from '../core/route.js';
+import { settings } from '../core/settings.js';
+import { withoutColours } from '../detail/log-buffer.js';
+import { levelOf, literal, marked } from '../detail/log-line.js';
+import { field, pick } from '../parts/form.js';
+import { icon, mark } from '../parts/icons.js';
+import { copy, failure, iconButton, nameOf, saveFile } from '../parts/pieces.js';
+
+/** @import { View } from '../core/html.js' */
+/** @import { Ref } from '../api/types.js' */
+/** @typedef {{time: string, node: string, pod: string, container: string, line: string}} Found */
+/** @typedef {{namespace: string, name: string, grep: string, period: string, until: string}} LogQuery */
+/** @typedef {{lines: Found[], missing: {node: string, error: string}[], isDone?: boolean, error?: Error}} Search */
+
+export const PERIODS = [['1h', 'Last hour'], ['24h', 'Last 24 hours'], ['7d', 'Last 7 days'], ['30d', 'Last 30 days']];
+const LINES_MAX = 1000;
+const LINE_MAX = 4000;
+/** A record of the log, escaped as JSON. */
+const RECORD_MAX = 8 << 20;
+
+/** @param {string | undefined} given @param {string} otherwise */
+export const periodOf = (given, otherwise) => PERIODS.find(([period]) => period === given)?.[0] ?? otherwise;
+
+/** @param {string} period */
+export const startOf = (period) => new Date(1000 * (now() - parseInt(period) * (period.endsWith('d') ? 86_400 : 3600))).toISOString();
+
+/** @param {LogQuery} query @param {AbortSignal} signal */
+function search({ namespace, name, grep, period, until }, signal) {
+  /** @type {Search} */
+  const state = { lines: [], missing: [] };
+  const read = async () => {
+    const path = adminPath('logs', { namespace, name, grep, since: startOf(period), until, ignoreCase: 'true', tail: String(LINES_MAX) });
+    for await (const chunk of linesOf(await request(path, { signal, lasts: true }), RECORD_MAX)) {
+      for (const found of chunk.filter(Boolean).map((line) => JSON.parse(line))) {
+        if (found.error) state.missing.push(found);
+        else state.lines.push({ ...found, line: cut(withoutColours(found.line).trimEnd(), LINE_MAX) });
+      }
+      redraw();
+    }
+  };
+  read().catch((error) => (state.error = asError(error))).then(() => {
+    state.isDone = true;
+    afterDraw(() => document.getElementById('found')?.scrollTo({ top: 1e9 }));
+    redraw();
+  });
+  return state;
+}
+
+/** @param {Ref} [of] Otherwise the user names what to search. @param {View} [buttons] */
+export function logSearch(of, buttons) {
+  const { params } = route;
+  /** @type {LogQuery} */
+  const query = of
+    ? { namespace: of.namespace, name: of.kind === 'Pod' ? of.name : nameOf(of), grep: params.find ?? '', period: periodOf(params.old, '24h'), until: '' }
+    : { namespace: params.in ?? params.ns ?? 'default', name: params.name ?? '', grep: params.grep ?? '', period: periodOf(params.since, '24h'), until: params.until ?? '' };
+  const key = `log search ${JSON.stringify(query)}`;
+  const [values, tries] = [keep(`${key} form`, () => ({ ...query })), keep(`${key} tries`, () => ({ count: 0 }))];
+  // All logs of a namespace are read only on request.
+  const state = of || params.in ? keep(`${key} ${tries.count}`, (signal) => search(query, signal)) : undefined;
+  const submit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    const { namespace, name, grep, period } = values;
+    tries.count += 1;
+    set(of ? { find: grep, old: period } : { in: namespace, name, grep, since: period });
+  };
+  return html`<form class="toolbar lookup" role="search" aria-label="Logs on all nodes" @submit=${submit}>
+      ${of ? '' : html`${field('Namespace', values, 'namespace', { isRequired: true })}${field('App, stack or pod', values, 'name', { example: 'All' })}`}
+      ${field('Text', values, 'grep', { example: 'Any' })}${pick('Time', values, 'period', PERIODS)}
+      <button class="primary">Search</button>
+      ${query.until && html`<button type="button" @click=${() => set({ until: '' })}>Until ${date(seconds(query.until) ?? 0)} ${icon('close')}</button>`}
+      <span class="end">${buttons}</span></form>
+    ${failure(state?.error)}
+    ${state?.missing.length ? html`<div class="missing long" role="alert">${state.missing.slice(0, 5).map(({ node, error }) =>
+      html`<p>${mark('warning', `The lines of node ${node} are missing: ${error}`)}</p>`)}
+      ${state.missing.length > 5 ? html`<p>So are those of ${state.missing.slice(5).map(({ node }) => node).join(', ')}.</p>` : ''}</div>` : ''}
+    <div id="found" class="log ${settings.logWrap === 'on' ? 'wrap' : ''}" role="log" aria-live="off" aria-label="Lines found" tabindex="0">${lines(key, query, state)}</div>
+    ${footer(query, state)}`;
+}
+
+/** @param {string} key @param {LogQuery} query @param {Search | undefined} state @returns {View} */
+function lines(key, { grep }, state) {
+  if (!state) return html`<p class="note">The nodes keep the logs of deleted pods, too. Name an app, even one that is gone, or search a whole namespace.</p>`;
+  if (!state.lines.length) return state.isDone ? html`<p class="note">${state.error ? '' : 'No line matches.'}</p>` : loading;
+  // The page is drawn each second, and these do not change.
+  const drawn = keep(`${key} lines`, () => ({ state, length: 0, view: /** @type {View} */ ('') }));
+  if (drawn.state === state && drawn.length === state.lines.length) return drawn.view;
+  const pattern = grep ? literal(grep) : undefined;
+  const view = state.lines.map(({ time, node, pod, container, line }) => {
+    const level = levelOf(line);
+    const stamp = settings.logTime === 'utc' ? time.slice(0, 19).replace('T', ' ') : date(seconds(time) ?? 0);
+    return html`<div class=${level}>${level && icon(level)}<time title=${time}>${stamp.slice(5)}</time><b
+      title="${pod}, container ${container}, on ${node}">${pod.length > 22 ? `${pod.slice(0, 15)}…${pod.slice(-6)}` : pod}</b><span>${marked(line, pattern)}</span></div>`;
+  });
+  return Object.assign(drawn, { state, length: view.length, view }).view;
+}
+
+/** @param {LogQuery} query @param {Search | undefined} state */
+function footer({ namespace, name, grep, period, until }, state) {
+  const command = `pontoon logs ${quote(name || 'NAME')}${inNamespace(namespace)}${flags({ since: period, until, grep })}${grep && ' -i'}`;
+  const found = state?.lines ?? [];
+  const save = () => saveFile(`${name || namespace}.log`, found.map(({ time, pod, line }) => `${time} ${pod} ${visible(line)}\n`));
+  return html`<footer class="toolbar">
+    <small role="status">${!state?.isDone ? '' : found.length < LINES_MAX ? count(found.length, 'line') : `The newest ${number(LINES_MAX)} lines`}</small>
+    <span class="end"><code class="desktop" title=${command}>${command}</code>
+      ${iconButton('copy', 'Copy the command', () => copy(command))}${iconButton('save', 'Save these lines', save)}</span></footer>`;
+}

@@ -1,0 +1,46 @@
+// The command that joins another server. Its token is fetched only on request.
+
+import { adminPath } from '../api/admin.js';
+import { requestJson } from '../api/http.js';
+import { link } from '../api/live.js';
+import { count, minute, seconds } from '../core/format.js';
+import { html } from '../core/html.js';
+import { linkTo } from '../core/route.js';
+import { chapter, facts, note } from '../detail/frame.js';
+import { actionButton } from '../parts/dialog.js';
+import { pick, tick } from '../parts/form.js';
+import { command } from '../parts/pieces.js';
+
+/** @import { Action } from '../parts/dialog.js' */
+
+export function joining() {
+  const [managers, total] = [link.cluster?.managers.length ?? 0, link.cluster?.nodes?.total ?? 0];
+  return chapter('Add a node', html`${note('Another Linux server joins with one command, and then takes pods.')}
+    ${facts([
+      ['Now', html`<a href=${linkTo('nodes')}>${count(managers, 'manager')} and ${count(Math.max(0, total - managers), 'worker')}</a>`],
+      ['A manager', 'Runs apps, and keeps the cluster’s state. Three survive the loss of one; two stop when either fails.'],
+      ['A worker', 'Only runs apps.'],
+    ])}`, actionButton(join(managers < 3 ? 'manager' : 'worker'), 'primary'));
+}
+
+/** @param {string} role @returns {Action} */
+function join(role) {
+  const values = { role, rotate: '' };
+  return {
+    label: 'Add a node', verb: 'Show the command', title: 'Add a node',
+    body: () => html`${pick('Role', values, 'role', [['worker', 'Worker'], ['manager', 'Manager']])}
+      ${tick('Make a new token, and revoke the present one', values, 'rotate')}`,
+    command: () => `pontoon join-token ${values.role}${values.rotate ? ' --rotate' : ''}`,
+    async run() {
+      const json = { role: values.role, rotate: Boolean(values.rotate) };
+      /** @type {{token: string, address: string, expires: string | null}} */
+      const { token, address, expires } = await requestJson(adminPath('join-token'), { method: 'POST', json });
+      return {
+        title: `Join a ${values.role}`,
+        view: html`<p>Copy the <code>pontoon</code> program to the new server, and run this there as root:</p>
+          ${command(`pontoon install --join ${token}@${address}`)}
+          ${note(`Whoever has this token can add a ${values.role}${expires ? `, until ${minute(seconds(expires))}` : ''}. The server shows under Nodes once it has joined.`)}`,
+      };
+    },
+  };
+}

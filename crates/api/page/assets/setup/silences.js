@@ -1,0 +1,99 @@
+// Silences: problems of which no channel hears for a while.
+
+import { adminPath, polled } from '../api/admin.js';
+import { request } from '../api/http.js';
+import { may } from '../api/kube.js';
+import { link } from '../api/live.js';
+import { flags, minute, quote, seconds } from '../core/format.js';
+import { html } from '../core/html.js';
+import { chapter, note, rowButtons, table } from '../detail/frame.js';
+import { actionButton } from '../parts/dialog.js';
+import { beside, field, pick } from '../parts/form.js';
+import { awaited, nameOf, none } from '../parts/pieces.js';
+
+/** @import { Loaded } from '../core/frame.js' */
+/** @import { Ref } from '../api/types.js' */
+/** @import { Action } from '../parts/dialog.js' */
+/** @typedef {{namespace?: string, name?: string}} Subject */
+/** @typedef {Subject & {until: string, comment?: string, user: string}} Silence */
+
+/** The cluster's own channels are Secrets in it. */
+export const SYSTEM = 'kube-system';
+const HOURS = [['1', '1 hour'], ['2', '2 hours'], ['8', '8 hours'], ['24', '1 day'], ['168', '1 week']];
+/** Each takes a request for its rules. */
+const NAMESPACES_MAX = 20;
+
+/** @param {string} verb @param {string | undefined} namespace Nothing for the whole cluster. */
+export const mayNotify = (verb, namespace) => may(verb, { kind: 'Secret', namespace: namespace || SYSTEM, name: '' });
+
+/** Where the user may set up notifications, with their words. @param {string} verb */
+export function scopes(verb) {
+  const namespaces = (link.cluster?.namespaces ?? []).filter((name) => name !== SYSTEM);
+  if (mayNotify(verb, '')) return [['', 'The whole cluster'], ...namespaces.map((name) => [name])];
+  return namespaces.slice(0, NAMESPACES_MAX).filter((name) => mayNotify(verb, name)).map((name) => [name]);
+}
+
+/** @returns {Loaded<{silences: Silence[]}>} */
+const all = () => polled(adminPath('silences'), 15_000);
+
+/** @param {Subject} subject */
+const wordsOf = ({ namespace, name }) => (name ? [namespace, name].filter(Boolean).join('/') : `everything${namespace ? ` in ${namespace}` : ''}`);
+
+/** @param {string} verb @param {Subject} subject */
+const commandOf = (verb, { namespace, name }) => `pontoon notify ${verb}${name ? ` ${quote(name)}` : ''}${namespace ? ` -n ${quote(namespace)}` : ''}`;
+
+/** @param {Subject} subject @param {number} seconds @param {string} [comment] */
+const put = ({ namespace, name }, seconds, comment) => request(adminPath('silences'),
+  { method: 'PUT', json: { namespace: namespace || undefined, name: name || undefined, seconds, comment: comment || undefined } });
+
+export function silences() {
+  const { value, error, reload } = all();
+  const places = scopes('update');
+  const cells = value?.silences.map((silence) => [
+    html`<b class="long">${wordsOf(silence)}</b>`, minute(seconds(silence.until)), silence.user, silence.comment || none,
+    rowButtons(mayNotify('update', silence.namespace) ? actionButton(end(silence, reload), '', `of ${wordsOf(silence)}`) : '')]);
+  return chapter('Silences', !cells ? awaited(error) : cells.length ? table(['Of', 'Until', 'By', 'Comment', ''], cells)
+    : note('Nothing is silenced. During planned work, a silence keeps a problem out of all channels.'),
+  places.length ? actionButton({ ...begin({ namespace: places[0][0] }, reload, places), label: 'Add a silence' }) : '');
+}
+
+/** For a row that has a problem. @param {Ref} row */
+export function silenceButton(row) {
+  if (!mayNotify('update', row.namespace)) return '';
+  const { value, reload } = all();
+  const title = nameOf(row);
+  const silence = value?.silences.find(({ namespace, name }) =>
+    (!namespace || namespace === row.namespace) && (!name || [row.name, title].includes(name) || title.startsWith(`${name}_`)));
+  if (!silence) return actionButton(begin({ namespace: row.namespace, name: title }, reload), 'plain');
+  return html`<small>Silenced until ${minute(seconds(silence.until))}</small>
+    ${mayNotify('update', silence.namespace) ? actionButton(end(silence, reload), 'plain') : ''}`;
+}
+
+/** @param {Subject} subject @param {() => void} reload @param {string[][]} [places] With them, the user chooses the subject. @returns {Action} */
+function begin({ namespace = '', name = '' }, reload, places) {
+  const values = { namespace, name, hours: '2', comment: '' };
+  return {
+    label: 'Silence', verb: 'Silence', title: places ? 'Add a silence' : `Silence ${name}`,
+    body: () => html`${places && beside(pick('Namespace', values, 'namespace', places),
+        field('App, stack, host or node', values, 'name', { hint: 'Empty for everything.' }))}
+      ${beside(pick('For', values, 'hours', HOURS), field('Comment', values, 'comment'))}
+      ${note(`No channel hears of problems of ${wordsOf(values)} meanwhile. The page still shows them.`)}`,
+    command: () => `${commandOf('silence', values)}${flags({ for: `${values.hours}h`, comment: values.comment })}`,
+    async run() {
+      await put(values, 3600 * Number(values.hours), values.comment);
+      reload();
+      return `Silenced ${wordsOf(values)}`;
+    },
+  };
+}
+
+/** @param {Silence} silence @param {() => void} reload @returns {Action} */
+const end = (silence, reload) => ({
+  label: 'End the silence', title: `End the silence of ${wordsOf(silence)}`,
+  command: () => commandOf('unsilence', silence),
+  async run() {
+    await put(silence, 0);
+    reload();
+    return 'The silence has ended';
+  },
+});

@@ -1,0 +1,106 @@
+// The deployments of a stack: the one under way, the history, their logs, and the way back.
+
+import { deploymentsOf, isBuilding, isUnderWay } from '../api/stacks.js';
+import { minute, quote, seconds } from '../core/format.js';
+import { afterDraw, keep } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { linkWith, route } from '../core/route.js';
+import { note, rowButtons, section, table } from '../detail/frame.js';
+import { withoutColours } from '../detail/log-buffer.js';
+import { actionButton } from '../parts/dialog.js';
+import { mark } from '../parts/icons.js';
+import { awaited, failure, prose } from '../parts/pieces.js';
+import { deploy, versionDifference } from './change.js';
+
+/** @import { Stack, StackDeployment } from '../api/stacks.js' */
+/** @import { State } from '../api/types.js' */
+/** @import { Action } from '../parts/dialog.js' */
+/** @import { OpenStack } from './change.js' */
+
+/** @type {Record<string, [State, string]>} */
+const PHASES = {
+  Preparing: ['pending', 'Preparing'],
+  RollingOut: ['pending', 'Rolling out'],
+  RollingBack: ['warning', 'Failed, rolling back'],
+  Succeeded: ['fine', 'Succeeded'],
+  RolledBack: ['failing', 'Failed, rolled back'],
+  Failed: ['failing', 'Failed'],
+  Superseded: ['unknown', 'Replaced by a newer one'],
+};
+
+/** @param {StackDeployment} deployment */
+const phaseOf = ({ status }) => mark(...(PHASES[status?.phase ?? 'Preparing'] ?? ['unknown', 'Unknown']));
+
+/** A log that stays at its end, unless the user has scrolled up. @param {string} id @param {string} label @param {string} [text] */
+function output(id, label, text) {
+  if (!text) return '';
+  const state = keep(`output ${id}`, () => ({ follows: true }));
+  const onScroll = (/** @type {Event} */ event) => {
+    const { scrollHeight, scrollTop, clientHeight } = /** @type {Element} */ (event.target);
+    state.follows = scrollHeight - scrollTop - clientHeight < 8;
+  };
+  if (state.follows) afterDraw(() => document.getElementById(id)?.scrollTo({ top: 1e9 }));
+  return html`<pre id=${id} class="output" role="log" aria-live="off" aria-label=${label} tabindex="0"
+    @scroll=${onScroll}>${withoutColours(text).replace(/\r/g, '').trimEnd()}</pre>`;
+}
+
+/** The build of the newest commit. @param {Stack} stack @param {boolean} withCause */
+function build(stack, withCause) {
+  const git = stack.status?.git;
+  const isCurrent = git?.request === (stack.spec.git?.request ?? '');
+  const error = isCurrent ? git.fetchError || git.buildError : '';
+  const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
+  return section(isCurrent && git.commit ? `Build of commit ${git.commit.slice(0, 12)}` : 'Build',
+    html`<p role="status">${state}</p>${withCause ? failure(error) : ''}${isCurrent ? output('build-log', 'Log of the build', git.log.text) : ''}`);
+}
+
+/** @param {StackDeployment} deployment @param {boolean} withCause */
+function rollout(deployment, withCause) {
+  const { spec: { number }, status } = deployment;
+  return section(`Deployment ${number}`, html`<p role="status" class="message">${phaseOf(deployment)}
+      ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">, waiting for ${status.progress}</span>` : ''}</p>
+    ${withCause && status?.cause ? html`<p class="message">${prose(status.cause)}</p>` : ''}
+    ${output('deployment-log', `Log of deployment ${number}`, status?.log.text)}`);
+}
+
+/** What is under way or has failed, for the overview. @param {OpenStack} open */
+export function progress({ name, stack }) {
+  const { latest, phase, git } = stack.status ?? {};
+  if (isBuilding(stack) || (stack.spec.git && git?.buildError)) return build(stack, false);
+  // What the user has watched stays in sight when it ends.
+  const watched = keep(`watched ${name}`, () => ({ number: 0 }));
+  if (!latest || (phase === 'Succeeded' && watched.number !== latest)) return '';
+  watched.number = latest;
+  const [deployment] = deploymentsOf(name, latest).value ?? [];
+  return deployment ? rollout(deployment, false) : '';
+}
+
+/** @param {OpenStack} open */
+export function stackDeployments(open) {
+  const { value: all, error } = deploymentsOf(open.name);
+  if (!all) return awaited(error);
+  const { spec, status } = open.stack;
+  const chosen = all.find((its) => String(its.spec.number) === route.params.number) ?? all[0];
+  const cells = all.map((deployment) => {
+    const { number, user, rollbackTo, version } = deployment.spec;
+    const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
+    const what = [rollbackTo && `back to ${rollbackTo}`, version.commit && `commit ${version.commit.slice(0, 12)}`].filter(Boolean).join(', ');
+    return [
+      html`<a href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>
+        ${number === status?.current ? html`<span class="tag">running</span>` : ''}`,
+      html`${phaseOf(deployment)}${what && html`<small>${what}</small>`}`,
+      minute(seconds(deployment.metadata.creationTimestamp)), html`<span class="long">${user}</span>`,
+      rowButtons(mayReturn ? actionButton(rollBack(open, deployment), '', `to ${number}`) : '')];
+  });
+  return html`${spec.git ? build(open.stack, true) : ''}${chosen && rollout(chosen, true)}
+    ${section('History', all.length ? table(['Number', 'Result', 'Begun', 'By', ''], cells) : note('It has not been deployed yet.'))}`;
+}
+
+/** @param {OpenStack} open @param {StackDeployment} target @returns {Action} */
+const rollBack = (open, { spec: { number, version } }) => ({
+  label: 'Roll back', title: `Return ${open.name} to deployment ${number}`, isWide: true,
+  body: () => html`<p>It gets the files, variables, domains and images of that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
+    The data in its volumes stays as it is.</p>${versionDifference(open.stack.spec.version, version)}`,
+  command: () => `pontoon rollback ${quote(open.name)} --to ${number}`,
+  run: () => deploy(open, (spec) => Object.assign(spec, { version, rollbackTo: number }), `Going back to deployment ${number}`),
+});

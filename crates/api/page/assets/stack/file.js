@@ -1,0 +1,80 @@
+// The files of a stack. An edit is merged with what others have changed, checked, and shown before it is deployed.
+
+import { checkVersion, filesOf } from '../api/stacks.js';
+import { merge } from '../core/diff.js';
+import { quote } from '../core/format.js';
+import { asError, keep, redraw } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { go, linkWith } from '../core/route.js';
+import { scrolling } from '../detail/frame.js';
+import { beginEdit, highlighted } from '../detail/yaml.js';
+import { ask, isWritable } from '../parts/dialog.js';
+import { difference, discard, drafts, editor, savedText } from '../parts/editor.js';
+import { mark } from '../parts/icons.js';
+import { choice, copy, empty, failure, iconButton } from '../parts/pieces.js';
+import { deploy, replaceFile } from './change.js';
+
+/** @import { Draft } from '../parts/editor.js' */
+/** @import { OpenStack } from './change.js' */
+
+/** @param {OpenStack} open @param {string} path */
+const draftKey = ({ name }, path) => `stack ${name} ${path}`;
+
+/** @param {OpenStack} open */
+export function stackFile(open) {
+  const { version, git } = open.stack.spec;
+  const paths = filesOf(version);
+  if (!paths.length) {
+    return scrolling(empty('It has no Compose file',
+      version.app ? 'It is built from a Dockerfile, and has one service.' : 'No commit has been built yet.'));
+  }
+  const chosen = keep(`file of ${open.name}`, () => ({ path: paths.find((its) => drafts.has(draftKey(open, its))) }));
+  const path = paths.find((its) => its === chosen.path) ?? paths[0];
+  const [key, text] = [draftKey(open, path), version.files?.[path] ?? ''];
+  const draft = drafts.get(key);
+  if (draft) {
+    return html`<div class="toolbar">
+        <button class="primary" ?disabled=${!isWritable() || draft.text === draft.base} @click=${() => review(open, path, draft)}>Check and save</button>
+        <button @click=${() => discard(key)}>Discard</button>
+        ${text === draft.base ? '' : mark('pending', 'It has changed meanwhile. Both changes will be merged.')}
+      </div>${failure(draft.error)}${editor(path, draft)}`;
+  }
+  const choose = (/** @type {string} */ other) => {
+    chosen.path = other;
+    redraw();
+  };
+  return html`<div class="toolbar">
+      ${open.mayEdit ? html`<button ?disabled=${!isWritable()} @click=${() => beginEdit(key, text)}>Edit</button>` : ''}
+      ${paths.length > 1 ? choice('File', path, paths.map((its) => [its]), choose) : ''}
+      ${git ? html`<small>The next commit replaces it.</small>` : ''}
+      <span class="end"><code>${path}</code>${iconButton('copy', 'Copy the file', () => copy(text))}</span>
+    </div><div class="source" tabindex="0" role="group" aria-label=${path}>${highlighted(text)}</div>`;
+}
+
+/** @param {OpenStack} open @param {string} path @param {Draft} draft */
+async function review(open, path, draft) {
+  const { version, git } = open.stack.spec;
+  const seen = { path, text: version.files?.[path] ?? '' };
+  const { text, hasConflict } = merge(draft.base, savedText(draft), seen.text);
+  try {
+    const { notices } = await checkVersion(open.name, { ...version, files: { ...version.files, [path]: text } });
+    const warnings = [
+      ...(hasConflict ? ['Somebody has changed the same lines. Saving replaces their version with yours.'] : []),
+      ...(git ? ['The next commit replaces this change.'] : []), ...notices];
+    draft.error = undefined;
+    ask({
+      label: 'Save and deploy', title: `Deploy ${open.name} with this change?`, isWide: true, isDangerous: hasConflict,
+      body: () => html`${warnings.map((warning) => html`<p>${mark('warning', warning)}</p>`)}${difference(seen.text, text)}`,
+      command: () => `pontoon deploy --name ${quote(open.name)}`,
+      async run() {
+        const outcome = await deploy(open, (spec) => replaceFile(spec.version, seen, text), `Saved ${path}`);
+        discard(draftKey(open, path));
+        go(linkWith({ tab: '' }));
+        return outcome;
+      },
+    });
+  } catch (error) {
+    draft.error = asError(error);
+    redraw();
+  }
+}

@@ -1,0 +1,80 @@
+// The variables of a stack. A Compose file that does not use one yet gets a line for it.
+
+import { planOf } from '../api/stacks.js';
+import { quote } from '../core/format.js';
+import { html } from '../core/html.js';
+import { note, section } from '../detail/frame.js';
+import { actionButton } from '../parts/dialog.js';
+import { difference } from '../parts/editor.js';
+import { pick } from '../parts/form.js';
+import { mark } from '../parts/icons.js';
+import { variableDifference, variableFields, variableTable, variableValues } from '../parts/variables.js';
+import { deploy, ownFile, replaceFile } from './change.js';
+import { usesVariable, withoutVariable, withVariable } from './compose-text.js';
+
+/** @import { Version } from '../api/stacks.js' */
+/** @import { Action } from '../parts/dialog.js' */
+/** @import { OpenStack } from './change.js' */
+
+/** Without a Compose file, the one service gets them all. @param {Version} version @param {string} name */
+const isUsed = ({ app, files }, name) => Boolean(app) || !files || Object.values(files).some((text) => usesVariable(text, name));
+
+/** @param {OpenStack} open */
+export function stackVariables(open) {
+  const { version } = open.stack.spec;
+  const variables = Object.entries(version.variables ?? {}).map(([name, value]) => ({
+    name, value, remark: isUsed(version, name) ? undefined : 'The file does not use it.',
+    actions: open.mayEdit ? [setVariable(open, name, value), unset(open, name)] : [],
+  }));
+  return section(open.service ? `Variables of the stack ${open.name}` : 'Variables',
+    html`${variables.length ? variableTable(open.name, variables) : ''}
+      ${note(html`${variables.length ? '' : 'It has none. '}${version.app ? 'The program gets them in its environment.'
+        : html`The Compose file uses them as <code>\${NAME}</code>.`} A change deploys the stack, and later deployments keep it.`)}`,
+    open.mayEdit ? actionButton(setVariable(open)) : '');
+}
+
+/** @param {OpenStack} open @param {string} [name] @param {string} [value] What the service has now. @returns {Action} */
+export function setVariable(open, name, value) {
+  const { version } = open.stack.spec;
+  const [values, file] = [variableValues(name, value), ownFile(open.stack)];
+  const isUnused = () => /^\w+$/.test(values.name) && !isUsed(version, values.name);
+  const newText = () => (file && isUnused() && values.service ? withVariable(file.text, values.service, values.name) : undefined);
+  const use = () => {
+    const services = planOf(open.stack).value?.services.map((service) => [service.name]) ?? [];
+    values.service ||= open.service ?? services[0]?.[0];
+    if (!isUnused()) return '';
+    const text = newText();
+    return html`${file && services.length > 1 ? pick('Service that gets it', values, 'service', services) : ''}
+      ${file && text ? html`<div><p class="label">${file.path}</p>${difference(file.text, text)}</div>`
+      : html`<p>${mark('warning', `It has no effect until the Compose file uses \${${values.name}}.`)}</p>`}`;
+  };
+  return {
+    label: name ? 'Change' : 'Add a variable', verb: 'Save and deploy', title: name ? `Change ${name}` : `Add a variable to ${open.name}`,
+    body: () => html`${variableFields(values, !name, '[A-Za-z_]\\w*')}
+      ${variableDifference(values, new Map(Object.entries(version.variables ?? {})).get(values.name) ?? value)}${use()}`,
+    command: () => (newText() ? `pontoon deploy --name ${quote(open.name)} --env ${values.name}=VALUE`
+      : `pontoon stack set ${quote(open.name)} ${quote(values.name || 'NAME')}=VALUE`),
+    run: () => deploy(open, (spec) => {
+      const text = newText();
+      if (file && text) replaceFile(spec.version, file, text);
+      spec.version.variables = { ...spec.version.variables, [values.name]: values.value };
+    }, `Saved ${values.name}`),
+  };
+}
+
+/** @param {OpenStack} open @param {string} name @returns {Action} */
+function unset(open, name) {
+  const file = ownFile(open.stack);
+  const newText = () => (file && withoutVariable(file.text, name) !== file.text ? withoutVariable(file.text, name) : undefined);
+  return {
+    label: 'Remove', verb: 'Remove and deploy', title: `Remove ${name}?`, isDangerous: true,
+    body: () => html`${difference(`${name}=••••••••`, '')}
+      ${file && newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : ''}`,
+    command: () => `pontoon stack unset ${quote(open.name)} ${quote(name)}`,
+    run: () => deploy(open, ({ version }) => {
+      const text = newText();
+      if (file && text) replaceFile(version, file, text);
+      delete version.variables?.[name];
+    }, `Removed ${name}`),
+  };
+}

@@ -1,0 +1,58 @@
+// Journeys to a channel, a silence, and what the history keeps of a deleted app.
+
+import assert from 'node:assert/strict';
+import { text } from 'node:stream/consumers';
+
+import { audit, button, confirm, details, sees, visit } from './browser.js';
+import { apply, kubectl, serve } from './cluster.js';
+import { deployment, shell, shop } from './shop.js';
+
+/** @import { Page } from 'playwright-core' */
+
+/** @param {Page} page */
+export async function aChannelIsTestedAndAProblemSilenced(page) {
+  await shop();
+  /** @type {string[]} */
+  const messages = [];
+  const url = await serve(async (request, response) => {
+    if (request.url === '/hook') messages.push(await text(request));
+    response.writeHead(request.url === '/hook' ? 200 : 404).end();
+  });
+  await visit(page, 'setup');
+  await button(page, 'Add a channel').click();
+  await page.getByLabel('Type').selectOption('webhook');
+  await page.getByLabel('URL').fill(`${url}/wrong`);
+  await button(page, 'Test and save').click();
+  await sees(page.getByRole('dialog').getByRole('alert'), '404');
+  await audit(page, 'a channel that fails');
+  await page.getByLabel('URL').fill(`${url}/hook`);
+  await confirm(page, 'Test and save');
+  assert.match(messages[0], /test/i);
+  await button(page, 'Test webhook').click();
+  await confirm(page, 'Send');
+
+  await visit(page, '?open=Deployment/shop/payments');
+  await button(details(page), 'Silence').click();
+  await sees(page.getByRole('dialog'), 'pontoon notify silence payments -n shop --for 2h');
+  await confirm(page, 'Silence');
+  await sees(details(page), 'Silenced until');
+  await visit(page, 'setup');
+  await button(page, 'End the silence of shop/payments').waitFor();
+  await audit(page, 'a channel and a silence');
+  await button(page, 'End the silence of shop/payments').click();
+  await confirm(page, 'End the silence');
+  await button(page, 'Remove webhook').click();
+  await confirm(page, 'Remove');
+  await sees(page, /Nobody is told.*Nothing is silenced/s);
+}
+
+/** @param {Page} page */
+export async function theHistoryOutlivesAnApp(page) {
+  await shop();
+  await apply(deployment('importer', 1, { ...shell('echo FATAL the feed is empty; exit 1'), resources: {} }));
+  await visit(page, 'past?q=importer');
+  await sees(page.getByRole('row'), /shop\/importer.*Crash/s);
+  await kubectl('delete deployment importer -n shop --cascade=foreground');
+  await page.getByRole('link', { name: 'Logs of importer' }).click();
+  await sees(page.getByRole('log').locator('.failing'), 'FATAL the feed is empty');
+}
