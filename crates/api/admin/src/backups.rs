@@ -10,6 +10,7 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::caller::Turn;
 use crate::daemon::Daemon;
 use crate::member::{Manager, Member};
 use crate::volumes::stream_progress;
@@ -52,7 +53,7 @@ pub(crate) async fn serve(
             let request = read_json(body).await?;
             Ok(stream_progress(|report| async move { backups.set_up(request, report).await }))
         }
-        (&Method::POST, ["now"]) => back_up(member.manager()?, read_json(body).await?),
+        (&Method::POST, ["now"]) => back_up(member.manager()?, read_json(body).await?, None),
         (&Method::POST, ["check"]) => {
             let CheckRequest { read_data } = read_json(body).await?;
             Ok(stream_progress(|report| async move { backups.check(read_data, report).await }))
@@ -65,11 +66,20 @@ pub(crate) async fn serve(
     }
 }
 
-/// Starts a backup, and streams its progress.
-pub(crate) fn back_up(manager: &Manager, request: NowRequest) -> Result<Response<Body>, RpcError> {
+/// Starts a backup, and streams its progress. A tenant's saves only the volumes: its rounds would
+/// push the cluster's states out of the retention.
+pub(crate) fn back_up(
+    manager: &Manager,
+    request: NowRequest,
+    tenant: Option<Turn>,
+) -> Result<Response<Body>, RpcError> {
     let (backups, NowRequest { namespace, volumes }) =
         (manager.with_quorum()?.backups.clone(), request);
-    Ok(stream_progress(|report| async move { backups.back_up(&namespace, &volumes, report).await }))
+    Ok(stream_progress(|report| async move {
+        let result = backups.back_up(&namespace, &volumes, tenant.is_none(), report).await;
+        drop(tenant);
+        result
+    }))
 }
 
 /// Adds the state of the backups to a manager's status, and returns their problem, or that of a

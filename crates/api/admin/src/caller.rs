@@ -1,5 +1,8 @@
 //! Who sends a request, and what their roles allow.
 
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use http::StatusCode;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_cluster::rpc::RpcError;
@@ -8,6 +11,12 @@ use pontoon_model::resource::Resource;
 use pontoon_rbac::{AccessRequest, Identity};
 
 use crate::member::Manager;
+
+/// The long requests that are being served: each user's name, and what they are.
+static TURNS: Mutex<Vec<Weak<(String, &str)>>> = Mutex::new(Vec::new());
+
+/// Counts a request until it is dropped.
+pub(crate) type Turn = Arc<(String, &'static str)>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Caller<'c> {
@@ -64,6 +73,21 @@ impl Caller<'_> {
         let refusal =
             || format!("{} cannot {action} in the namespace {namespace:.63}", self.user.user);
         is_allowed.then_some(()).ok_or_else(|| RpcError::forbidden(refusal()))
+    }
+
+    /// Refuses a user who has `most` of these requests open, so that others get their turn.
+    pub(crate) fn take_turn(self, what: &'static str, most: usize) -> Result<Turn, RpcError> {
+        let turn = Arc::new((self.user.user.clone(), what));
+        let mut all = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|other| other.strong_count() > 0);
+
+        let own = all.iter().filter_map(Weak::upgrade).filter(|other| *other == turn);
+        if own.count() >= most && !self.user.is_master() {
+            let message = format!("a user can run only {most} of these at a time: {what}");
+            return Err(RpcError::new(StatusCode::TOO_MANY_REQUESTS, message));
+        }
+        all.push(Arc::downgrade(&turn));
+        Ok(turn)
     }
 
     /// From when on the caller may read a namespace's past. Its name may have been another team's.

@@ -223,6 +223,7 @@ pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value
     }
 
     let silence = Silence {
+        since: Timestamp::now(),
         until: Timestamp::now() + SignedDuration::from_secs(new.seconds.into()),
         comment: comment.unwrap_or_default(),
         user: caller.user.user.clone(),

@@ -3,7 +3,9 @@
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
+use pontoon_model::resource::SECRETS;
 use pontoon_notify::incident::Incident;
 use pontoon_notify::problem::{Change, Subject};
 use pontoon_notify::records::Records;
@@ -56,14 +58,16 @@ pub(crate) async fn problems(caller: Caller<'_>, query: &UrlQuery) -> Result<Val
         (it.is_open() || selection.since.is_some_and(|since| it.ended >= Some(since)))
             && selection.has(&it.problem.subject, &it.problem.needs, it.opened)
     });
+    let has_cluster_channels = caller.may("update", SECRETS, NAMESPACE_SYSTEM);
     let describe = |incident: &std::sync::Arc<Incident>| {
         let (mut shown, now) = (Incident::clone(incident), Timestamp::now());
         shown.problem.changes.retain(|it| selection.may_see(&it.subject, &it.needs, it.at));
         shown.problem.changes.iter_mut().for_each(|change| change.needs.clear());
         (shown.problem.needs, shown.problem.is_sampled) = (Vec::new(), false);
 
+        let applying = silences.iter().filter(|it| it.is_of_cluster || !has_cluster_channels);
         let covering =
-            silences.iter().filter(|it| shown.is_open() && it.covers(&shown.problem.subject, now));
+            applying.filter(|it| shown.is_open() && it.covers(&shown.problem.subject, now));
         let mut value = json!(shown);
         covering
             .map(|it| it.until)

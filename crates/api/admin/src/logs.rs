@@ -19,11 +19,14 @@ use crate::caller::Caller;
 
 /// The most lines in one frame of the response.
 const FRAME_LINES_MAX: usize = 256;
+/// A node serves few searches, and one lasts until its client has read everything.
+const USER_SEARCHES_MAX: usize = 4;
 
 /// Streams the lines as JSON. It needs no quorum.
 pub(crate) fn serve(caller: Caller<'_>, query: &str) -> Result<Response<Body>, RpcError> {
     let mut query = LogQuery::parse(query).map_err(RpcError::bad_request)?;
     caller.require_logs(&query.namespace)?;
+    let turn = caller.take_turn("searches of logs", USER_SEARCHES_MAX)?;
     let begin = caller.past_begins(&query.namespace);
     query.since = query.since.max(Some(begin).filter(|begin| begin.as_second() > 0));
 
@@ -38,8 +41,8 @@ pub(crate) fn serve(caller: Caller<'_>, query: &str) -> Result<Response<Body>, R
     }
 
     let found = stream::iter(gaps).chain(search(&caller.manager.dialer, alive, &query));
-    let frames = found.ready_chunks(FRAME_LINES_MAX).map(|lines| {
-        let mut json = Vec::new();
+    let frames = found.ready_chunks(FRAME_LINES_MAX).map(move |lines| {
+        let (mut json, _turn) = (Vec::new(), &turn);
         for line in &lines {
             serde_json::to_writer(&mut json, line)?;
             json.push(b'\n');

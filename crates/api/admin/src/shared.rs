@@ -119,7 +119,9 @@ async fn route_data(
                 caller.require_everything()?;
             }
             request.volumes.iter().try_for_each(|name| require_data(&request.namespace, name))?;
-            backups::back_up(caller.manager, request)
+            let tenant =
+                caller.require_everything().is_err().then(|| caller.take_turn("backups", 1));
+            backups::back_up(caller.manager, request, tenant.transpose()?)
         }
         (&Method::GET, ["backups", "snapshots"]) if let Some(name) = query.first("volume") => {
             let namespace = query.first("namespace").map_or(NAMESPACE_DEFAULT, String::as_str);

@@ -53,4 +53,4 @@ pub use rollout::{Rollout, RunningService};
 pub use service::{BuildSource, ServiceBuild};
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
-pub use template::{Template, VariableKind, templates};
+pub use template::{Template, TemplateVariable, VariableKind, templates};

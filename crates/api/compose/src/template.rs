@@ -128,7 +128,8 @@ impl Template {
     }
 }
 
-/// The built-in templates, and the valid ones in these ConfigMaps, which replace those of their name.
+/// The built-in templates, and the valid ones in these ConfigMaps. None replaces another, or
+/// whoever may write a ConfigMap would choose what `postgres` runs.
 #[must_use]
 pub fn templates(sources: &[ConfigMap]) -> Vec<Template> {
     let added = sources.iter().flat_map(|map| {
@@ -141,8 +142,9 @@ pub fn templates(sources: &[ConfigMap]) -> Vec<Template> {
     let mut templates: Vec<Template> = Vec::new();
     for template in all.filter_map(|(name, source, text)| Template::parse(name, source, text).ok())
     {
-        templates.retain(|earlier| earlier.name != template.name);
-        templates.push(template);
+        if templates.iter().all(|earlier| earlier.name != template.name) {
+            templates.push(template);
+        }
     }
     templates
 }

@@ -55,17 +55,20 @@ impl Courier {
     pub(crate) async fn run(mut self) {
         let (records, mut backoff) = (Records::new(&self.manager.store), leader::BACKOFF.start());
         loop {
+            let began = Instant::now();
             let Err(error) = match self.channel.kind {
                 ChannelType::Heartbeat => self.beat(&records).await,
                 _ => self.deliver(&records).await,
             };
             tracing::warn!(channel = self.secret, error = error.message, "cannot record a message");
-            sleep(backoff.next_delay()).await;
+            leader::pause(&mut backoff, began).await;
         }
     }
 
     fn audience(&self) -> Audience<'_> {
-        Audience { namespace: self.channel.namespace.as_deref(), secret: &self.secret }
+        let pairs_ids =
+            matches!(self.channel.kind, ChannelType::Webhook | ChannelType::Alertmanager);
+        Audience { namespace: self.channel.namespace.as_deref(), secret: &self.secret, pairs_ids }
     }
 
     async fn load(&self, records: &Records) -> Result<(Outbox, Versioned<Outbox>), RpcError> {
@@ -91,6 +94,13 @@ impl Courier {
                 next_refresh = Instant::now() + REFRESH;
             }
             if batch.is_empty() {
+                // Nothing is tried again, so nothing would end the failure.
+                if !is_alertmanager
+                    || outbox.firing(&all, self.audience(), &silences, now).is_empty()
+                {
+                    outbox.failure = None;
+                    self.report.send_replace(None);
+                }
                 records.save_outbox(&outbox, &mut stored).await?;
                 drop(timeout(RECHECK, self.incidents.changed()).await);
                 continue;

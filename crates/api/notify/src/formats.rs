@@ -117,7 +117,7 @@ fn telegram(chat: &str, message: &Message) -> Value {
         "chat_id": chat,
         "text": format!("{}\n{text}{link}", message.title),
         "entities": [
-            {"type": "bold", "offset": 0, "length": title},
+            {"type": "code", "offset": 0, "length": title},
             {"type": "code", "offset": title + 1, "length": units(&text)},
         ],
         "link_preview_options": {"is_disabled": true},

@@ -26,9 +26,6 @@ pub struct Incident {
     /// The incident that explains it. A channel that is told of that one is not told of this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<u64>,
-    /// Whether only the time points to the parent.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_guessed: bool,
     /// How often the problem had ended shortly before.
     pub repeats: u32,
 }
@@ -52,6 +49,15 @@ impl Incident {
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.ended.is_none()
+    }
+
+    /// The id of the next incident of the same object and topic.
+    pub(crate) fn successor(&self, all: &Incidents) -> Option<u64> {
+        let Problem { subject, topic, .. } = &self.problem;
+        let mut later = all.range(self.id + 1..).map(|(_, it)| it);
+        later
+            .find(|it| it.problem.subject == *subject && it.problem.topic == *topic)
+            .map(|it| it.id)
     }
 
     /// Its parent, and that one's.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use pontoon_backoff::Schedule;
+use k8s_openapi::api::core::v1::Namespace;
+use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cache::Key;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::cause::Topic;
@@ -17,7 +18,7 @@ use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_store::Read;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::channel::StoredChannel;
@@ -27,6 +28,7 @@ use crate::outbox::Failure;
 use crate::problem::{Change, Observer, Problem, ProblemSource, Subject};
 use crate::records::{Records, Versioned};
 use crate::retention;
+use crate::silence::Silence;
 use crate::tracker::Tracker;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -61,10 +63,19 @@ pub fn run(manager: ManagerContext, source: Arc<dyn ProblemSource>) -> BoxFuture
 async fn lead(manager: &ManagerContext, source: &Arc<dyn ProblemSource>) {
     let mut backoff = BACKOFF.start();
     loop {
+        let began = Instant::now();
         let Err(error) = async { Leader::load(manager, source).await?.run().await }.await;
         tracing::warn!(error = error.message, "cannot record the cluster's problems");
-        sleep(backoff.next_delay()).await;
+        pause(&mut backoff, began).await;
     }
+}
+
+/// Waits after the failure of a run. One that has lasted for a minute was a success.
+pub(crate) async fn pause(backoff: &mut Backoff, began: Instant) {
+    if began.elapsed() >= Duration::from_secs(60) {
+        backoff.reset();
+    }
+    sleep(backoff.next_delay()).await;
 }
 
 /// A channel, and its courier unless it is invalid.
@@ -242,9 +253,24 @@ impl<'m> Leader<'m> {
         self.save(ids).await?;
         self.records.expire_changes(now - retention).await?;
 
+        self.end_orphaned_silences().await?;
+
         let uids = self.records.outboxes(Read::Local).await?.into_iter().map(|outbox| outbox.uid);
         let unused = uids.filter(|uid| !self.channels.contains_key(uid)).collect();
         self.records.delete_outboxes(unused).await
+    }
+
+    /// The next namespace of the same name may be another team's.
+    async fn end_orphaned_silences(&mut self) -> Result<(), RpcError> {
+        for silence in self.records.silences(Read::Local).await? {
+            let Some(name) = &silence.namespace else { continue };
+            let found = self.manager.view.read().get::<Namespace>(None, name).cloned();
+            let created = found.and_then(|it| Some(it.metadata.creation_timestamp.as_ref()?.0));
+            if !silence.is_of_cluster && created.is_none_or(|created| created > silence.since) {
+                self.records.set_silence(Silence { until: Timestamp::MIN, ..silence }).await?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -67,7 +67,7 @@ impl Entry {
         affected.sort();
         affected.dedup();
 
-        let mut incident = Incident { parent: None, is_guessed: false, ..incident.clone() };
+        let mut incident = Incident { parent: None, ..incident.clone() };
         let problem = &mut incident.problem;
         // What is read from nodes or their volumes may name anything in the cluster.
         let is_of_cluster =
@@ -97,8 +97,11 @@ impl Entry {
         let mut lines = match incident.ended {
             None => vec![format!("{cause}."), format!("Since {}.", clock(began))],
             Some(ended) => {
-                let is_deleted = incident.outcome == Some(Outcome::Deleted);
-                let end = if is_deleted { "Removed" } else { "Over" };
+                let end = match incident.outcome {
+                    Some(Outcome::Deleted) => "Removed",
+                    Some(Outcome::Worsened) => "Became a failure",
+                    _ => "Over",
+                };
                 let lasted = span(ended.as_second() - began.as_second());
                 vec![
                     format!("{end} at {}, after {lasted}.", clock(ended)),
@@ -230,7 +233,8 @@ pub(crate) mod tests {
     /// The message about the first `count` incidents.
     pub(crate) fn message(all: &[Incident], count: usize, namespace: Option<&str>) -> Message {
         let map = Incidents::from_iter(all.iter().map(|it| (it.id, Arc::new(it.clone()))));
-        let entry = |it| Entry::of(it, &map, Audience { namespace, secret: "" }, Some(PAGE));
+        let entry =
+            |it| Entry::of(it, &map, Audience { namespace, ..Audience::default() }, Some(PAGE));
         Message::of(all[..count].iter().map(entry).collect(), "uid", Some(PAGE))
     }
 

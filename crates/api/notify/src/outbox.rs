@@ -37,12 +37,14 @@ pub struct Failure {
 }
 
 /// Who reads a channel.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Audience<'c> {
     /// `None` for a channel of the cluster.
     pub namespace: Option<&'c str>,
     /// The name of the channel's own Secret.
     pub secret: &'c str,
+    /// Whether it is a program, which expects an end for each id.
+    pub pairs_ids: bool,
 }
 
 impl Audience<'_> {
@@ -88,7 +90,13 @@ impl Outbox {
             self.next = id + 1;
         }
 
-        let find = |id: &u64| all.get(id).filter(|it| it.outcome != Some(Outcome::Worsened));
+        // The all-clear of a failure is due to those who have heard of its warning.
+        let is_worsened = |incident: &Incident| incident.outcome == Some(Outcome::Worsened);
+        let warnings = self.told.iter().filter_map(|id| all.get(id)).filter(|it| is_worsened(it));
+        let failures = warnings.filter_map(|warning| warning.successor(all));
+        self.told.extend(Vec::from_iter(failures.filter(|_| !audience.pairs_ids)));
+
+        let find = |id: &u64| all.get(id).filter(|it| audience.pairs_ids || !is_worsened(it));
         let is_spared = |incident: &Incident| audience.is_spared(incident, all, silences, now);
         self.told.retain(|id| find(id).is_some());
         self.untold.retain(|id| {

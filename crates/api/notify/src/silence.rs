@@ -14,6 +14,7 @@ pub struct Silence {
     /// An app, a stack, a host, a volume or a node; `None` is all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    pub since: Timestamp,
     pub until: Timestamp,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub comment: String,

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_diagnosis::cause::Topic;
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::resource::{JOBS, NODES, PODS};
 
 use crate::incident::{Incident, Incidents, Outcome};
 use crate::problem::{Origin, Problem, Severity, Subject};
@@ -23,17 +25,20 @@ const CLEAR_MAX: i64 = 3_600;
 const REPEAT_WINDOW: i64 = 2 * 3_600;
 /// How long a new leader takes to read the nodes' counters.
 const WARM_UP: i64 = 120;
-/// What begins this soon after the loss of a node is put down to that loss, for a while. The window
-/// covers the default of `failover-grace-period`.
+/// What begins this soon after the loss of a node is put down to that loss. The window covers the
+/// default of `failover-grace-period`.
 const FALLOUT_WINDOW: i64 = 360;
+/// From this age on, a problem stands alone unless its cause names its parent.
 const GUESS_LIFETIME: i64 = 900;
 /// How long a problem may outlast its parent before it stands alone.
 const RECOVERY: i64 = 120;
-/// A warning that turns into a failure after this time is a new incident.
-const ESCALATION: i64 = 600;
+/// A warning that turns into a failure is a new incident. But within this time, a crash that turns
+/// into a crash loop is the same.
+const CRASH_WINDOW: i64 = 600;
 /// The least time between two updates of an incident's cause.
 const REFRESH: i64 = 60;
-/// The most open incidents of a namespace, and of all. Nodes always get one.
+/// The most open incidents of a namespace, and of all. Failed jobs and pods stay until somebody
+/// deletes them, so they get only half. Nodes and `kube-system` count only for themselves.
 const NAMESPACE_OPEN_MAX: usize = 200;
 const OPEN_MAX: usize = 2_000;
 
@@ -57,7 +62,14 @@ struct Pending {
 struct Open {
     id: u64,
     gone_since: Option<i64>,
+    worse_since: Option<i64>,
     refreshed: i64,
+}
+
+impl Open {
+    fn new(id: u64, now: i64) -> Self {
+        Self { id, gone_since: None, worse_since: None, refreshed: now }
+    }
 }
 
 pub(crate) struct Tracker {
@@ -73,12 +85,8 @@ impl Tracker {
     /// Continues with what an earlier leader has stored.
     pub(crate) fn new(incidents: Incidents, next_id: u64, now: Timestamp) -> Self {
         let began = now.as_second();
-        let open = incidents.values().filter(|it| it.is_open()).map(|incident| {
-            (
-                key_of(&incident.problem),
-                Open { id: incident.id, gone_since: None, refreshed: began },
-            )
-        });
+        let open = incidents.values().filter(|it| it.is_open());
+        let open = open.map(|incident| (key_of(&incident.problem), Open::new(incident.id, began)));
         let (open, pending, changed) = (open.collect(), BTreeMap::new(), BTreeSet::new());
         Self { incidents, next_id, open, pending, began, changed }
     }
@@ -132,9 +140,16 @@ impl Tracker {
         let age = second - incident.opened.as_second();
         open.gone_since = None;
 
-        if problem.severity > known.severity && age >= ESCALATION {
-            return self.end(key, Outcome::Worsened, second);
+        let is_worse = problem.severity > known.severity;
+        open.worse_since = is_worse.then(|| open.worse_since.unwrap_or(second));
+        if let Some(first) = open.worse_since.filter(|first| second - first >= HOLD) {
+            if age < CRASH_WINDOW && known.pod.is_some() && problem.pod.is_some() {
+                return self.edit(incident.id, |it| it.problem.severity = problem.severity);
+            }
+            self.end(key, Outcome::Worsened, first);
+            return self.open(key, Pending { first, last: second, worst: problem.clone() }, now);
         }
+
         if problem.cause != known.cause
             && problem.severity >= known.severity
             && (second - open.refreshed).abs() >= REFRESH
@@ -150,12 +165,12 @@ impl Tracker {
 
         let parent_end = incident.ancestors(&self.incidents).next().map(|parent| parent.ended);
         let stands_alone = match parent_end {
-            Some(None) => incident.is_guessed && age >= GUESS_LIFETIME,
+            Some(None) => age >= GUESS_LIFETIME && self.named_parent(problem) != incident.parent,
             Some(Some(ended)) => second - ended.as_second() >= RECOVERY,
             None => incident.parent.is_some(),
         };
         if stands_alone {
-            self.edit(incident.id, |it| (it.parent, it.is_guessed) = (None, false));
+            self.edit(incident.id, |it| it.parent = None);
         }
     }
 
@@ -181,24 +196,35 @@ impl Tracker {
     }
 
     fn open_if_due(&mut self, key: &Key, now: Timestamp) {
-        let Some(pending) = self.pending.get(key).filter(|it| it.last - it.first >= HOLD) else {
+        let Some(pending) = self.pending.get(key) else { return };
+        // The message about a node names all that is known to be affected.
+        let parent = self.named_parent(&pending.worst).and_then(|id| self.incidents.get(&id));
+        let joins_node = parent.is_some_and(|it| it.opened == now && it.problem.subject.is_node());
+        if pending.last - pending.first < HOLD && !joins_node {
             return;
-        };
-        let (waited, parent) = (now.as_second() - pending.first, self.parent_of(key, pending));
-        let is_lone_site = parent.is_none() && matches!(pending.worst.origin, Origin::Apps(_));
+        }
+
+        let is_lone_site = matches!(pending.worst.origin, Origin::Apps(_))
+            && self.parent_of(key, pending).is_none();
         // A node that is about to get its incident may explain this one.
         let is_young =
             |other: &Pending| other.last == pending.last && other.last - other.first < HOLD;
         let awaits_node = !key.0.is_node()
-            && waited < HOLD_OF_SITE
+            && !joins_node
             && self.pending.iter().any(|(key, other)| is_node_loss(key) && is_young(other));
-        if (is_lone_site && waited < HOLD_OF_SITE) || awaits_node || !self.has_room(&key.0) {
-            return;
-        }
+        let waits = (is_lone_site || awaits_node) && now.as_second() - pending.first < HOLD_OF_SITE;
 
-        let Some(Pending { first, worst: mut problem, .. }) = self.pending.remove(key) else {
-            return;
-        };
+        if !waits
+            && self.has_room(&key.0)
+            && let Some(pending) = self.pending.remove(key)
+        {
+            self.open(key, pending, now);
+        }
+    }
+
+    fn open(&mut self, key: &Key, pending: Pending, now: Timestamp) {
+        let parent = self.parent_of(key, &pending);
+        let Pending { first, worst: mut problem, .. } = pending;
         let first = Timestamp::from_second(first).unwrap_or(now);
         problem.since = Some(problem.since.map_or(first, |since| since.min(first)));
         let is_repeated = |earlier: &&Arc<Incident>| {
@@ -208,40 +234,56 @@ impl Tracker {
         };
         let repeats = self.incidents.values().rfind(is_repeated).map_or(0, |it| it.repeats + 1);
 
-        let (id, is_guessed) = (self.next_id, parent.is_some_and(|(_, is_guessed)| is_guessed));
-        let (parent, opened) = (parent.map(|(id, _)| id), now);
-        let incident =
-            Incident { id, problem, opened, parent, is_guessed, repeats, ..Incident::default() };
+        let (id, opened) = (self.next_id, now);
+        let incident = Incident { id, problem, opened, parent, repeats, ..Incident::default() };
         self.incidents.insert(id, Arc::new(incident));
-        self.open.insert(key.clone(), Open { id, gone_since: None, refreshed: now.as_second() });
+        self.open.insert(key.clone(), Open::new(id, now.as_second()));
         self.changed.insert(id);
         self.next_id += 1;
     }
 
     fn has_room(&self, subject: &Subject) -> bool {
         let own = self.open.keys().filter(|(other, _)| other.namespace == subject.namespace);
-        subject.is_node() || (self.open.len() < OPEN_MAX && own.count() < NAMESPACE_OPEN_MAX)
+        let share = if [JOBS.kind, PODS.kind].contains(&subject.kind.as_str()) { 2 } else { 1 };
+        let fits_all = self.open.len() < OPEN_MAX / share || subject.namespace == NAMESPACE_SYSTEM;
+        subject.is_node() || (fits_all && own.count() < NAMESPACE_OPEN_MAX / share)
     }
 
-    /// The open incident that explains a problem, and whether that is a guess.
-    fn parent_of(&self, key: &Key, pending: &Pending) -> Option<(u64, bool)> {
-        let of_health = |subject: &Subject| self.open.get(&(subject.clone(), Topic::Health));
-        let lost_nodes = || self.open.iter().filter(|(key, _)| is_node_loss(key));
-        let certain = match &pending.worst.origin {
-            Origin::Node(name) => lost_nodes().find(|(key, _)| key.0.name == *name).map(|it| it.1),
-            Origin::Apps(apps) => apps.iter().find_map(of_health),
-            Origin::Unknown => None,
+    fn lost_nodes(&self) -> impl Iterator<Item = &Incident> {
+        // Nodes have no namespace, so no key of their kind comes before this one.
+        let first = Subject { kind: NODES.kind.to_owned(), ..Subject::default() };
+        let nodes = self.open.range((first, Topic::Health)..).take_while(|it| it.0.0.is_node());
+        let lost = nodes.filter(|(key, _)| is_node_loss(key));
+        lost.filter_map(|(_, open)| self.incidents.get(&open.id).map(|it| &**it))
+    }
+
+    /// The open incident that a problem's cause names. A warning explains no failure of a site.
+    fn named_parent(&self, problem: &Problem) -> Option<u64> {
+        let of_app = |app: &Subject| {
+            let incident = self.incidents.get(&self.open.get(&(app.clone(), Topic::Health))?.id)?;
+            (incident.problem.severity >= problem.severity).then_some(incident.id)
         };
-        if certain.is_some() || key.0.is_node() || key.1 == Topic::Certificate {
-            return certain.map(|open| (open.id, false));
+        match &problem.origin {
+            Origin::Node(name) => {
+                self.lost_nodes().find(|it| it.problem.subject.name == *name).map(|it| it.id)
+            }
+            Origin::Apps(apps) => apps.iter().find_map(of_app),
+            Origin::Unknown => None,
+        }
+    }
+
+    /// The open incident that explains a problem, or else a node that was lost shortly before.
+    fn parent_of(&self, key: &Key, pending: &Pending) -> Option<u64> {
+        let named = self.named_parent(&pending.worst);
+        if named.is_some() || key.0.is_node() || key.1 == Topic::Certificate {
+            return named;
         }
 
         let began = pending.worst.since.map_or(pending.first, Timestamp::as_second);
-        let mut losses = lost_nodes().filter_map(|(_, open)| self.incidents.get(&open.id));
-        let is_fallout = |loss: &&Arc<Incident>| {
+        let is_fallout = |loss: &&Incident| {
             loss.problem.severity == Severity::Failing
                 && (-HOLD..FALLOUT_WINDOW).contains(&(began - loss.began().as_second()))
         };
-        losses.find(is_fallout).map(|loss| (loss.id, true))
+        self.lost_nodes().find(is_fallout).map(|loss| loss.id)
     }
 }

@@ -23,8 +23,10 @@ use crate::shared::WorkerContext;
 /// How often full files are looked for, and how often the archive is checked without new ones.
 const INTERVAL: Duration = Duration::from_secs(10);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The archive takes this part of the disk at most, whatever the budget.
+/// The archive takes this part of the disk at most, whatever the budget; and this part of a disk
+/// that is almost full.
 const DISK_SHARE: u64 = 10;
+const LOW_DISK_SHARE: u64 = 100;
 
 /// The newest file of each run that a pod's directory has. Blocking.
 fn runs_of(config: &AgentConfig, pod: &Pod) -> Vec<(LogOrigin, PathBuf)> {
@@ -133,14 +135,16 @@ impl Agent {
         kept
     }
 
-    /// Removes half of the archive, for a disk that is almost full. False if it was empty.
-    pub(crate) async fn halve_old_logs(&self) -> bool {
-        let archive = self.log_archive().clone();
-        let halve = move || {
-            let size = archive.size();
-            let half = ArchiveLimits { bytes: size / 2, age: SignedDuration::MAX };
-            size > 0 && archive.trim(half, Timestamp::now()).is_ok()
+    /// Makes room on a disk that is almost full. The rest of the archive would not help for long,
+    /// and may explain what has filled the disk.
+    pub(crate) async fn shrink_old_logs(&self) {
+        let (archive, bytes) =
+            (self.log_archive().clone(), self.facts().disk_bytes / LOW_DISK_SHARE);
+        let trim = move || {
+            archive.trim(ArchiveLimits { bytes, age: SignedDuration::MAX }, Timestamp::now())
         };
-        tokio::task::spawn_blocking(halve).await.unwrap_or(false)
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(trim).await {
+            warn!(%error, "cannot remove old logs");
+        }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
         while is_low.wait_for(applies).await.is_ok() {
             if resources.contains(&Resource::Space) {
                 collect_images(&agent, &images).await;
-                free_old_logs(&agent).await;
+                agent.shrink_old_logs().await;
             }
             if !eviction::relieve(&agent, resources).await {
                 tokio::time::sleep(NO_VICTIM_PAUSE).await;
@@ -81,10 +81,4 @@ async fn collect_images(agent: &Agent, images: &Mutex<ImageGc>) {
     if let Err(error) = images.lock().await.collect(agent, &facts).await {
         warn!(%error, "cannot remove unused images");
     }
-}
-
-/// Old logs go before any pod does.
-async fn free_old_logs(agent: &Agent) {
-    let is_low = || Resource::low(&agent.facts()).any(|low| low != Resource::Memory);
-    while is_low() && agent.halve_old_logs().await {}
 }

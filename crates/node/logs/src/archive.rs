@@ -64,12 +64,16 @@ impl LogArchive {
         newest: &Path,
         since: Timestamp,
     ) -> io::Result<()> {
-        let is_recent = |path: &&PathBuf| {
-            let modified = fs::metadata(path).and_then(|meta| meta.modified());
-            modified.is_ok_and(|time| time >= std::time::SystemTime::from(since))
-        };
+        let modified = fs::metadata(newest).and_then(|meta| meta.modified());
+        if modified.is_ok_and(|time| time < std::time::SystemTime::from(since)) {
+            return Ok(());
+        }
+
+        // A full file is rotated by the next entry, which may come much later than its last.
+        let began_since = |path| LogFile::open(origin, path).is_none_or(|it| it.first >= since);
         let files = files_of(newest);
-        files.iter().skip(1).filter(is_recent).try_for_each(|path| self.keep_file(origin, path))
+        let mut rotated = files.windows(2).take_while(|pair| began_since(&pair[0]));
+        rotated.try_for_each(|pair| self.keep_file(origin, &pair[1]))
     }
 
     fn keep_file(&self, origin: &LogOrigin, path: &Path) -> io::Result<()> {
@@ -99,12 +103,6 @@ impl LogArchive {
     /// Whether a file was added since the last call.
     pub fn take_growth(&self) -> bool {
         self.has_grown.swap(false, Ordering::Relaxed)
-    }
-
-    /// The size of all files.
-    #[must_use]
-    pub fn size(&self) -> u64 {
-        self.all_files().iter().map(|file| file.bytes).sum()
     }
 
     /// Removes what is beyond the limits.

@@ -29,13 +29,22 @@ struct World {
     namespace: Option<&'static str>,
     silences: Vec<Silence>,
     is_channel_up: bool,
+    pairs_ids: bool,
     now: i64,
 }
 
 impl World {
     fn new(namespace: Option<&'static str>) -> Self {
         let (tracker, outbox) = (Tracker::new(Incidents::new(), 1, at(0)), Outbox::default());
-        Self { tracker, outbox, namespace, silences: Vec::new(), is_channel_up: true, now: 0 }
+        Self {
+            tracker,
+            outbox,
+            namespace,
+            silences: Vec::new(),
+            is_channel_up: true,
+            pairs_ids: false,
+            now: 0,
+        }
     }
 
     /// Lets the problems last. Returns the messages: `+` or `-` for an all-clear, and the names.
@@ -45,7 +54,8 @@ impl World {
             self.now += 1;
             self.tracker.step(problems.iter(), |_| true, at(self.now));
 
-            let audience = Audience { namespace: self.namespace, secret: "" };
+            let audience =
+                Audience { namespace: self.namespace, secret: "", pairs_ids: self.pairs_ids };
             let all = &self.tracker.incidents;
             let batch = self.outbox.next_batch(all, audience, &self.silences, at(self.now));
             if let Some(first) = batch.first().filter(|_| self.is_channel_up) {
@@ -124,14 +134,71 @@ fn a_dead_node_hides_no_other_problem_for_good() {
     assert_eq!(world.run(RECOVERY + 5, &all[1..]), ["-b", "+db"]);
 }
 
-#[test]
-fn an_old_warning_that_becomes_a_failure_is_told_again() {
-    let (mut world, failure) = (World::new(None), [problem("shop/web")]);
-    let warning = [Problem { severity: Severity::Warning, ..failure[0].clone() }];
+fn warning_of(failure: &Problem) -> Problem {
+    Problem { severity: Severity::Warning, ..failure.clone() }
+}
 
-    assert_eq!(world.run(ESCALATION + 10, &warning), ["+web"]);
-    assert_eq!([world.run(60, &failure), world.run(60, &warning)].concat(), ["+web"]);
+#[test]
+fn a_warning_that_becomes_a_failure_is_told_again() {
+    for (pairs_ids, expected) in [(false, &["+web"][..]), (true, &["-web", "+web"])] {
+        let (mut world, failure) = (World { pairs_ids, ..World::new(None) }, [problem("shop/web")]);
+        let warning = [warning_of(&failure[0])];
+
+        assert_eq!(world.run(30, &warning), ["+web"]);
+        assert_eq!([world.run(HOLD, &failure), world.run(30, &warning)].concat(), NOTHING);
+        assert_eq!([world.run(HOLD + 2, &failure), world.run(60, &warning)].concat(), expected);
+        assert_eq!(world.run(60, &[]), ["-web"]);
+    }
+}
+
+#[test]
+fn a_crash_that_becomes_a_loop_is_one_message() {
+    let (mut world, crash) =
+        (World::new(None), Problem { pod: Some("p".into()), ..problem("a/web") });
+    assert_eq!(world.run(30, &[warning_of(&crash)]), ["+web"]);
+    assert_eq!(world.run(2 * CRASH_WINDOW, &[crash]), NOTHING);
     assert_eq!(world.run(60, &[]), ["-web"]);
+}
+
+#[test]
+fn a_warning_gets_its_all_clear_even_if_a_dead_node_has_hidden_its_failure() {
+    let (mut world, db) = (World::new(None), caused("shop/db", Origin::Node("b".to_owned())));
+    assert_eq!(world.run(30, &[warning_of(&problem("shop/db"))]), ["+db"]);
+    assert_eq!(world.run(60, &[problem("/b"), db]), ["+b"]);
+    assert_eq!(world.run(60, &[]), ["-b,db"]);
+}
+
+#[test]
+fn a_parent_hides_only_what_it_explains() {
+    let (mut world, node) = (World::new(None), problem("/b"));
+    let db = caused("shop/db", Origin::Node("b".to_owned()));
+    assert_eq!(world.run(2 * GUESS_LIFETIME, &[node.clone(), db]), ["+b"]);
+    assert_eq!(world.run(5, &[node, problem("shop/db")]), ["+db"], "it has moved, and crashes");
+
+    let (mut world, app) = (World::new(None), warning_of(&problem("shop/web")));
+    let site = caused("shop/site", Origin::Apps(vec![app.subject.clone()]));
+    assert_eq!(world.run(60, &[app, site]), ["+web", "+site"]);
+}
+
+#[test]
+fn what_a_dead_node_has_stranded_opens_with_it() {
+    let (mut world, all) = (World::new(None), dead_node());
+    assert_eq!([world.run(3, &all[all.len() - 1..]), world.run(3, &all)].concat(), ["+b"]);
+    assert_eq!(world.tracker.incidents.len(), 42, "all but the site");
+}
+
+#[test]
+fn failed_jobs_leave_room_for_other_problems() {
+    let job = |number| {
+        let mut job = problem(&format!("shop/{number}"));
+        JOBS.kind.clone_into(&mut job.subject.kind);
+        job
+    };
+    let (mut world, mut all) = (World::new(None), Vec::from_iter((0..NAMESPACE_OPEN_MAX).map(job)));
+    world.run(10, &all);
+
+    all.push(problem("shop/web"));
+    assert_eq!(world.run(10, &all), ["+web"]);
 }
 
 #[test]

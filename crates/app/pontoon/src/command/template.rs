@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
-use k8s_openapi::api::core::v1::ConfigMap;
-use pontoon_compose::{Template, VariableKind};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
+use pontoon_compose::{Template, TemplateVariable, VariableKind};
 use pontoon_git::GitRequest;
 use pontoon_http::percent::encode;
+use pontoon_model::docker_volumes::docker_name;
 use pontoon_model::stack::{LABEL_TEMPLATES, Stack};
 use pontoon_model::validate::name::dns_label;
 use serde_json::json;
@@ -20,6 +21,7 @@ use crate::client::{DaemonClient, already_exists, explain_not_found, is_refusal}
 use crate::output::{self, Stdout, TextTable};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 const PREFIX: &str = "pontoon-templates-";
 
 pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Result<()> {
@@ -91,6 +93,7 @@ pub(super) async fn deploy(
         sites.len()
     );
 
+    let old_volume = old_volume(client).await;
     let replace = |stack: &mut Stack| {
         let spec = &mut stack.spec;
         let title = |text: &String| Template::parse(name, "", text).ok().map(|it| it.title);
@@ -105,6 +108,18 @@ pub(super) async fn deploy(
         let mut earlier = spec.version.clone();
         earlier.variables.extend(sites.iter().map(|it| it.name.clone()).zip(hosts.iter().cloned()));
         earlier.variables.extend(options.env.clone());
+        let mut passwords =
+            template.variables.iter().filter(|it| it.kind == VariableKind::Password);
+        let missing = passwords.find(|it| !earlier.variables.contains_key(&it.name));
+        if let Some((volume, TemplateVariable { name, .. })) = old_volume.as_ref().zip(missing)
+            && !is_same
+        {
+            bail!(
+                "the volume {volume} exists, and a new password would not open its data; \
+                 give the old one with --env {name}=…, or choose another --name"
+            );
+        }
+
         let password = |kind| (kind == VariableKind::Password).then(new_request);
         spec.version = template.version(client.name, &earlier, password)?;
         (spec.request, spec.rollback_to) = (request.clone(), None);
@@ -118,6 +133,14 @@ pub(super) async fn deploy(
     }
     output::note(&format!("`pontoon stack show {} -o yaml` prints the variables", client.name));
     Ok(stack)
+}
+
+/// A volume that a stack of this name has left behind, as far as the user may see.
+async fn old_volume(client: StackClient<'_>) -> Option<String> {
+    let mut list = client.cluster.get(CLAIMS).await.ok()?;
+    let claims: Vec<PersistentVolumeClaim> = serde_json::from_value(list["items"].take()).ok()?;
+    let mut names = claims.iter().filter_map(|claim| docker_name(&claim.metadata));
+    names.find(|name| name.starts_with(&format!("{}_", client.name))).map(str::to_owned)
 }
 
 async fn add(
@@ -144,7 +167,11 @@ async fn add(
         return Err(anyhow!("the name {name:?} is invalid: {why}; choose another with --name"));
     }
 
-    let files = read(&directory, &name)?;
+    let (files, known) = (read(&directory, &name)?, all(client).await?);
+    if let Some(other) = known.iter().find(|it| it.source != name && files.contains_key(&it.name)) {
+        bail!("there is a template {} already, from {}; rename its file", other.name, other.source);
+    }
+
     let metadata = json!({"name": format!("{PREFIX}{name}"), "labels": {LABEL_TEMPLATES: name}});
     let object = json!({"metadata": metadata, "data": files});
     match client.post(CONFIG_MAPS, &object).await {

@@ -15,8 +15,11 @@ pub enum Topic {
     #[default]
     Health,
     Disk,
-    /// Any other condition of a node.
-    Condition,
+    Memory,
+    Processes,
+    Network,
+    Store,
+    Ingress,
     Certificate,
     Backup,
     Copies,
@@ -29,8 +32,14 @@ impl Cause {
     pub fn topic(&self) -> Topic {
         use HostCause::{Expired, Expires, NoCertificate, NotIssued};
         match self {
-            Self::Node(NodeCause::Ailing(Ailment::DiskPressure, _)) => Topic::Disk,
-            Self::Node(NodeCause::Ailing(..)) => Topic::Condition,
+            Self::Node(NodeCause::Ailing(ailment, _)) => match ailment {
+                Ailment::DiskPressure => Topic::Disk,
+                Ailment::MemoryPressure => Topic::Memory,
+                Ailment::PidPressure => Topic::Processes,
+                Ailment::NetworkUnavailable => Topic::Network,
+                Ailment::StoreStalled => Topic::Store,
+                Ailment::IngressUnavailable => Topic::Ingress,
+            },
             Self::Host(
                 NoCertificate { .. } | Expired { .. } | Expires { .. } | NotIssued { .. },
             ) => Topic::Certificate,

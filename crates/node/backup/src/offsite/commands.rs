@@ -81,8 +81,8 @@ impl BackupCoordinator {
         Ok(Occasion { round: Timestamp::now(), is_awaited: true, report })
     }
 
-    /// Saves these volumes, with the others of their pods and the cluster's state. Without names,
-    /// saves everything. The result lists the jobs that have failed, too.
+    /// Saves these volumes, with the others of their pods and perhaps the cluster's state. Without
+    /// names, saves everything. The result lists the jobs that have failed, too.
     ///
     /// # Errors
     /// When backups are not set up, or a name is not that of a volume that can be saved.
@@ -90,6 +90,7 @@ impl BackupCoordinator {
         &self,
         namespace: &str,
         names: &[String],
+        saves_state: bool,
         report: Arc<ReportStep>,
     ) -> Result<Value, RpcError> {
         let occasion = self.begin(report).await?;
@@ -114,7 +115,7 @@ impl BackupCoordinator {
         }
         if !names.is_empty() {
             // A restore knows only the volumes in the state, and the state needs its images.
-            let is_needed = |job: &Job| matches!(job, Job::Cluster | Job::Images);
+            let is_needed = |job: &Job| saves_state && matches!(job, Job::Cluster | Job::Images);
             jobs.retain(|job| is_needed(job) || names.iter().any(|name| has(job, name)));
             jobs.iter_mut().for_each(|job| allow_empty(job, namespace, names));
             unreachable.clear();

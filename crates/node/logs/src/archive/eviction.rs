@@ -1,7 +1,8 @@
 //! Which files leave a full archive. Pure.
 //!
-//! Floods go first, so they take only the room that is left. Otherwise the oldest file of the
-//! largest app in the largest namespace goes, so that each gets an equal share.
+//! Floods take only the room that the other files leave, which is at least a tenth: the last words
+//! of a crash are often a flood. Of either sort, the oldest file of the largest app in the largest
+//! namespace goes, so that each gets an equal share.
 
 use std::collections::BTreeMap;
 
@@ -39,18 +40,19 @@ pub(super) fn choose(files: &[LogFile], limits: ArchiveLimits, now: Timestamp) -
     let (mut victims, mut kept): (Vec<_>, Vec<_>) =
         files.iter().partition(|file| now.duration_since(file.last) > limits.age);
     kept.sort_by_key(|file| std::cmp::Reverse(file.first));
-    let mut total: u64 = kept.iter().map(|file| cost(file)).sum();
+    let mut total = 0;
 
-    for are_floods in [true, false] {
+    for (are_floods, limit) in [(false, limits.bytes - limits.bytes / 10), (true, limits.bytes)] {
         let mut namespaces = Namespaces::new();
         for file in kept.iter().filter(|file| is_flood(file) == are_floods) {
             let namespace = namespaces.entry(&file.origin.namespace).or_default();
             let app = namespace.members.entry(&file.origin.app).or_default();
             app.members.push(file);
+            total += cost(file);
             (app.bytes, namespace.bytes) = (app.bytes + cost(file), namespace.bytes + cost(file));
         }
 
-        while total > limits.bytes
+        while total > limit
             && let Some(namespace) = namespaces.values_mut().max_by_key(|group| group.bytes)
             && let Some(app) = namespace.members.values_mut().max_by_key(|group| group.bytes)
             && let Some(file) = app.members.pop()
@@ -105,9 +107,16 @@ mod tests {
             file("b/y", 2 * MIB, at(4)),
             file("b/y", 2 * MIB, at(3)),
         ];
-        assert_eq!(victims(&files, 11 * MIB), [0; 0]);
-        assert_eq!(victims(&files, 10 * MIB), [3]);
-        assert_eq!(victims(&files, 8 * MIB), [3, 0]);
+        assert_eq!(victims(&files, 13 * MIB), [0; 0]);
+        assert_eq!(victims(&files, 11 * MIB), [3]);
+        assert_eq!(victims(&files, 9 * MIB), [3, 0]);
+    }
+
+    #[test]
+    fn a_full_archive_has_room_for_the_last_words_of_a_crash() {
+        let mut files = Vec::from_iter((1..=100).map(|hour| file("a/x", MIB, [hour * HOUR; 2])));
+        files.push(file("a/y", 5 * MIB, [100 * HOUR; 2]));
+        assert_eq!(victims(&files, 100 * MIB), Vec::from_iter(0..10));
     }
 
     proptest! {

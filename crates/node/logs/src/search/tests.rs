@@ -67,13 +67,13 @@ fn a_log_outlives_its_files_and_no_line_is_found_twice() {
     let dir = tempfile::tempdir().unwrap();
     let (archive, newest) = (LogArchive::new(dir.path()), dir.path().join("0.log"));
     write(&dir.path().join("0.log.1"), 0, &lines(&[(1, "one"), (2, "two")]));
-    write(&newest, 0, &lines(&[(2, "three")]));
+    write(&newest, 0, &lines(&[(9, "three")]));
     let present = [(origin("shop", "p"), newest.clone())];
     let all = ["p one", "p two", "p three"];
 
-    archive.keep_rotated(&present[0].0, &newest, at(3)).unwrap();
-    assert!(!archive.take_growth(), "the rotated file is older");
-    archive.keep_rotated(&present[0].0, &newest, at(2)).unwrap();
+    archive.keep_rotated(&present[0].0, &newest, at(10)).unwrap();
+    assert!(!archive.take_growth(), "the rotation is older");
+    archive.keep_rotated(&present[0].0, &newest, at(9)).unwrap();
     assert!(archive.take_growth());
     assert_eq!(found(&archive, &present, &query()), all);
     assert_eq!(found(&archive, &[], &query()), all[..2]);

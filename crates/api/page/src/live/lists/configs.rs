@@ -44,7 +44,8 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
 
     let fields = Fields::Config { keys, kind, backups: None };
     let row = Row::new(List::Configs, key, &status, fields).titled(docker_title(entry.meta()));
-    let is_own = key.namespace() == NAMESPACE_SYSTEM && key.name.starts_with("pontoon-");
+    let is_own = key.namespace() == NAMESPACE_SYSTEM
+        && (key.name.starts_with("pontoon-") || key.name == "extension-apiserver-authentication");
     let is_internal =
         is_own || key.name == CONFIG_MAP_ROOT_CA || key.name.starts_with("pontoon-tls-");
     Some(row.internal_if(is_internal).created(entry.meta()).finish(Vec::new()))
