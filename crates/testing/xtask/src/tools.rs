@@ -21,7 +21,7 @@ use crate::workspace::Workspace;
 const KUBECTL: conda::Package = conda::Package { name: "kubernetes-client", version: "1.32.3" };
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 12] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 13] = [
     ("crane", conda::Package { name: "crane", version: "0.21.6" }),
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
     ("docker-buildx", conda::Package { name: "docker-buildx", version: "0.34.1" }),
@@ -30,6 +30,7 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 12] = [
     // The newest that conda-forge has.
     ("kube-apiserver", conda::Package { name: "kubernetes-server", version: "1.34.3" }),
     ("kubectl", KUBECTL),
+    ("ntfy", conda::Package { name: "ntfy", version: "2.21.0" }),
     // Debian's cannot discover the targets of Kubernetes, and this one has no promtool.
     ("prometheus", conda::Package { name: "prometheus", version: "2.34.0" }),
     ("restic", conda::Package { name: "restic", version: "0.18.1" }),
@@ -69,7 +70,8 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
     attempt("system packages", system::install_missing());
     attempt("Consul and Docker 20.10", debian::unpack_debian11(workspace, &bin));
     attempt(
-        "busybox, docker-registry, etcd, knot, nginx, pebble, promtool, protoc, sshd",
+        "aiosmtpd, Alertmanager, busybox, docker-registry, etcd, knot, nginx, pebble, promtool, \
+         protoc, sshd",
         debian::unpack_debian12(workspace, &bin),
     );
     attempt("the images of the examples", debian::make_images(workspace));

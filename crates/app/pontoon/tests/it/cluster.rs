@@ -43,6 +43,8 @@ mod nemesis;
 mod network_policies;
 mod networks;
 mod no_manager;
+mod notifications;
+mod old_logs;
 mod operators;
 mod outage;
 mod outside;

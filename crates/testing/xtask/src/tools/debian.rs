@@ -9,7 +9,7 @@ use super::{link, wrap};
 use crate::command::{self, CommandExt, quote};
 use crate::workspace::Workspace;
 
-const DEBIAN12_PACKAGES: [&str; 26] = [
+const DEBIAN12_PACKAGES: [&str; 30] = [
     "busybox-static",
     "docker-registry",
     "etcd-client",
@@ -42,6 +42,11 @@ const DEBIAN12_PACKAGES: [&str; 26] = [
     // Foreign peers of the tunnel.
     "wireguard-go",
     "wireguard-tools",
+    // Receivers of notifications: Alertmanager, and a mail server with its libraries.
+    "prometheus-alertmanager",
+    "python3-aiosmtpd",
+    "python3-attr",
+    "python3-public",
 ];
 /// The programs that need no library but glibc.
 const PLAIN_PROGRAMS: [&str; 9] = [
@@ -83,7 +88,20 @@ pub(super) fn unpack_debian12(workspace: &Workspace, bin: &Path) -> Result<()> {
         let script = format!("LD_LIBRARY_PATH={libraries} exec {} \"$@\"", quote(&program));
         wrap(&program, bin, &script)?;
     }
-    Ok(())
+
+    // It reads its templates at a fixed path, so it gets its own /usr/share.
+    let alertmanager = root.join("usr/bin/prometheus-alertmanager");
+    let script = format!(
+        r#"exec unshare --mount sh -c 'mount --bind "$0" /usr/share && exec "$@"' {} {} "$@""#,
+        quote(root.join("usr/share")),
+        quote(&alertmanager)
+    );
+    wrap(&alertmanager, bin, &script)?;
+
+    // Python also looks for modules, such as the server's handler, in the current directory.
+    let modules = root.join("usr/lib/python3/dist-packages");
+    let script = format!("PYTHONPATH={} exec python3 -B -m aiosmtpd \"$@\"", quote(&modules));
+    wrap(&modules.join("aiosmtpd"), bin, &script)
 }
 
 /// Makes images of real servers, such as nginx and PostgreSQL.
