@@ -1,8 +1,8 @@
 // The sources that make a new stack without a file of the user's: a template, an image, a repository.
 
 import { requestJson } from '../api/http.js';
-import { stackRef } from '../api/kube.js';
-import { deployChange, randomText } from '../api/stacks.js';
+import { pathOf, stackRef } from '../api/kube.js';
+import { deployChange, findStack, randomText } from '../api/stacks.js';
 import { flags, quote } from '../core/format.js';
 import { load } from '../core/frame.js';
 import { current, html } from '../core/html.js';
@@ -15,6 +15,7 @@ import { envFlags, parseVariables, variableNames } from '../parts/variables.js';
 import { scalar } from '../stack/compose-text.js';
 import { follow, gitCommand, gitFields } from '../stack/git.js';
 
+/** @import { KubeObject } from '../api/kube.js' */
 /** @import { Version } from '../api/stacks.js' */
 /** @import { Template } from '../api/types.js' */
 /** @import { Values } from '../parts/form.js' */
@@ -51,6 +52,14 @@ const variablesField = (values) => field('Variables', values, 'variables', { typ
 /** @param {string} name @param {Version} version */
 const create = (name, version) => deployChange(name, (spec) => (spec.version = version), 'new').then(() => showStack(name));
 
+/** A volume that a removed stack of this name has left behind, as far as the user may see. @param {string} name */
+async function oldVolume(name) {
+  if (await findStack(name)) return undefined;
+  /** @type {{items: KubeObject[]}} */
+  const { items } = await requestJson(pathOf({ kind: 'PersistentVolumeClaim', namespace: 'default', name: '' })).catch(() => ({ items: [] }));
+  return items.map(({ metadata }) => metadata.annotations?.['pontoon.io/docker-volume']).find((volume) => volume?.startsWith(`${name}_`));
+}
+
 /** @param {Values} values @returns {Source} */
 export function fromTemplate(values) {
   const { value, error } = load('templates', (signal) => /** @type {Promise<{templates: Template[]}>} */ (requestJson('/ui/templates', { signal })), 60_000);
@@ -62,7 +71,7 @@ export function fromTemplate(values) {
   const name = () => values.name || nameAfter(template.name);
   const keyOf = (/** @type {string} */ variable) => `${template.name}-${variable}`;
   const [generated, asked] = [true, false].map((isPassword) => template.variables.filter(({ kind }) => (kind === 'password') === isPassword));
-  const given = asked.filter((its) => values[keyOf(its.name)]);
+  const given = template.variables.filter((its) => values[keyOf(its.name)]);
   return {
     fields: html`<fieldset class="options"><legend class="unseen">Template</legend>${all.map((its) => html`<label>
         <input type="radio" name="template" .checked=${current(its === template)} @input=${() => (values.template = idOf(its))}>
@@ -72,15 +81,20 @@ export function fromTemplate(values) {
         pattern: its.kind === 'host' ? HOST_PATTERN : undefined, hint: its.description,
       })))}
       ${generated.length || template.note ? html`<p class="note">${prose(template.note?.replaceAll('STACK', name()) ?? '')}
-        ${generated.length ? `${generated.map((its) => its.name).join(' and ')} ${generated.length > 1 ? 'are' : 'is'} generated; see the stack’s Variables.` : ''}</p>` : ''}
+        ${generated.length ? 'Passwords are generated, and show in the stack’s Variables.' : ''}</p>` : ''}
+      ${generated.length ? more('Passwords of your own', generated.map((its) =>
+        field(its.name, values, keyOf(its.name), { type: 'password', hint: its.description }))) : ''}
       ${more('The Compose file', difference('', template.text.trimEnd()))}`,
     command: `pontoon deploy${flags({ template: template.name, name: values.name, host: values[keyOf(given.find(({ kind }) => kind === 'host')?.name ?? '')] })}`
       + envFlags(given.filter(({ kind }) => kind !== 'host').map((its) => its.name)),
-    run: () => create(name(), {
-      files: { [FILE]: template.text },
-      variables: Object.fromEntries(template.variables.map((its) =>
-        [its.name, its.kind === 'password' ? randomText() : values[keyOf(its.name)] || (its.default ?? '')])),
-    }),
+    async run() {
+      const volume = generated.some((its) => !values[keyOf(its.name)]) && await oldVolume(name());
+      if (volume) {
+        throw new Error(`The volume ${volume} exists, and a new password would not open its data. Give the old one under “Passwords of your own”, or choose another name.`);
+      }
+      const variables = template.variables.map((its) => [its.name, values[keyOf(its.name)] || (its.kind === 'password' ? randomText() : (its.default ?? ''))]);
+      await create(name(), { files: { [FILE]: template.text }, variables: Object.fromEntries(variables) });
+    },
   };
 }
 
@@ -106,7 +120,7 @@ export function fromImage(values) {
       ${variablesField(values)}
       ${field('Directory to keep', values, 'data', { pattern: '/[^:]*', example: '/data', hint: 'Optional. It gets a volume; other files end with each task.' })}
       ${more(`The stack’s ${FILE}`, difference('', imageFile(values).trimEnd()))}`,
-    command: `pontoon deploy --name ${shown}${envFlags(variableNames(values.variables))}`
+    command: `pontoon deploy --name ${shown}${envFlags(variableNames(values.variables))}  # beside that ${FILE}`
       + (values.host ? `\npontoon stack domain ${shown} ${quote(values.host)} ${SERVICE}:${values.port || 'PORT'}` : ''),
     run: async () => create(name(), {
       files: { [FILE]: imageFile(values) },
@@ -120,7 +134,7 @@ export function fromImage(values) {
 export function fromGit(values) {
   const name = () => values.name || nameAfter(values.url);
   return {
-    fields: html`${gitFields(values)}${nameField(values, nameAfter(values.url))}
+    fields: html`${gitFields(values, false)}${nameField(values, nameAfter(values.url))}
       ${siteFields(values, 'Empty for the one that the image exposes.', false)}
       <p class="note">Host name and port are for a Dockerfile; without a host, a free port opens on all nodes. A Compose file names its own.</p>
       ${variablesField(values)}`,

@@ -45,7 +45,7 @@ export function backups(volume) {
   const { protection, at } = volume.backup;
   const state = protection === 'optedOut' ? note('It has opted out of scheduled backups.')
     : protection === 'backups' ? '' : note(`It is not backed up: ${hasTarget(volume) ? 'backups are off' : 'an administrator has to set backups up'}.`);
-  const list = hasTarget(volume) && mayUse(volume) ? snapshots(volume) : at ? note(html`The last is of ${when(at)}.`) : state ? '' : note('It has none yet.');
+  const list = hasTarget(volume) && mayUse(volume) ? snapshots(volume) : at ? note(html`The last is of ${date(at)}, ${age(at)} ago.`) : state ? '' : note('It has none yet.');
   return section('Backups', html`${state}${list}`, backUpButton(volume));
 }
 
@@ -89,7 +89,6 @@ function restore(volume, source, words, others = []) {
   /** @type {Values} */
   const values = { into: '', as: `${nameOf(volume)}-restored` };
   const options = () => ({ ...source, as: values.into && values.as, only: values.into ? '' : values.only });
-  const users = volume.apps.map(nameOf).join(', ');
   const warning = () => `This replaces all data in ${[nameOf(volume), ...(values.only ? [] : others)].join(' and ')}`
     + `${source.copy && !values.only ? ', and in any volume that was copied with it,' : ''} by ${words}.`;
   return {
@@ -97,7 +96,7 @@ function restore(volume, source, words, others = []) {
     body: () => html`${source.backup ? pick('Restore into', values, 'into', [['', 'This volume'], ['new', 'A new volume']]) : ''}
       ${values.into ? html`${field('Name', values, 'as', { isRequired: true })}<p>It gets ${words}. ${nameOf(volume)} stays as it is.</p>`
       : html`<p>${mark('warning', warning())}</p>
-        <p>${users && `${users} stops for a moment. `}The present data stays on its node for 7 days.</p>
+        <p>Apps that use it stop for a moment. The present data stays on its node for 7 days.</p>
         ${others.length || source.copy ? tick('Only this volume', values, 'only') : ''}`}`,
     command: () => `pontoon volume restore ${quote(volume.name)}${inNamespace(volume.namespace)}${flags({ ...options(), only: '' })}${options().only ? ' --only' : ''}`,
     async run(report) {

@@ -55,13 +55,13 @@ function listing(list, titles, cellsOf, textOf) {
     : q ? noMatch() : empty(`No ${list} in this time`, 'The cluster keeps its problems and changes for 30 days, unless you set another time.');
   return html`<div class="toolbar">${filterField(list)}${choice('Time', period, PERIODS, (since) => set({ since }))}</div>
     <div class="body" tabindex="0" role="group" aria-label="Earlier ${list}">${content}
-      ${found && command(`pontoon ${list} --since ${period}${namespace ? ` -n ${quote(namespace)}` : ''}`)}</div>`;
+      ${found?.length ? command(`pontoon ${list} --since ${period}${namespace ? ` -n ${quote(namespace)}` : ''}`) : ''}</div>`;
 }
 
 /** @param {Ref} ref */
 function subject(ref) {
   const named = { ...ref, title: ref.title || undefined };
-  return html`<a class="name long" href=${linkOpen(named)}>${fullName(named)}</a><small>${kindWord(ref)}</small>`;
+  return html`<a class="name long subject" href=${linkOpen(named)}>${fullName(named)}</a><small>${kindWord(ref)}</small>`;
 }
 
 /** @param {string} time */

@@ -1,5 +1,6 @@
 // The table of the host names that lead to an app or a stack.
 
+import { may } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { loading } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -30,6 +31,7 @@ export const hostField = (values) => field('Host name', values, 'host', {
 /** @param {Ref} of @param {Domain[]} own @param {string} elsewhere Where the others are from. @param {Action} [add] */
 export function domainTable(of, own, elsewhere, add) {
   const { rows, asked } = rowsOf('itsDomains', 'hosts', { of, limit: 100, sort: 'host' });
+  const seesHosts = may('list', { kind: 'Ingress', namespace: of.namespace, name: '' });
   const removal = (/** @type {string} */ host) => {
     const domain = own.find((its) => its.host === host);
     return rowButtons(domain?.remove ? actionButton(domain.remove, '', host) : '');
@@ -40,8 +42,8 @@ export function domainTable(of, own, elsewhere, add) {
       html`<a class="name" href=${linkOpen(row)} title=${row.cause}>${mark(row.state, statusOf(row))}</a>`,
       routesOf(row).join(', '), certificate(row), removal(row.host)]),
     ...own.filter(({ host }) => !rows.some((row) => row.host === host))
-      .map(({ host, target }) => [html`<span class="long">${host}</span>`, mark('pending', 'Not served yet'), target, none, removal(host)]),
+      .map(({ host, target }) => [html`<span class="long">${host}</span>`, seesHosts ? mark('pending', 'Not served yet') : none, target, none, removal(host)]),
   ];
-  const content = cells.length ? table(['Host', 'Status', 'Leads to', 'Certificate', ''], cells) : note('No host name leads here yet.');
+  const content = cells.length ? table(['Host', 'Status', 'Leads to', 'Certificate', ''], cells) : note(seesHosts ? 'No host name leads here yet.' : 'It has none, as far as your roles show.');
   return section('Domains', asked ? content : loading, add && actionButton(add));
 }

@@ -94,6 +94,7 @@ const KIND_WORDS = {
 /** In Swarm's and Docker's words where it is theirs. @param {Named} row */
 export function kindWord(row) {
   if (row.swarm) return 'Swarm service';
+  if (row.kind === 'Ingress' && row.title && row.title !== row.name) return 'Host';
   return row.container ? 'Container' : (KIND_WORDS[row.kind] ?? row.kind.split('.')[0]);
 }
 

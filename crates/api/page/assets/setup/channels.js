@@ -85,7 +85,7 @@ function add(all, places, reload) {
       const old = all.find(({ namespace, name }) => namespace === channel().namespace && name === channel().name);
       return html`${beside(pick('Type', common, 'type', Object.entries(TYPES).map(([type, [title]]) => [type, title])), pick('Hears of', common, 'namespace', places))}
         ${fields([first, ...usual.slice(0, 1)])}${usual.length > 1 ? beside(fields(usual.slice(1))) : ''}
-        ${field('Name', common, 'name', { example: common.type, pattern: '[a-z0-9]([a-z0-9.\\-]*[a-z0-9])?' })}
+        ${field('Name', common, 'name', { example: common.type, pattern: '[a-z0-9]([a-z0-9\\-]*[a-z0-9])?' })}
         ${common.type === 'heartbeat' ? '' : tick('Send the last log lines of a crash, which may hold secrets', common, 'logs')}
         ${more('More settings', fields(rare), field('Certificate of the server’s own authority', common, 'ca', { type: 'lines' }))}
         ${old && html`<p>${mark('warning', `This replaces the channel ${old.name}. Another name keeps both.`)}</p>

@@ -15,7 +15,7 @@ import { awaited, nameOf, none } from '../parts/pieces.js';
 /** @import { Ref } from '../api/types.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @typedef {{namespace?: string, name?: string}} Subject */
-/** @typedef {Subject & {until: string, comment?: string, user: string}} Silence */
+/** @typedef {Subject & {until: string, comment?: string, user: string, isOfCluster: boolean}} Silence */
 
 /** The cluster's own channels are Secrets in it. */
 export const SYSTEM = 'kube-system';
@@ -32,6 +32,9 @@ export function scopes(verb) {
   if (mayNotify(verb, '')) return [['', 'The whole cluster'], ...namespaces.map((name) => [name])];
   return namespaces.slice(0, NAMESPACES_MAX).filter((name) => mayNotify(verb, name)).map((name) => [name]);
 }
+
+/** @param {Silence} silence */
+const mayEnd = ({ namespace, isOfCluster }) => mayNotify('update', isOfCluster ? '' : namespace);
 
 /** @returns {Loaded<{silences: Silence[]}>} */
 const all = () => polled(adminPath('silences'), 15_000);
@@ -50,10 +53,11 @@ export function silences() {
   const { value, error, reload } = all();
   const places = scopes('update');
   const cells = value?.silences.map((silence) => [
-    html`<b class="long">${wordsOf(silence)}</b>`, minute(seconds(silence.until)), silence.user, silence.comment || none,
-    rowButtons(mayNotify('update', silence.namespace) ? actionButton(end(silence, reload), '', `of ${wordsOf(silence)}`) : '')]);
+    html`<b class="long">${wordsOf(silence)}</b>${silence.isOfCluster ? '' : html`<small>only in the namespace’s channels</small>`}`,
+    minute(seconds(silence.until)), silence.user, silence.comment || none,
+    rowButtons(mayEnd(silence) ? actionButton(end(silence, reload), '', `of ${wordsOf(silence)}`) : '')]);
   return chapter('Silences', !cells ? awaited(error) : cells.length ? table(['Of', 'Until', 'By', 'Comment', ''], cells)
-    : note('Nothing is silenced. During planned work, a silence keeps a problem out of all channels.'),
+    : note('Nothing is silenced. During planned work, a silence keeps a problem out of the channels.'),
   places.length ? actionButton({ ...begin({ namespace: places[0][0] }, reload, places), label: 'Add a silence' }) : '');
 }
 
@@ -62,11 +66,12 @@ export function silenceButton(row) {
   if (!mayNotify('update', row.namespace)) return '';
   const { value, reload } = all();
   const title = nameOf(row);
-  const silence = value?.silences.find(({ namespace, name }) =>
-    (!namespace || namespace === row.namespace) && (!name || [row.name, title].includes(name) || title.startsWith(`${name}_`)));
+  const needsClusters = mayNotify('update', '');
+  const silence = value?.silences.find(({ namespace, name, isOfCluster }) => (isOfCluster || !needsClusters)
+    && (!namespace || namespace === row.namespace) && (!name || [row.name, title].includes(name) || title.startsWith(`${name}_`)));
   if (!silence) return actionButton(begin({ namespace: row.namespace, name: title }, reload), 'plain');
   return html`<small>Silenced until ${minute(seconds(silence.until))}</small>
-    ${mayNotify('update', silence.namespace) ? actionButton(end(silence, reload), 'plain') : ''}`;
+    ${mayEnd(silence) ? actionButton(end(silence, reload), 'plain') : ''}`;
 }
 
 /** @param {Subject} subject @param {() => void} reload @param {string[][]} [places] With them, the user chooses the subject. @returns {Action} */
@@ -77,7 +82,8 @@ function begin({ namespace = '', name = '' }, reload, places) {
     body: () => html`${places && beside(pick('Namespace', values, 'namespace', places),
         field('App, stack, host or node', values, 'name', { hint: 'Empty for everything.' }))}
       ${beside(pick('For', values, 'hours', HOURS), field('Comment', values, 'comment'))}
-      ${note(`No channel hears of problems of ${wordsOf(values)} meanwhile. The page still shows them.`)}`,
+      ${note(`${mayNotify('update', '') ? 'No channel hears of these problems meanwhile.'
+        : 'The channels of the namespace do not hear of these problems meanwhile; those of the cluster do.'} The page still shows them.`)}`,
     command: () => `${commandOf('silence', values)}${flags({ for: `${values.hours}h`, comment: values.comment })}`,
     async run() {
       await put(values, 3600 * Number(values.hours), values.comment);

@@ -57,22 +57,22 @@ function build(stack, withCause) {
 /** @param {StackDeployment} deployment @param {boolean} withCause */
 function rollout(deployment, withCause) {
   const { spec: { number }, status } = deployment;
-  return section(`Deployment ${number}`, html`<p role="status" class="message">${phaseOf(deployment)}
-      ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">, waiting for ${status.progress}</span>` : ''}</p>
+  return section(`Deployment ${number}`, html`<p role="status" class="message phase">${phaseOf(deployment)}
+      ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">waiting for ${status.progress}</span>` : ''}</p>
     ${withCause && status?.cause ? html`<p class="message">${prose(status.cause)}</p>` : ''}
     ${output('deployment-log', `Log of deployment ${number}`, status?.log.text)}`);
 }
 
-/** What is under way or has failed, for the overview. @param {OpenStack} open */
-export function progress({ name, stack }) {
+/** What is under way or has failed, for the overview. @param {OpenStack} open @param {boolean} withCause */
+export function progress({ name, stack }, withCause) {
   const { latest, phase, git } = stack.status ?? {};
-  if (isBuilding(stack) || (stack.spec.git && git?.buildError)) return build(stack, false);
+  if (isBuilding(stack) || (stack.spec.git && git?.buildError)) return build(stack, withCause);
   // What the user has watched stays in sight when it ends.
   const watched = keep(`watched ${name}`, () => ({ number: 0 }));
   if (!latest || (phase === 'Succeeded' && watched.number !== latest)) return '';
   watched.number = latest;
   const [deployment] = deploymentsOf(name, latest).value ?? [];
-  return deployment ? rollout(deployment, false) : '';
+  return deployment ? rollout(deployment, withCause) : '';
 }
 
 /** @param {OpenStack} open */
@@ -86,7 +86,7 @@ export function stackDeployments(open) {
     const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
     const what = [rollbackTo && `back to ${rollbackTo}`, version.commit && `commit ${version.commit.slice(0, 12)}`].filter(Boolean).join(', ');
     return [
-      html`<a href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>
+      html`<a class="number" href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>
         ${number === status?.current ? html`<span class="tag">running</span>` : ''}`,
       html`${phaseOf(deployment)}${what && html`<small>${what}</small>`}`,
       minute(seconds(deployment.metadata.creationTimestamp)), html`<span class="long">${user}</span>`,

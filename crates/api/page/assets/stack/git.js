@@ -16,11 +16,12 @@ import { beside, field, more } from '../parts/form.js';
 /** @param {string} name */
 const secretRef = (name) => ({ kind: 'Secret', namespace: 'default', name });
 
-/** @param {Values} values @param {string} [tokenHint] */
-export function gitFields(values, tokenHint = 'For a private repository. Use one that can only read.') {
+/** @param {Values} values @param {boolean} isChange */
+export function gitFields(values, isChange) {
+  const tokenHint = isChange ? 'Empty keeps the present one, unless the repository is another.' : 'For a private repository. Use one that can only read.';
   const mayKeep = may('create', secretRef(''));
   return html`${field('Repository', values, 'url', {
-      isRequired: true, isFirst: true, pattern: 'https?://\\S+', example: 'https://git.example.com/me/shop.git',
+      isRequired: true, isFirst: isChange, pattern: 'https?://\\S+', example: 'https://git.example.com/me/shop.git',
       hint: 'With a Compose file or a Dockerfile. The cluster builds and deploys each new commit.',
     })}
     ${beside(field('Branch', values, 'branch', { hint: 'Empty for the default branch.' }),
@@ -65,7 +66,7 @@ export function changeRepository({ name, stack, reload }) {
     its.password && 'a new token', its.username && `user ${its.username}`, its.ca && 'a new certificate'].filter(Boolean).join('\n');
   return {
     label: 'Repository', verb: 'Save and build', title: `Change the repository of ${name}`,
-    body: () => html`${gitFields(values, 'Empty keeps the present one, unless the repository is another.')}
+    body: () => html`${gitFields(values, true)}
       ${difference(lines({ url, branch, directory }), lines(values))}`,
     command: () => gitCommand(name, values),
     async run() {

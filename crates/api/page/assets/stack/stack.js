@@ -30,6 +30,11 @@ import { stackVariables } from './variables.js';
 /** @import { OpenStack } from './change.js' */
 /** @typedef {Lists['stacks']} StackRow */
 
+const UNSEEN = 'Your roles do not include them.';
+
+/** @param {string} kind */
+const mayList = (kind) => may('list', { kind, namespace: 'default', name: '' });
+
 /** @param {StackRow} row @returns {{buttons: View, views: Record<string, () => View>}} */
 export function stackParts(row) {
   const { open, isMissing, error } = openStack(row.name);
@@ -66,9 +71,9 @@ function overview(row, open) {
       { ...nameColumn('Service', (app) => html`<b>${nameOf(app).replace(`${row.name}_`, '')}</b>`), width: 120, grow: 1 },
       ...COLUMNS.apps.filter(({ title }) => ['Status', 'Image'].includes(title))],
     rows: (window) => rowsOf('itsApps', 'apps', { of: row, ...window }),
-    empty: () => note('None runs yet.'),
+    empty: () => note(mayList('Deployment') ? 'None runs yet.' : UNSEEN),
   });
-  return html`${cause(row)}${open && progress(open)}
+  return html`${cause(row)}${open && progress(open, !row.cause)}
     ${row.urls.length ? section('Addresses', html`<ul class="long">${row.urls.map((url) => html`<li class="address">${urlLink(url)}</li>`)}</ul>`) : ''}
     ${section('Services', services)}
     ${section('Details', facts([
@@ -84,6 +89,7 @@ function overview(row, open) {
 /** @param {StackRow} row */
 function volumes(row) {
   const { rows, asked, error } = rowsOf('itsVolumes', 'volumes', { of: row, limit: 100, sort: 'name' });
+  if (!mayList('PersistentVolumeClaim')) return section('Volumes', note(UNSEEN));
   if (!rows.length) return asked && !error ? section('Volumes', note('It has none. What its services write ends with their tasks.')) : awaited(error);
   return section('Volumes', table(['Volume', 'Node', 'Used', 'Backup', ''], rows.map((volume) => [
     refLink(volume), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size), backupOf(volume.backup),

@@ -70,7 +70,7 @@ function unset(open, name) {
     label: 'Remove', verb: 'Remove and deploy', title: `Remove ${name}?`, isDangerous: true,
     body: () => html`${difference(`${name}=••••••••`, '')}
       ${file && newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : ''}`,
-    command: () => `pontoon stack unset ${quote(open.name)} ${quote(name)}`,
+    command: () => `${newText() ? `pontoon deploy --name ${quote(open.name)}\n` : ''}pontoon stack unset ${quote(open.name)} ${quote(name)}`,
     run: () => deploy(open, ({ version }) => {
       const text = newText();
       if (file && text) replaceFile(version, file, text);

@@ -56,7 +56,7 @@ export const realCopies = (volume) => volume.copies.filter((copy) => !copy.forme
 export const COLUMNS = {
   apps: [
     name('App'),
-    { ...status, width: 168 },
+    { ...status, width: 130, grow: 2 },
     { title: 'Kind', width: 128, rank: 2, sort: 'kind', cell: (row) => html`<span class="quiet">${kindWord(row)}</span>` },
     { title: 'Stack', width: 96, rank: 6, cell: (row) => row.swarm?.stack ?? none },
     { title: 'Image', width: 160, grow: 2, rank: 1, cell: (row) => several(row.images.map(shortImage), 'mono') },
@@ -65,7 +65,7 @@ export const COLUMNS = {
   ],
   stacks: [
     name('Stack', (row) => html`<b>${row.name}</b>`),
-    { ...status, width: 168 },
+    { ...status, width: 150 },
     { title: 'Services', width: 84, rank: 2, isNumber: true, cell: (row) => `${row.ready}/${row.apps}` },
     { title: 'Addresses', width: 180, grow: 3, rank: 1, cell: (row) => several(row.urls) },
     { title: 'Repository', width: 160, grow: 2, rank: 5, cell: (row) => several(row.repository ? [row.repository] : [], 'mono') },

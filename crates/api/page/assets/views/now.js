@@ -71,7 +71,7 @@ export function now() {
     </section>
     <section class="changes" aria-labelledby="changes-title">
       <h2 id="changes-title">Changed in the last hour</h2>${timeline(changes, true)}
-      <p class="note"><a href=${linkTo('past/changes')}>Earlier changes</a></p>
+      <p class="note"><a href=${linkTo('past/changes')}>All changes</a></p>
     </section>
     ${cluster.nodes && cluster.nodes.total <= CARDS_MAX ? html`<section aria-labelledby="nodes-title">
       <h2 id="nodes-title">Nodes</h2>${cards(rowsOf('cards', 'nodes', { sort: 'name', limit: CARDS_MAX }).rows)}</section>` : ''}

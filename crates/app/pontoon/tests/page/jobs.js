@@ -148,6 +148,17 @@ export async function aPhoneRunsAStack() {
   await deployed(4);
   await scale(page);
   await backUpAndRestore(page);
+
+  await find(page, 'notes', 'Stack');
+  await press(button(details(page), 'Delete'));
+  await submit(page, 'Delete');
+  await kubectl('wait --for delete stack/notes');
+  // Its volume stays, and a template's new password would not fit that.
+  await page.keyboard.press('d');
+  await press(button(page, 'Template'));
+  await fill(page, { 'Name of the stack': 'notes' });
+  await page.keyboard.press('Enter');
+  await sees(dialog(page).getByRole('alert'), 'The volume notes_data exists');
 }
 
 export async function aPhoneChangesAnAppAndASecret() {

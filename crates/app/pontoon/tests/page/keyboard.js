@@ -16,8 +16,10 @@ export const dialog = (page) => page.getByRole('dialog');
 
 /** Presses Tab or Shift+Tab until it has the focus, and checks that it is in sight then. @param {Locator} target */
 export async function reach(target) {
+  let handle = await target.elementHandle();
   for (let presses = 0; presses < TABS_MAX; presses += 1) {
-    const key = await target.evaluate((element) => {
+    const key = await handle?.evaluate((element) => {
+      if (!element.isConnected) return 'replaced';
       const focused = document.activeElement ?? document.body;
       if (focused !== element) return element.compareDocumentPosition(focused) & Node.DOCUMENT_POSITION_FOLLOWING ? 'Shift+Tab' : 'Tab';
       const { left, top, width, height } = element.getBoundingClientRect();
@@ -25,7 +27,8 @@ export async function reach(target) {
     });
     assert.notEqual(key, 'hidden', `${target} has the focus, but is not in sight`);
     if (!key) return;
-    await target.page().keyboard.press(key);
+    if (key === 'replaced') handle = await target.elementHandle();
+    else await target.page().keyboard.press(key);
   }
   assert.fail(`Tab does not reach ${target}`);
 }

@@ -132,6 +132,7 @@ export async function aBuildFromGitIsWatched(page) {
   await audit(page, 'a build');
   await sees(details(page), /Deployment 1\s*Succeeded/);
   assert.ok((await get('stack greeter')).spec.version.commit);
+  await kubectl('delete stack greeter --wait=false');
 }
 
 /** @param {Page} page */
