@@ -3,6 +3,7 @@
 mod directory;
 mod git;
 mod registry;
+mod templates;
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -23,6 +24,7 @@ scenario!(three_managers: set_up => [
     directory::the_example_is_shipped_changed_and_rolled_back,
     directory::a_compose_file_has_steps_sidecars_and_files,
     directory::a_deployer_gets_no_more_than_the_role,
+    templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,
     git::a_push_changes_the_site_without_a_failed_request,
     directory::a_new_leader_finishes_a_deployment,

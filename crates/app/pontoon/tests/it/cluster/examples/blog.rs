@@ -5,7 +5,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
 use super::installation::{Form, Installation, PASSWORD, docker, request};
-use super::{Application, Part, cluster_for, keeps_its_data};
+use super::{Application, Part, cluster_for, keeps_its_data, templates};
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
 
@@ -25,6 +25,7 @@ scenario!(keeps_its_data: || cluster_for(&BLOG) => [
     with_docker_compose,
     with_pontoon_compose,
     with_helm,
+    templates::mariadb,
 ]);
 
 fn with_docker_compose(world: &World) {

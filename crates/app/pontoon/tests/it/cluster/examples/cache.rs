@@ -1,7 +1,7 @@
 //! Redis with a replica. The data is a key.
 
 use super::installation::{Form, Installation};
-use super::{Application, Part, cluster_for, keeps_its_data};
+use super::{Application, Part, cluster_for, keeps_its_data, templates};
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
 
@@ -19,6 +19,7 @@ scenario!(keeps_its_data: || cluster_for(&CACHE) => [
     with_docker_compose,
     with_docker_stack,
     with_helm,
+    templates::redis,
 ]);
 
 fn with_docker_compose(world: &World) {

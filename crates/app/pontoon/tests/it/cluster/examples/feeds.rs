@@ -1,7 +1,7 @@
 //! nginx, Miniflux and PostgreSQL. The data is a category of feeds.
 
 use super::installation::{Form, Installation, PASSWORD, request};
-use super::{Application, Part, cluster_for, keeps_its_data};
+use super::{Application, Part, cluster_for, keeps_its_data, templates};
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
 
@@ -21,6 +21,7 @@ scenario!(keeps_its_data: || cluster_for(&FEEDS) => [
     with_docker_compose,
     with_pontoon_compose,
     with_kubectl,
+    templates::postgres,
 ]);
 
 fn with_docker_compose(world: &World) {
