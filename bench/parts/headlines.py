@@ -32,6 +32,9 @@ HEADLINES = {
     "4 files of 256 MiB: first backup, peak RSS",
     "100,000 small files: first backup",
     "100,000 small files: incremental backup",
+    # Logs and notifications
+    "search 1,000 MB of logs on 3 nodes",
+    "from a crash to the webhook's message",
     # etcd's API
     "puts, 3 nodes; 1 client",
     "puts, 3 nodes; 256 clients",

@@ -25,6 +25,7 @@ PEERS = {
     "api": KUBERNETES,
     "operators": KUBERNETES,
     "backup": ("restic",),
+    "logs": ("grep",),
     "etcd": ("etcd",),
     "consul": ("Consul",),
     "parked": ("Consul",),
