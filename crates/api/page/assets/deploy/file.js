@@ -44,7 +44,7 @@ export function fromFile(values) {
   const { isCompose, isStack, named, name, plan } = read();
   const namespaces = [...new Set([values.namespace, ...(link.cluster?.namespaces ?? [])])].sort().map((its) => [its]);
   return {
-    fields: html`${editor('Compose file or manifest', draft, `# A Compose file, or a manifest of Kubernetes\n${EXAMPLE}`)}
+    fields: html`${editor('Compose file or manifest', draft, `# A Compose file or a manifest\n${EXAMPLE}`)}
       <label class="entry" ?hidden=${!isCompose}>Variables, as in .env${editor('Variables, as in .env', variables, 'DB_PASSWORD=…')}</label>
       ${beside(isCompose ? nameField(values, named) : '', pick('Namespace', values, 'namespace', namespaces,
         isCompose && !isStack ? 'The cluster does not keep this file. Stacks are in default, and take a role there.' : ''))}
