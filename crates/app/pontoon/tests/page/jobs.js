@@ -130,7 +130,8 @@ async function backUpAndRestore(page) {
 
   await inAShell(page, 'echo second >/data/a; cat /data/a', /^second/);
   await find(page, 'notes_data', 'Volume');
-  await press(button(page, /^Restore /).first());
+  // The oldest: the round that the setup has begun may come to the volume late.
+  await press(button(page, /^Restore /).last());
   await sees(dialog(page), 'This replaces all data in notes_data');
   await audit(page, 'the restore');
   await submit(page, 'Restore');
