@@ -24,7 +24,7 @@ export function variableTable(key, variables) {
   };
   return table(['Name', 'Value', ''], variables.slice(0, VARIABLES_MAX).map(({ name, value, source, remark, actions }) => [
     html`<code>${cut(name, 200)}</code>${remark && html`<small>${remark}</small>`}`,
-    value === undefined ? source : html`<code>${shown.has(name) ? cut(value, 2000) : '••••••••'}</code>`,
+    value === undefined ? source : html`<code>${shown.has(name) || !value ? cut(value, 2000) : '••••••••'}</code>`,
     rowButtons(value === undefined ? '' : html`<button class="plain toggle" aria-label="Show ${name}" aria-pressed=${shown.has(name)}
       @click=${() => flip(name)}>Show</button>${iconButton('copy', `Copy ${name}`, () => copy(value))}`,
     actions.map((action) => actionButton(action, '', name))),

@@ -20,15 +20,16 @@ export function joining() {
       ['Now', html`<a href=${linkTo('nodes')}>${count(managers, 'manager')} and ${count(Math.max(0, total - managers), 'worker')}</a>`],
       ['A manager', 'Runs apps, and keeps the cluster’s state. Three survive the loss of one; two stop when either fails.'],
       ['A worker', 'Only runs apps.'],
-    ])}`, actionButton(join(managers < 3 ? 'manager' : 'worker'), 'primary'));
+    ])}`, actionButton(join(managers), 'primary'));
 }
 
-/** @param {string} role @returns {Action} */
-function join(role) {
-  const values = { role, rotate: '' };
+/** @param {number} managers @returns {Action} */
+function join(managers) {
+  const values = { role: managers === 2 ? 'manager' : 'worker', rotate: '' };
   return {
     label: 'Add a node', verb: 'Show the command', title: 'Add a node',
     body: () => html`${pick('Role', values, 'role', [['worker', 'Worker'], ['manager', 'Manager']])}
+      ${managers === 1 && values.role === 'manager' ? note('Two managers stop when either fails. Add a third soon.') : ''}
       ${tick('Make a new token, and revoke the present one', values, 'rotate')}`,
     command: () => `pontoon join-token ${values.role}${values.rotate ? ' --rotate' : ''}`,
     async run() {

@@ -29,7 +29,7 @@ export function stackVariables(open) {
   return section(open.service ? `Variables of the stack ${open.name}` : 'Variables',
     html`${variables.length ? variableTable(open.name, variables) : ''}
       ${note(html`${variables.length ? '' : 'It has none. '}${version.app ? 'The program gets them in its environment.'
-        : html`The Compose file uses them as <code>\${NAME}</code>.`} A change deploys the stack, and later deployments keep it.`)}`,
+        : html`The Compose file uses them as <code>\${NAME}</code>. Each service shows those that the file itself sets.`} A change deploys the stack, and later deployments keep it.`)}`,
     open.mayEdit ? actionButton(setVariable(open)) : '');
 }
 
