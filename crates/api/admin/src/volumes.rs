@@ -30,10 +30,8 @@ pub(crate) async fn serve(
 ) -> Result<Response<Body>, RpcError> {
     let volumes = daemon.member().await?.manager()?.with_quorum()?.volumes.clone();
     let option = |name: &str| query.first(name).cloned();
-    let required = |name: &str| {
-        option(name)
-            .ok_or_else(|| RpcError::bad_request(format!("the parameter {name} is missing")))
-    };
+    let missing = |name: &str| RpcError::bad_request(format!("the parameter {name} is missing"));
+    let required = |name: &str| option(name).ok_or_else(|| missing(name));
     let rate = option("rate").map(|rate| parse_rate(&rate)).transpose();
     let rate = rate.map_err(RpcError::bad_request)?;
     let pause = option("pause").map(|pause| parse_pause(&pause)).transpose();

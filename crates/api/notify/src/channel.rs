@@ -106,7 +106,7 @@ impl Channel {
         let channel = Self {
             kind,
             namespace: (namespace != NAMESPACE_SYSTEM).then(|| namespace.to_owned()),
-            url: url.parse().map_err(|_| "`url` is not a URL")?,
+            url: url.parse().map_err(|_| "`url` is not a URL, such as https://example.com/path")?,
             sends_logs: text("logs") == "true",
             every: Duration::from_secs(
                 every.ok_or("`every` must be from 5s to 1d")?.unsigned_abs(),

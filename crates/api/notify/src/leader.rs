@@ -1,6 +1,6 @@
 //! The leader's loop: it records incidents and changes, and runs a courier for each channel.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +38,8 @@ const TICKS_PER_EXPIRY: u64 = 60;
 pub(crate) const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(30));
 /// The most changes in one save. The others follow, while they are less than an hour old.
 const SAVED_MAX: usize = 50;
+/// The time of a change may move by this much while it takes effect.
+const DRIFT: SignedDuration = SignedDuration::from_mins(1);
 const ENDED_MAX: usize = 2_000;
 /// Even without a history, a channel that is down has this long to hear of an incident.
 const DELIVERY_SECONDS: i64 = 86_400;
@@ -99,13 +101,13 @@ struct Leader<'m> {
     observer: Option<(bool, Box<dyn Observer>)>,
     /// `None` until the diagnosis is complete.
     problems: Option<Vec<Problem>>,
-    /// The changes of the last hour, and which of them are stored.
+    /// The changes of the last hour, and the time of the last stored one of each identity.
     changes: Vec<Change>,
-    saved: HashSet<(Timestamp, String, String)>,
+    saved: HashMap<(String, String), Timestamp>,
 }
 
-fn identity(change: &Change) -> (Timestamp, String, String) {
-    (change.at, change.id.clone(), change.what.clone())
+fn identity(change: &Change) -> (String, String) {
+    (change.id.clone(), change.what.clone())
 }
 
 impl<'m> Leader<'m> {
@@ -121,7 +123,7 @@ impl<'m> Leader<'m> {
         Ok(Self {
             published: watch::Sender::new(Arc::new(incidents.clone())),
             tracker: Tracker::new(incidents, head.value.max(1), now),
-            saved: saved.iter().map(identity).collect(),
+            saved: saved.iter().map(|change| (identity(change), change.at)).collect(),
             channels: BTreeMap::new(),
             observer: None,
             problems: None,
@@ -225,16 +227,18 @@ impl<'m> Leader<'m> {
     async fn record_changes(&mut self, oldest: i64) -> Result<(), RpcError> {
         if let Some(changes) = self.observer.as_mut().and_then(|(_, observer)| observer.changes()) {
             let present = HashSet::<_>::from_iter(changes.iter().map(identity));
-            self.saved.retain(|change| present.contains(change));
+            self.saved
+                .retain(|change, at| present.contains(change) || *at + DRIFT > Timestamp::now());
             self.changes = changes;
         }
 
-        self.changes
-            .retain(|it| it.at.as_second() >= oldest && !self.saved.contains(&identity(it)));
-        self.changes.sort_by_key(|change| std::cmp::Reverse(change.at));
+        let is_new =
+            |it: &Change| self.saved.get(&identity(it)).is_none_or(|at| it.at > *at + DRIFT);
+        self.changes.retain(|it| it.at.as_second() >= oldest && is_new(it));
+        self.changes.sort_by_key(|change| change.at);
         let batch = Vec::from_iter(self.changes.iter().take(SAVED_MAX));
         self.records.save_changes(&batch).await?;
-        self.saved.extend(batch.into_iter().map(identity));
+        self.saved.extend(batch.into_iter().map(|change| (identity(change), change.at)));
         Ok(())
     }
 

@@ -79,8 +79,7 @@ impl Entry {
         problem.changes.iter_mut().for_each(|change| change.needs.clear());
 
         let subject = &problem.subject;
-        let open =
-            [&subject.kind, &subject.namespace, &subject.name].map(|it| encode(it)).join("/");
+        let open = [&subject.kind, &subject.namespace, &subject.name].map(encode).join("/");
         let link = page.map(|page| format!("{page}?open={open}"));
         Self { incident, affected, log: Vec::new(), link }
     }

@@ -85,6 +85,10 @@ pub struct Problem {
     /// Whether it was found in the nodes' counters, which a new leader takes a while to read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_sampled: bool,
+    /// Whether only an attempt is under way, such as a deployment. That neither begins nor ends an
+    /// incident.
+    #[serde(skip)]
+    pub is_undecided: bool,
     #[serde(skip)]
     pub origin: Origin,
 }

@@ -108,8 +108,8 @@ impl Tracker {
 
         let second = now.as_second();
         self.pending.retain(|_, pending| (0..=CLEAR).contains(&(second - pending.last)));
-        let mut new =
-            Vec::from_iter(present.iter().filter(|(key, _)| !self.open.contains_key(key)));
+        let decided = present.iter().filter(|(_, problem)| !problem.is_undecided);
+        let mut new = Vec::from_iter(decided.filter(|(key, _)| !self.open.contains_key(key)));
         for (key, problem) in &new {
             let seen = || Pending { first: second, last: second, worst: (**problem).clone() };
             let pending = self.pending.entry((*key).clone()).or_insert_with(seen);
@@ -139,10 +139,15 @@ impl Tracker {
         let (second, known) = (now.as_second(), &incident.problem);
         let age = second - incident.opened.as_second();
         open.gone_since = None;
+        if problem.is_undecided {
+            return;
+        }
 
         let is_worse = problem.severity > known.severity;
         open.worse_since = is_worse.then(|| open.worse_since.unwrap_or(second));
-        if let Some(first) = open.worse_since.filter(|first| second - first >= HOLD) {
+        // A node that is about to get its incident may explain the failure.
+        let hold = || if self.pending.keys().any(is_node_loss) { HOLD_OF_SITE } else { HOLD };
+        if let Some(first) = open.worse_since.filter(|first| second - first >= hold()) {
             if age < CRASH_WINDOW && known.pod.is_some() && problem.pod.is_some() {
                 return self.edit(incident.id, |it| it.problem.severity = problem.severity);
             }

@@ -34,11 +34,11 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         all.push(finding("The next deployment is refused".to_owned(), &status.refusal, None));
     }
     if matches!(status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack)) {
-        all.push(finding(
-            format!("Deployment {} has failed", status.latest),
-            &status.cause,
-            status.since,
-        ));
+        let mut what = format!("Deployment {} has failed", status.latest);
+        if status.phase == Some(DeploymentPhase::RolledBack) {
+            what += ", and the previous version runs";
+        }
+        all.push(finding(what, &status.cause, status.since));
     }
     all
 }

@@ -92,6 +92,16 @@ fn a_problem_is_one_message_and_a_blip_is_none() {
 }
 
 #[test]
+fn an_attempt_is_neither_a_problem_nor_its_end() {
+    let (mut world, failed) = (World::new(None), [problem("shop/web")]);
+    let attempt = [Problem { is_undecided: true, ..failed[0].clone() }];
+
+    assert_eq!([world.run(60, &attempt), world.run(60, &failed)].concat(), ["+web"]);
+    assert_eq!([world.run(600, &attempt), world.run(60, &failed)].concat(), NOTHING);
+    assert_eq!(world.run(60, &[]), ["-web"]);
+}
+
+#[test]
 fn flapping_is_damped() {
     let (mut world, web) = (World::new(None), [problem("shop/web")]);
     let flaps = (0..100).flat_map(|_| [world.run(30, &web), world.run(200, &[])].concat());

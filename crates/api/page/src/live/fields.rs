@@ -64,12 +64,6 @@ pub(super) enum Fields {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Ref(pub Key, pub Option<String>);
 
-impl Ref {
-    pub(super) fn untitled(key: &Key) -> Self {
-        Self(key.clone(), None)
-    }
-}
-
 impl Serialize for Ref {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(key, title) = self;
@@ -325,6 +319,9 @@ pub(super) struct StackFields {
     /// How many services it has, and how many of them are fine.
     pub apps: usize,
     pub ready: usize,
+    /// Whether it is being built or deployed.
+    #[serde(skip)]
+    pub is_busy: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]

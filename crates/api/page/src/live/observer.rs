@@ -20,31 +20,32 @@ const CHANGES_MAX: usize = 3;
 pub(super) struct RowObserver {
     observation: Observation,
     /// The generation and the versions of the lists that were returned last.
-    problems: [u64; 3],
-    changes: [u64; 3],
+    problems: [u64; 4],
+    changes: [u64; 4],
 }
 
 impl RowObserver {
     pub(super) fn new(observation: Observation) -> Self {
-        Self { observation, problems: [0; 3], changes: [0; 3] }
+        Self { observation, problems: [0; 4], changes: [0; 4] }
     }
 }
 
 /// The tables, if they are built and one of the lists has changed.
-fn news(observation: &Observation, seen: &mut [u64; 3], lists: [List; 2]) -> Option<Tables> {
+fn news(observation: &Observation, seen: &mut [u64; 4], lists: [List; 3]) -> Option<Tables> {
     let tables = observation.tables.borrow();
-    let versions = [tables.generation, tables.version(lists[0]), tables.version(lists[1])];
+    let [first, second, third] = lists.map(|list| tables.version(list));
+    let versions = [tables.generation, first, second, third];
     (tables.generation > 0 && std::mem::replace(seen, versions) != versions).then(|| tables.clone())
 }
 
 impl Observer for RowObserver {
     fn problems(&mut self) -> Option<Vec<Problem>> {
-        news(&self.observation, &mut self.problems, [List::Problems, List::Changes])
+        news(&self.observation, &mut self.problems, [List::Problems, List::Changes, List::Stacks])
             .map(|it| problems(&it))
     }
 
     fn changes(&mut self) -> Option<Vec<Change>> {
-        let tables = news(&self.observation, &mut self.changes, [List::Changes; 2])?;
+        let tables = news(&self.observation, &mut self.changes, [List::Changes; 3])?;
         // Single pods and jobs come and go all the time, and a move belongs to its node's loss.
         let lasting = tables
             .rows(List::Changes, "")
@@ -94,6 +95,11 @@ pub(super) fn problems(tables: &Tables) -> Vec<Problem> {
             row.findings.iter().filter(|it| it.is_problem && topics.insert(it.cause.topic()));
         all.extend(firsts.map(|finding| problem(tables, row, finding)));
     }
+
+    let is_busy = |row: &Row| matches!(&row.fields, Fields::Stack(stack) if stack.is_busy);
+    let busy = tables.rows(List::Stacks, "").filter(|row| is_busy(row) && !row.is_problem());
+    let attempt = Problem { topic: Topic::Deployment, is_undecided: true, ..Problem::default() };
+    all.extend(busy.map(|row| Problem { subject: subject(row), ..attempt.clone() }));
     all
 }
 
@@ -141,6 +147,7 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
         since,
         changes,
         is_sampled,
+        is_undecided: false,
         origin,
     }
 }

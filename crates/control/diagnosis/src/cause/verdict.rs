@@ -126,7 +126,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::JobFailed(_) => "Failed",
         AppCause::LastJobFailed(_) => "Last run failed",
         AppCause::AutoscalerFailed(_) => "Not scaling",
-        AppCause::NotDeployed { .. } => "Not deployed",
+        AppCause::NotDeployed { .. } => "Deployment failed",
     }
 }
 

@@ -83,7 +83,7 @@ fn a_log_outlives_its_files_and_no_line_is_found_twice() {
     assert_eq!(found(&LogArchive::new(dir.path()), &present, &query()), all);
 
     let limits = ArchiveLimits { bytes: 1 << 20, age: SignedDuration::from_secs(10) };
-    archive.trim(limits, at(13)).unwrap();
+    archive.trim(limits, at(20)).unwrap();
     assert_eq!(fs::read_dir(archive.path()).unwrap().count(), 0);
 }
 

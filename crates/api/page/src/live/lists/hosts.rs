@@ -6,13 +6,15 @@ use std::sync::Arc;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::{CachedObject, Key};
 use pontoon_controllers::ingress::{self, HostSummary};
+use pontoon_diagnosis::Cause;
 use pontoon_diagnosis::Finding;
+use pontoon_diagnosis::cause::HostCause;
 use pontoon_diagnosis::host;
 use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::SERVICES;
 
 use super::context::{Context, Rows};
-use crate::live::fields::{Certificate, Fields, HostFields};
+use crate::live::fields::{Certificate, Fields, HostFields, Ref};
 use crate::live::row::{List, Row, id_of};
 use crate::live::words::{ITEMS_MAX, items};
 
@@ -23,7 +25,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let object = entry.get::<Ingress>()?;
     let is_served = ingress::is_served(context.cache, object);
     let row = |(summary, secret): (HostSummary, Option<String>)| {
-        let fields = Fields::Host(Box::new(fields(context, key, &summary)));
+        let fields = Box::new(fields(context, key, &summary));
         let served = || host::findings(entry.meta(), &summary, secret.as_deref(), &context.clock);
         let (status, mut findings) = match (is_served, &secret) {
             (false, _) => ("Not served", vec![host::unserved()]),
@@ -31,14 +33,26 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
             (true, Some(_)) => ("HTTPS", served()),
         };
         findings.extend(of_requests(context, key, &summary.host));
-        // The Ingress of a label has a generated name.
+
+        // The Ingress of a label has a generated name, and so has its Service.
         let title = entry.meta().controller().map(|_| summary.host.clone());
-        let row = Row::new(List::Hosts, key, status, fields).part(&summary.host).titled(title);
-        row.created(entry.meta()).finish(findings)
+        if let (Some(_), [app]) = (&title, &fields.apps[..]) {
+            findings.iter_mut().for_each(|finding| name_backend(finding, app));
+        }
+        let row = Row::new(List::Hosts, key, status, Fields::Host(fields));
+        row.part(&summary.host).titled(title).created(entry.meta()).finish(findings)
     };
     let own: Vec<Arc<Row>> =
         ingress::hosts_of(context.cache, object, HOSTS_MAX).into_iter().map(row).collect();
     Some(Rows { own, changes: Vec::new() })
+}
+
+fn name_backend(finding: &mut Finding, Ref(key, title): &Ref) {
+    if let Cause::Host(HostCause::NoEndpoint { backend, .. }) = &mut finding.cause
+        && let Some((_, port)) = backend.split_once(':')
+    {
+        *backend = format!("{}:{port}", title.as_ref().unwrap_or(&key.name));
+    }
 }
 
 fn fields(context: &Context, key: &Key, summary: &HostSummary) -> HostFields {

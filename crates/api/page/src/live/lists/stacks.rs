@@ -1,5 +1,7 @@
 //! The list `stacks`.
 
+use std::sync::Arc;
+
 use pontoon_cache::{CachedObject, Key};
 use pontoon_diagnosis::words::cut;
 use pontoon_diagnosis::{Cause, Finding, State};
@@ -10,6 +12,8 @@ use super::context::{Context, Rows};
 use crate::live::fields::{Fields, StackFields};
 use crate::live::row::{List, Row};
 use crate::live::words::items;
+
+const RUNNING: &str = "Running";
 
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let stack = entry.get::<Stack>()?;
@@ -22,6 +26,8 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
         repository: stack.spec.git.as_ref().map(|git| cut(&git.url)),
         apps: apps.len(),
         ready: apps.iter().filter(|app| app.state == State::Fine).count(),
+        is_busy: stack.status.git.as_ref().is_some_and(|git| git.is_building)
+            || stack.status.phase.is_some_and(|phase| !phase.is_final()),
     };
 
     let mut findings = pontoon_diagnosis::stack::findings(stack);
@@ -42,7 +48,11 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let status = status(stack, &fields);
     let row = Row::new(List::Stacks, key, &status, Fields::Stack(Box::new(fields)));
     let changes = Vec::from_iter(changes::of_stack(context, key, stack));
-    Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], changes })
+    let mut row = row.created(entry.meta()).finish(findings);
+    if row.state == State::Fine && status != RUNNING {
+        Arc::make_mut(&mut row).state = State::Pending;
+    }
+    Some(Rows { own: vec![row], changes })
 }
 
 fn status(stack: &Stack, fields: &StackFields) -> String {
@@ -52,7 +62,7 @@ fn status(stack: &Stack, fields: &StackFields) -> String {
         None => "Pending",
         Some(phase) if !phase.is_final() || phase == DeploymentPhase::Superseded => "Deploying",
         _ if fields.current == 0 => "Not deployed",
-        _ if fields.ready == fields.apps => "Running",
+        _ if fields.ready == fields.apps => RUNNING,
         _ => return format!("{}/{} services ready", fields.ready, fields.apps),
     };
     word.to_owned()

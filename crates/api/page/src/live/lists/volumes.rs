@@ -57,13 +57,15 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let named = docker_volumes::docker_name(&claim.metadata);
     let used = || i64::try_from(VolumeUse::of(volume?).bytes?).ok();
     let class = volumes::class_of_claim(claim).filter(|class| !class.is_empty() && named.is_none());
+    let title = |app: &Key| docker_title(context.cache.entry(app)?.meta());
+    let app = |key: &Key| Ref(key.clone(), title(key));
     let fields = VolumeFields {
         docker: named.is_some(),
         volume: name.map(cut),
         node: volume.and_then(|volume| volumes::only_node(volume)).map(cut),
         class: class.map(cut),
         size: if named.is_some() { used() } else { sizes.into_iter().find(|size| *size > 0) },
-        apps: context.relations.apps_of_claim.get(key).take(ITEMS_MAX).map(Ref::untitled).collect(),
+        apps: context.relations.apps_of_claim.get(key).take(ITEMS_MAX).map(app).collect(),
         copies: Arc::new([]),
         replicas: volume
             .filter(|it| is_replicated(it))

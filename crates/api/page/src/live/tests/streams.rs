@@ -126,7 +126,7 @@ async fn a_stream_has_changes_warnings_and_samples_until_the_manager_stops() {
         r#""cpu":0.25,"memory":7"#,
         r#""role":"leader""#,
         r#""used":0.25"#,
-        r#""copies":[{"node":"b","at":5}]"#,
+        r#""copies":[{"name":"c","node":"b","at":5}]"#,
         "readiness probe failed: 500",
     ];
     wait_for(&mut body, &expected).await;
