@@ -34,7 +34,8 @@ pub(super) fn add(
         let name =
             sidecar.and_then(|it| it.host.as_ref()).map_or(service, |host| &host.service).clone();
         let Some(target) = stack.services.iter_mut().find(|one| one.name == name) else {
-            return Err(wrong("which the stack does not have"));
+            let names = Vec::from_iter(stack.services.iter().map(|it| it.name.as_str())).join(", ");
+            return Err(wrong(&format!("which the stack does not have: it has {names}")));
         };
 
         let label = &mut target.spec["Labels"][LABEL_ROUTES];

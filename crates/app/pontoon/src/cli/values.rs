@@ -81,11 +81,12 @@ pub(super) fn time_to_live(text: &str) -> Result<u32, String> {
     })
 }
 
-/// A time: so long ago, a day in UTC, or one with its offset.
+/// A time: so long ago, a day or time in UTC, or one with its offset.
 pub(super) fn past(text: &str) -> Result<Timestamp, String> {
     let ago =
         time_to_live(text).ok().map(|it| Timestamp::now() - SignedDuration::from_secs(it.into()));
-    let time = ago.or(text.parse().ok()).or(format!("{text}T00:00Z").parse().ok());
+    let in_utc = |end: &str| format!("{}{end}", text.trim_end_matches(" UTC")).parse().ok();
+    let time = ago.or(text.parse().ok()).or(in_utc("Z")).or(in_utc("T00:00Z"));
     time.ok_or_else(|| {
         format!("{text:?} is not a time such as 30m, 2d, 2026-01-31 or 2026-01-31T12:00Z")
     })

@@ -7,7 +7,7 @@ pub(super) mod wait;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use pontoon_compose::LocalFiles;
 use pontoon_model::stack::{DeploymentPhase, Stack, StackSpec};
@@ -30,6 +30,7 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         StackCommand::History { stack } => show::history(of(stack), output).await,
         StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
         StackCommand::Set { stack, variables } => {
+            note_unused(of(stack), variables.iter().map(|(name, _)| name)).await?;
             let set = |spec: &mut StackSpec| {
                 spec.version.variables.extend(variables.clone());
                 Ok(())
@@ -79,6 +80,33 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
     }
 }
 
+/// Warns of variables that the stack's files do not use.
+async fn note_unused(
+    client: StackClient<'_>,
+    names: impl Iterator<Item = &String>,
+) -> anyhow::Result<()> {
+    let version = client.get().await?.spec.version;
+    let loaded = |name: &str, value: &str| {
+        let mut version = version.clone();
+        version.variables.insert(name.to_owned(), value.to_owned());
+        pontoon_compose::load_kept(client.name, &version).ok()
+    };
+
+    // What only builds use is in no service.
+    let is_written = |name: &str| {
+        let forms = [format!("${name}"), format!("${{{name}")];
+        version.files.values().any(|text| forms.iter().any(|form| text.contains(form)))
+    };
+    for name in names.filter(|name| version.has_source() && !is_written(name)) {
+        if loaded(name, "1").is_some_and(|one| Some(one) == loaded(name, "2")) {
+            output::note(&format!(
+                "warning: {name} has no effect on a service until the Compose file uses ${{{name}}}"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Changes a stack that exists.
 async fn change(
     client: StackClient<'_>,
@@ -110,10 +138,23 @@ async fn deploy_change(
     };
 
     let stack = change(client, requested).await?;
-    match stack.spec.version.has_source() {
+    let result = match stack.spec.version.has_source() {
         true => wait::for_version(client, &stack, output).await,
         false => wait::for_commit(client, &stack, output).await,
-    }
+    };
+
+    result.map_err(|error| {
+        let text = format!("{error:#}");
+        let mut domains = stack.spec.version.domains.keys();
+        match domains.find(|host| text.contains(&format!("the site {host}"))) {
+            Some(host) => anyhow!(
+                "{text}\nThe stack keeps the domain, so later deployments may fail, too; \
+                 `pontoon stack domain {} {host} --remove` removes it.",
+                client.name
+            ),
+            None => error,
+        }
+    })
 }
 
 async fn redeploy(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {

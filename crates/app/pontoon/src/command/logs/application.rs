@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use pontoon_http::percent::encode;
-use pontoon_model::names::{ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE};
+use pontoon_model::names::{ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
 use serde_json::Value;
 
@@ -45,8 +45,8 @@ fn text(value: &Value) -> &str {
 }
 
 impl Application {
-    /// The workload with this name, or else the service that Docker's clients know by it. The name
-    /// can begin with a kind, as in `job/backup`.
+    /// The workload with this name, or else the service that Docker's clients know by it, or else
+    /// the stack. The name can begin with a kind, as in `job/backup`.
     ///
     /// # Errors
     /// When workloads of several kinds have the name.
@@ -79,7 +79,36 @@ impl Application {
         if let [first, second, ..] = &found[..] {
             bail!("{name} can be {} or {}; name one of these", first.name, second.name);
         }
-        Ok(found.pop())
+        match found.pop() {
+            None if ["", "stack"].contains(&kind) => {
+                Self::find_stack(client, &namespace, name).await
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// The services of a stack, as one application. `namespace` is encoded.
+    async fn find_stack(
+        client: &DaemonClient,
+        namespace: &str,
+        name: &str,
+    ) -> anyhow::Result<Option<Self>> {
+        let (mut path, mut services) = (None, Vec::new());
+        for resource in KINDS {
+            let (version, plural) = (resource.api_version(), resource.plural);
+            let collection = format!("/apis/{version}/namespaces/{namespace}/{plural}");
+            let query = format!("{collection}?labelSelector={}", encode(LABEL_DOCKER_STACK));
+            let list = client.get(&query).await?;
+
+            let all = items(&list["items"]).map(|workload| &workload["metadata"]);
+            for own in all.filter(|meta| meta["labels"][LABEL_DOCKER_STACK] == name) {
+                path.get_or_insert_with(|| format!("{collection}/{}", encode(text(&own["name"]))));
+                services.extend(own["labels"][LABEL_DOCKER_SERVICE].as_str().map(str::to_owned));
+            }
+        }
+
+        let selector = format!("{LABEL_DOCKER_SERVICE} in ({})", services.join(","));
+        Ok(path.map(|path| Self { name: format!("stack/{name}"), path, selector }))
     }
 
     fn of(resource: &Resource, collection: &str, workload: &Value) -> Option<Self> {

@@ -36,6 +36,9 @@ pub(super) async fn print(
     options: &Logs,
 ) -> anyhow::Result<()> {
     let (namespace, name) = place(&options.namespace, &options.pod);
+    let is_reversed = options.since.zip(options.until).is_some_and(|(since, until)| since > until);
+    ensure!(!is_reversed, "--since must be earlier than --until");
+
     let query = LogQuery {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
@@ -76,7 +79,9 @@ pub(super) async fn print(
 
     ensure!(missing.is_empty(), "not all nodes have answered: {}", missing.join(", "));
     if !has_lines {
-        output::note(&format!("no line of {name:?} in the namespace {namespace} matches"));
+        output::note(&format!(
+            "no line of {name:?} in the namespace {namespace} matches; `pontoon ps -A` lists the names"
+        ));
     }
     Ok(())
 }

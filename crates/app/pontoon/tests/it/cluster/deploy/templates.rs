@@ -16,7 +16,7 @@ services:
     image: box:1
     x-ports: ["${SITE:?}:8080/https"]
     environment: {PAGE: "${GREETING:?} ${PASSWORD:?}"}
-    command: [sh, -c, "echo $$PAGE > /tmp/index.html; trap exit TERM; httpd -f -p 8080 -h /tmp & wait"]
+    command: [sh, -c, "echo $$PAGE | tee /tmp/index.html; trap exit TERM; httpd -f -p 8080 -h /tmp & wait"]
 "#;
 
 pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
@@ -44,6 +44,11 @@ pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
     for url in ["https://guests.test/", "https://visitors.test/"] {
         cluster.wait_for_page(url, &format!("Moin {password}"));
     }
+
+    let logs = cluster.root("logs guests");
+    assert!(logs.contains(&format!("| Moin {password}")), "{logs}");
+    let warning = dev("stack set guests GRETING=Hej").expect_ok().err;
+    assert!(warning.contains("GRETING has no effect"), "{warning}");
 
     cluster.root("template rm own");
     assert!(!cluster.root("template ls").contains("guestbook"));
