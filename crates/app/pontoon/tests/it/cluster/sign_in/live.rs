@@ -45,7 +45,7 @@ pub(super) fn check(world: &World) {
     wait_for_line(&viewer, &json!({"list": "nodes"}), &[r#""role":"leader""#]);
 
     world.kubectl("a", &["create", "secret", "generic", "hidden"]).expect_ok();
-    let configs = json!({"list": "configs"});
+    let configs = json!({"list": "configs", "internal": true});
     wait_for_line(&admin, &configs, &["hidden"]);
     assert!(
         !wait_for_line(&viewer, &configs, &["kube-root-ca.crt"]).to_string().contains("hidden")
