@@ -84,17 +84,20 @@ async fn is_signed(secret: &[u8], headers: &HeaderMap, body: Body) -> Option<boo
     let is_same = |one: &[u8], other: &[u8]| {
         hmac::verify(&key, one, hmac::sign(&key, other).as_ref()).is_ok()
     };
+
+    // Also with a token: an early answer resets an HTTP/2 stream, which fails some clients.
+    let (mut signature, mut body) =
+        (hmac::Context::with_key(&key), Limited::new(body, BODY_BYTES_MAX));
+    while let Some(frame) = body.frame().await {
+        signature.update(&frame.ok()?.into_data().unwrap_or_default());
+    }
+
     if let Some(token) = headers.get(TOKEN) {
         return Some(is_same(token.as_bytes(), secret));
     }
 
     let sent = SIGNATURES.iter().find_map(|name| headers.get(*name))?.as_bytes();
     let sent = HEXLOWER_PERMISSIVE.decode(sent.strip_prefix(b"sha256=").unwrap_or(sent)).ok()?;
-    let (mut signature, mut body) =
-        (hmac::Context::with_key(&key), Limited::new(body, BODY_BYTES_MAX));
-    while let Some(frame) = body.frame().await {
-        signature.update(&frame.ok()?.into_data().unwrap_or_default());
-    }
     Some(is_same(&sent, signature.sign().as_ref()))
 }
 
