@@ -235,7 +235,7 @@ pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value
         Records::new(&caller.manager.with_quorum()?.store).set_silence(silence.clone()).await?;
     if new.seconds == 0 && !had_one {
         return Err(RpcError::not_found(
-            "there is no such silence that you may end; `pontoon notify ls` lists them, and -n names their namespace",
+            "silence not found, or you may not end it; see `pontoon notify ls`, and pass its namespace with -n",
         ));
     }
     Ok(json!(silence))

@@ -41,7 +41,7 @@ pub(crate) async fn send(
             return Ok(());
         };
         why = cut(&error.to_string()).replace(char::is_control, " ");
-        // What is no mail server may greet with anything, which a namespace's user must not read.
+        // Another service may send any banner, which a namespace's user must not read.
         if error.is_response() {
             "it does not speak SMTP; port 465 needs smtps://".clone_into(&mut why);
         } else if why.contains("STARTTLS is not supported") {

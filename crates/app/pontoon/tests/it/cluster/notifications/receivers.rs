@@ -79,7 +79,7 @@ impl Receivers {
         wait_until(&format!("`{line}` listens"), || TcpStream::connect((self.address, port)).ok());
     }
 
-    /// What follows `pontoon notify add` for a channel. One that is no type is a webhook.
+    /// The arguments of `pontoon notify add` for a channel. An unknown type means a webhook.
     pub(super) fn arguments(&self, channel: &str) -> String {
         let (address, dir) = (self.address, self.dir.display());
         let (mocks, token) =
