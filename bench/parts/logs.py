@@ -70,19 +70,24 @@ def search(command: list[str]) -> Search:
     return Search(time.monotonic() - started, to_first, output.count(b"\n"))
 
 
-def searches(cluster: Cluster, options: Namespace) -> list[list[str]]:
-    """Fills the nodes' archives, and returns the commands of Pontoon and of its peer."""
+def fill_archives(cluster: Cluster, options: Namespace) -> list[Path]:
     archives = [cluster.run_dir(name).parent / "data/log-archive" for name in cluster.names]
     # A node keeps no more than its budget, and than a tenth of its disk.
     cluster.on(cluster.names[0], "settings", "set", f"log-budget={options.log_mb}Mi")
     for name, archive in zip(cluster.names, archives, strict=True):
         write_logs(archive, f"{APP}-{name}", options.log_mb * 10**6 // len(archives))
     subprocess.run(["sync", "--file-system", options.scratch], check=True)
+    return archives
 
+
+def searches(cluster: Cluster, archives: list[Path], flags: list[str]) -> list[list[str]]:
+    """The commands of Pontoon and of its peer."""
     ours = [cluster.program, "--run-dir", str(cluster.run_dir(cluster.names[0]))]
-    ours += ["logs", APP, "--since", "14d", "--grep", WANTED]
-    greps = [shlex.join(["grep", "-rhF", "--line-buffered", WANTED, str(it)]) for it in archives]
-    return [ours] if options.no_peers else [ours, ["sh", "-c", " & ".join([*greps, "wait"])]]
+    ours += ["logs", APP, "--since", "14d", "--grep", WANTED, *flags]
+    # In this locale grep is fastest, and ignores only the case of ASCII letters, as Pontoon does.
+    grep = ["env", "LC_ALL=C", "grep", "-rhF", "--line-buffered", *flags, WANTED]
+    greps = [shlex.join([*grep, str(it)]) for it in archives]
+    return [ours, ["sh", "-c", " & ".join([*greps, "wait"])]]
 
 
 def seconds_to_messages(cluster: Cluster, count: int) -> list[float]:
@@ -126,9 +131,8 @@ def seconds_to_messages(cluster: Cluster, count: int) -> list[float]:
 
 
 def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
-    with Cluster(options, managers=3) as cluster:
-        cluster.load_image()
-        commands = searches(cluster, options)
+    def compare(what: str, commands: list[list[str]]) -> None:
+        commands = commands[:1] if options.no_peers else commands
         with CpuOfOthers(group) as others:
             # The first round fills the page cache.
             rounds = [[search(it) for it in commands] for _ in range(options.repeats + 1)][1:]
@@ -136,11 +140,18 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
         if len(counts) != 1 or 0 in counts:
             raise RuntimeError(f"the searches have found {sorted(counts)} lines")
 
-        what = f"search {options.log_mb:,} MB of logs on 3 nodes"
         for field, name in enumerate([what, f"{what}, first line"]):
             times = [[1000 * each[at][field] for each in rounds] for at in range(len(commands))]
             ours, *peer = (summary(it, "ms", others) for it in times)
             rows.add(name, ours, "grep -F for each node", peer[0] if peer else None)
+
+    with Cluster(options, managers=3) as cluster:
+        cluster.load_image()
+        archives = fill_archives(cluster, options)
+        what = f"search {options.log_mb:,} MB of logs on 3 nodes"
+        compare(what, searches(cluster, archives, []))
+        # The page always searches in this way.
+        compare(f"{what}, any case", searches(cluster, archives, ["-i"]))
 
         with CpuOfOthers(group) as others:
             seconds = seconds_to_messages(cluster, options.repeats)

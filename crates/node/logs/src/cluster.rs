@@ -73,7 +73,8 @@ async fn ask(dialer: NodeDialer, node: String, path: String) -> Result<Chunks, S
     let response = response.map_err(|error| error.message)?;
     match response.status() {
         StatusCode::OK => {
-            Ok(response.into_body().into_data_stream().map_err(|why| why.to_string()).boxed())
+            let chunks = response.into_body().into_data_stream();
+            Ok(chunks.map_err(|why| format!("its search ended early ({why}); try again")).boxed())
         }
         StatusCode::NOT_FOUND => Err("its version keeps no logs; upgrade it".to_owned()),
         StatusCode::TOO_MANY_REQUESTS => Err("it serves too many searches; try again".to_owned()),

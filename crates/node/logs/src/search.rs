@@ -4,6 +4,7 @@
 //! length, so they compare as bytes. A line with only a time promises that no earlier one follows.
 //! It lets a manager go on with the other nodes while this one finds nothing.
 
+mod admission;
 mod file;
 mod scan;
 #[cfg(test)]
@@ -59,10 +60,8 @@ pub fn search(
     present: impl FnOnce() -> Vec<(LogOrigin, PathBuf)> + Send + 'static,
     query: LogQuery,
 ) -> Option<BoxStream<'static, io::Result<Bytes>>> {
-    let place = SEARCHES.try_acquire().ok()?;
     let (mut begin, mut search) = (Some(present), None);
     let step = move || {
-        let _place = &place;
         if let Some(present) = begin.take() {
             search = Some(Search::new(&archive, present(), &query)?);
         }
@@ -70,7 +69,7 @@ pub fn search(
     };
 
     // No thread waits for a client that does not read.
-    Some(Box::pin(stream::try_unfold(step, async |mut step| {
+    let chunks = stream::try_unfold(step, async |mut step| {
         let turn = READERS.acquire().await;
         let work = tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -78,7 +77,8 @@ pub fn search(
         });
         let (chunk, step) = work.await?;
         Ok(chunk?.map(|chunk| (chunk.into(), step)))
-    })))
+    });
+    admission::admit(&SEARCHES, Box::pin(chunks))
 }
 
 struct Search {

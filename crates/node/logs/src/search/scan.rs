@@ -1,12 +1,14 @@
 //! Finds the entries of one file that a query selects. As `grep` does, it looks for the text in a
 //! whole block, and parses only the entries that have it.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 use std::sync::Arc;
+use std::vec;
 
-use aho_corasick::AhoCorasick;
+use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
 
 use super::file::{LogFile, entries};
@@ -15,40 +17,67 @@ use crate::entry::{ContainerLogEntry, in_cri_format};
 use crate::query::LogQuery;
 use crate::read::MAX_LINE;
 
-const BLOCK_BYTES: u64 = 64 << 10;
+const BLOCK_BYTES: usize = 64 << 10;
 
 /// What an entry must have.
 pub(super) struct Filter {
     since: Option<Time>,
     until: Option<Time>,
-    /// Finds the text in an entry's own text, and in a file, where JSON may have escaped it.
-    finders: Option<(AhoCorasick, AhoCorasick)>,
+    ignores_case: bool,
+    text: Finder<'static>,
+    /// The text as Docker's JSON has it, if that differs.
+    escaped: Option<Finder<'static>>,
+}
+
+/// An exact search of a lowercase copy is several times faster than an automaton for both cases.
+fn fold_case(bytes: &[u8], ignores_case: bool) -> Cow<'_, [u8]> {
+    if ignores_case { bytes.to_ascii_lowercase().into() } else { bytes.into() }
 }
 
 impl Filter {
     pub(super) fn of(query: &LogQuery) -> io::Result<Self> {
-        let finder = |texts: &[&str]| {
-            let built =
-                AhoCorasick::builder().ascii_case_insensitive(query.ignores_case).build(texts);
-            built.map_err(io::Error::other)
-        };
-        let (text, quoted) = (query.grep.as_str(), serde_json::to_string(&query.grep)?);
-        let mut forms = vec![text, &quoted[1..quoted.len() - 1]];
-        forms.dedup();
+        let finder =
+            |text: &str| Finder::new(&*fold_case(text.as_bytes(), query.ignores_case)).into_owned();
+        let quoted = serde_json::to_string(&query.grep)?;
+        let escaped = &quoted[1..quoted.len() - 1];
 
-        let finders = match text.is_empty() {
-            true => None,
-            false => Some((finder(&[text])?, finder(&forms)?)),
-        };
-        Ok(Self { since: query.since.map(time_text), until: query.until.map(time_text), finders })
+        Ok(Self {
+            since: query.since.map(time_text),
+            until: query.until.map(time_text),
+            ignores_case: query.ignores_case,
+            text: finder(&query.grep),
+            escaped: (escaped != query.grep).then(|| finder(escaped)),
+        })
+    }
+
+    /// The lines of a block that may have the text, in their order.
+    fn candidates(&self, block: &[u8]) -> Vec<Range<usize>> {
+        let (block, mut lines) = (fold_case(block, self.ignores_case), Vec::new());
+        for finder in [&self.text].into_iter().chain(&self.escaped) {
+            let mut offset = 0;
+            while let Some(found) = finder.find(&block[offset..]).map(|at| offset + at)
+                && let Some(end) = memchr(b'\n', &block[found..]).map(|at| found + at)
+            {
+                lines.push(last_line_start(&block[..found])..end);
+                offset = end + 1;
+            }
+        }
+
+        lines.sort_unstable_by_key(|line| line.start);
+        lines.dedup();
+        lines
     }
 
     fn selects(&self, entry: &ContainerLogEntry<'_>) -> bool {
         entry.time.len() == TIME_BYTES
             && self.since.is_none_or(|since| entry.time >= &since[..])
             && self.until.is_none_or(|until| entry.time <= &until[..])
-            && self.finders.as_ref().is_none_or(|(in_text, _)| in_text.is_match(entry.text))
+            && self.text.find(&fold_case(entry.text, self.ignores_case)).is_some()
     }
+}
+
+fn last_line_start(bytes: &[u8]) -> usize {
+    memrchr(b'\n', bytes).map_or(0, |at| at + 1)
 }
 
 pub(super) struct Scanner {
@@ -57,8 +86,9 @@ pub(super) struct Scanner {
     /// What stands between the time and the stream: ` POD CONTAINER `.
     origin: String,
     block: Vec<u8>,
-    /// The whole entries in the block that are not searched yet.
-    unread: Range<usize>,
+    candidates: vec::IntoIter<Range<usize>>,
+    /// The block's last entry, whose end is not read yet.
+    unfinished: Range<usize>,
 }
 
 impl Scanner {
@@ -68,20 +98,20 @@ impl Scanner {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => entries(opened?)?,
         };
-        let origin = format!(" {} {} ", file.origin.pod, file.origin.container);
         Ok(Some(Self {
             reader,
             filter: Arc::clone(filter),
-            origin,
+            origin: format!(" {} {} ", file.origin.pod, file.origin.container),
             block: Vec::new(),
-            unread: 0..0,
+            candidates: vec::IntoIter::default(),
+            unfinished: 0..0,
         }))
     }
 
     /// The next line of the result, with its line break.
     pub(super) fn next_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
-            while let Some(candidate) = self.next_candidate() {
+            for candidate in &mut self.candidates {
                 let line = in_cri_format(&self.block[candidate]);
                 let entry = ContainerLogEntry::parse(&line);
                 if let Some(entry) = entry.filter(|entry| self.filter.selects(entry)) {
@@ -96,35 +126,27 @@ impl Scanner {
         }
     }
 
-    /// The next entry in the block that may have the text.
-    fn next_candidate(&mut self) -> Option<Range<usize>> {
-        let (offset, unread) = (self.unread.start, &self.block[self.unread.clone()]);
-        let found = match &self.filter.finders {
-            Some((_, in_file)) => in_file.find(unread)?.start(),
-            None => 0,
-        };
-        let start = memrchr(b'\n', &unread[..found]).map_or(0, |at| at + 1);
-        let end = found + memchr(b'\n', &unread[found..])?;
-
-        self.unread.start = offset + end + 1;
-        Some(offset + start..offset + end)
-    }
-
     /// False at the end of the file.
     fn read_block(&mut self) -> io::Result<bool> {
-        self.block.drain(..self.unread.end);
         // A power failure can leave any number of zeros in a file.
-        if self.block.len() > MAX_LINE {
-            self.block.clear();
+        if self.unfinished.len() > MAX_LINE {
+            self.unfinished = 0..0;
         }
+        let kept = self.unfinished.len();
+        self.block.copy_within(self.unfinished.clone(), 0);
+        self.block.resize(BLOCK_BYTES.max(2 * kept), 0);
 
-        let before = self.block.len();
-        self.block.reserve(BLOCK_BYTES as usize);
-        match (&mut self.reader).take(BLOCK_BYTES).read_to_end(&mut self.block) {
-            // It can also cut off a compressed one.
-            Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error),
-            _ => self.unread = 0..memrchr(b'\n', &self.block).map_or(0, |at| at + 1),
-        }
-        Ok(self.block.len() > before)
+        let read = loop {
+            match self.reader.read(&mut self.block[kept..]) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                // A power failure can also cut off a compressed file.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => break 0,
+                result => break result?,
+            }
+        };
+
+        self.unfinished = last_line_start(&self.block[..kept + read])..kept + read;
+        self.candidates = self.filter.candidates(&self.block[..self.unfinished.start]).into_iter();
+        Ok(read > 0)
     }
 }

@@ -111,6 +111,22 @@ fn damage_in_a_file_hides_no_later_line() {
     assert_eq!(found(&archive, &[(origin("shop", "p"), log)], &query()), ["p one", "p two"]);
 }
 
+#[test]
+fn entries_are_found_across_blocks_in_each_format() {
+    let dir = tempfile::tempdir().unwrap();
+    let (archive, log) = (LogArchive::new(dir.path()), dir.path().join("0.log"));
+    let lengths = (0..600).chain([40_000, 100_000, 0]);
+    let all = Vec::from_iter(lengths.map(|length| (1, "x".repeat(length) + "\"End\"")));
+    let expected = Vec::from_iter(all.iter().map(|(_, text)| format!("p {text}")));
+    let query = LogQuery { grep: "\"eND".to_owned(), ignores_case: true, ..query() };
+
+    for format in 0..3 {
+        write(&log, format, &all);
+        let found = found(&archive, &[(origin("shop", "p"), log.clone())], &query);
+        assert!(found == expected, "format {format}: {} lines", found.len());
+    }
+}
+
 proptest! {
     #[test]
     fn a_search_finds_what_a_filter_of_all_lines_does(
