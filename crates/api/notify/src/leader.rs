@@ -187,6 +187,7 @@ impl<'m> Leader<'m> {
         let has_channels = !self.channels.is_empty();
         if !has_history && !has_channels {
             (self.observer, self.problems) = (None, Some(Vec::new()));
+            self.tracker.awaits_counters = false;
             return;
         }
 
@@ -195,9 +196,10 @@ impl<'m> Leader<'m> {
             (self.observer, self.problems) =
                 (Some((has_channels, self.source.observe(has_channels))), None);
         }
-        if let Some(problems) = self.observer.as_mut().and_then(|(_, observer)| observer.problems())
-        {
-            self.problems = Some(problems);
+        if let Some((_, observer)) = &mut self.observer {
+            // In this order, the problems are at least as new as the flag.
+            self.tracker.awaits_counters = observer.awaits_counters();
+            self.problems = observer.problems().or(self.problems.take());
         }
     }
 

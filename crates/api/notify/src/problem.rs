@@ -130,8 +130,12 @@ pub trait ProblemSource: Send + Sync + 'static {
     fn page_url(&self) -> BoxFuture<'_, Option<String>>;
 }
 
-/// Each method returns `None` until the diagnosis is complete, and while there is nothing new.
+/// `problems` and `changes` return `None` until the diagnosis is complete, and while there is
+/// nothing new.
 pub trait Observer: Send {
+    /// Whether the next problems may lack some that are [sampled](Problem::is_sampled).
+    fn awaits_counters(&self) -> bool;
+
     fn problems(&mut self) -> Option<Vec<Problem>>;
 
     /// Those of the last hour.

@@ -23,8 +23,6 @@ const HOLD_OF_SITE: i64 = 30;
 const CLEAR: i64 = 15;
 const CLEAR_MAX: i64 = 3_600;
 const REPEAT_WINDOW: i64 = 2 * 3_600;
-/// How long a new leader takes to read the nodes' counters.
-const WARM_UP: i64 = 120;
 /// What begins this soon after the loss of a node is put down to that loss. The window covers the
 /// default of `failover-grace-period`.
 const FALLOUT_WINDOW: i64 = 360;
@@ -75,9 +73,10 @@ impl Open {
 pub(crate) struct Tracker {
     pub incidents: Incidents,
     pub next_id: u64,
+    /// While the nodes' counters are not all read, the absence of a sampled problem says nothing.
+    pub awaits_counters: bool,
     open: BTreeMap<Key, Open>,
     pending: BTreeMap<Key, Pending>,
-    began: i64,
     changed: BTreeSet<u64>,
 }
 
@@ -88,7 +87,7 @@ impl Tracker {
         let open = incidents.values().filter(|it| it.is_open());
         let open = open.map(|incident| (key_of(&incident.problem), Open::new(incident.id, began)));
         let (open, pending, changed) = (open.collect(), BTreeMap::new(), BTreeSet::new());
-        Self { incidents, next_id, open, pending, began, changed }
+        Self { incidents, next_id, awaits_counters: true, open, pending, changed }
     }
 
     /// Takes all present problems. Returns the ids of the incidents that have changed.
@@ -183,7 +182,8 @@ impl Tracker {
     fn clear(&mut self, key: &Key, exists: bool, now: i64) {
         let Some(open) = self.open.get_mut(key) else { return };
         let Some(incident) = self.incidents.get(&open.id) else { return };
-        if incident.problem.is_sampled && (0..WARM_UP).contains(&(now - self.began)) {
+        if exists && incident.problem.is_sampled && self.awaits_counters {
+            open.gone_since = None;
             return;
         }
 

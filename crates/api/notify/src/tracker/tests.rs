@@ -241,7 +241,9 @@ fn a_new_leader_waits_for_the_counters() {
     assert_eq!(world.run(300, &[Problem { is_sampled: true, ..problem("shop/site") }]), ["+site"]);
 
     world.change_leader();
-    assert_eq!(world.run(WARM_UP, &[]), NOTHING);
+    assert_eq!(world.run(3_600, &[]), NOTHING);
+
+    world.tracker.awaits_counters = false;
     assert_eq!(world.run(CLEAR + 1, &[]), ["-site"]);
 }
 

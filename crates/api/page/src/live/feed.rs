@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::demand::{self, Demand};
-use super::host_errors::{self, HostErrors};
+use super::host_errors::{self, Counters};
 use super::index::{Index, STEP};
 use super::source::Source;
 use super::tables::Tables;
@@ -54,25 +54,25 @@ pub(super) async fn run(
 ) {
     source.synced().await;
     let (sender, warnings) = mpsc::channel(1_024);
-    let errors = watch::Sender::new(HostErrors::new());
+    let counters = watch::Sender::new(Counters::default());
     let read_counters = || async {
         // Nothing corrects them while they are not read.
-        let _cleared = ClearOnDrop(&errors);
-        host_errors::follow(&*source, &tables, &errors).await;
+        let _cleared = ClearOnDrop(&counters);
+        host_errors::follow(&*source, &tables, &counters).await;
     };
     let output = Output { tables: &tables, demand: &demand };
     tokio::join!(
-        keep_index(&source, warnings, &errors, output),
+        keep_index(&source, warnings, &counters, output),
         watch_warnings(&*source, sender),
         demand::during(demand.clone(), Demand::reads_counters, read_counters),
     );
 }
 
-struct ClearOnDrop<'e>(&'e watch::Sender<HostErrors>);
+struct ClearOnDrop<'e>(&'e watch::Sender<Counters>);
 
 impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.send_replace(HostErrors::new());
+        self.0.send_replace(Counters::default());
     }
 }
 
@@ -86,12 +86,12 @@ struct Output<'o> {
 async fn keep_index(
     source: &Arc<dyn Source>,
     mut warnings: mpsc::Receiver<Warning>,
-    errors: &watch::Sender<HostErrors>,
+    counters: &watch::Sender<Counters>,
     output: Output<'_>,
 ) {
     let mut index = Box::<Index>::default();
     loop {
-        index = follow(source, index, &mut warnings, errors, output).await;
+        index = follow(source, index, &mut warnings, counters, output).await;
         sleep(RETRY).await;
     }
 }
@@ -114,7 +114,7 @@ async fn follow(
     source: &Arc<dyn Source>,
     mut index: Box<Index>,
     warnings: &mut mpsc::Receiver<Warning>,
-    errors: &watch::Sender<HostErrors>,
+    counters: &watch::Sender<Counters>,
     output: Output<'_>,
 ) -> Box<Index> {
     let (mut changes, objects) = {
@@ -126,7 +126,7 @@ async fn follow(
         Inbox { changes: objects.into_iter().map(Arc::new).collect(), ..Inbox::default() };
     let mut is_first = true;
     loop {
-        index.note_host_errors(&errors.borrow());
+        index.note_counters(&counters.borrow());
         let round = round(Arc::clone(source), index, std::mem::take(&mut inbox), is_first, output);
         tokio::pin!(round);
         let mut has_missed = false;

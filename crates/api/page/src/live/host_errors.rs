@@ -1,7 +1,7 @@
 //! The hosts whose requests fail. Only the nodes count requests, so the hosts are checked one at a
 //! time, once for all tabs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pontoon_cache::Key;
@@ -21,12 +21,23 @@ const HOST_PAUSE: Duration = Duration::from_millis(500);
 const ROUND_PAUSE: Duration = Duration::from_secs(10);
 /// In larger clusters the pause after a host is this for each node: 20 requests a second.
 const NODE_PAUSE: Duration = Duration::from_millis(50);
+/// The least time until the counters are complete. The node with a host's traffic may just have
+/// died, and the others have yet to count errors.
+const WARM_UP: Duration = Duration::from_secs(120);
 /// Fewer errors are no problem, and neither are those that ended this long ago.
 const ERRORS_MIN: f32 = 3.0;
 const RECENT_SECONDS: i64 = 300;
 
 /// By Ingress and host.
 pub(super) type HostErrors = BTreeMap<(Key, String), Errors>;
+
+/// What the nodes' counters have shown so far.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Counters {
+    pub errors: HostErrors,
+    /// Whether each host has been read or given up on. Until then, `errors` may lack some.
+    pub is_complete: bool,
+}
 
 /// The latest requests of a host, while at least half of those of each step have failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,21 +64,23 @@ impl Errors {
     }
 }
 
-/// Keeps `errors` current. Never returns.
+/// Keeps `counters` current. Never returns.
 pub(super) async fn follow(
     source: &dyn Source,
     tables: &watch::Sender<Tables>,
-    errors: &watch::Sender<HostErrors>,
+    counters: &watch::Sender<Counters>,
 ) {
-    // When the nodes last told of each host.
-    let mut known_at = BTreeMap::new();
+    let began = Instant::now();
+    let (mut checked, mut unread_since) = (BTreeSet::<String>::new(), BTreeMap::new());
     loop {
         sleep(ROUND_PAUSE).await;
         let copy = tables.borrow().clone();
-        let hosts = ingresses_by_host(&copy);
+        let (hosts, mut is_complete) = (ingresses_by_host(&copy), copy.generation > 0);
         drop(copy);
-        errors.send_modify(|all| all.retain(|(_, host), _| hosts.contains_key(host)));
-        known_at.retain(|host, _| hosts.contains_key(host));
+        counters.send_modify(|all| all.errors.retain(|(_, host), _| hosts.contains_key(host)));
+        checked.retain(|host| hosts.contains_key(host));
+        unread_since.retain(|host, _| hosts.contains_key(host));
+
         let pause = host_pause(source.view().read().entries(NODES, None).count());
         for (host, mut ingresses) in hosts {
             // To name a host that another namespace has must not show its traffic.
@@ -77,23 +90,28 @@ pub(super) async fn follow(
             if !ingresses.is_empty() {
                 let history = source.usage().history(Subject::Host(host.clone())).await;
                 sleep(pause).await;
-                let is_recent = |at: &Instant| at.elapsed().as_secs() <= RECENT_SECONDS as u64;
-                match history {
-                    Ok(history) => {
-                        found = Errors::of(&history);
-                        known_at.insert(host.clone(), Instant::now());
-                    }
+                if let Ok(history) = history {
+                    found = Errors::of(&history);
+                    unread_since.remove(&host);
+                } else {
                     // A node that is slow must not make a problem vanish.
-                    Err(_) if known_at.get(&host).is_some_and(is_recent) => continue,
-                    Err(_) => {}
+                    let since = unread_since.entry(host.clone()).or_insert_with(Instant::now);
+                    if since.elapsed().as_secs() <= RECENT_SECONDS as u64 {
+                        is_complete &= checked.contains(&host);
+                        continue;
+                    }
                 }
             }
-            errors.send_modify(|all| {
-                all.retain(|(_, other), _| *other != host);
+
+            counters.send_modify(|all| {
+                all.errors.retain(|(_, other), _| *other != host);
                 let ids = ingresses.into_iter().map(|key| (key, host.clone()));
-                all.extend(ids.filter_map(|id| Some((id, found?))));
+                all.errors.extend(ids.filter_map(|id| Some((id, found?))));
             });
+            checked.insert(host);
         }
+
+        counters.send_modify(|all| all.is_complete |= is_complete && began.elapsed() >= WARM_UP);
     }
 }
 

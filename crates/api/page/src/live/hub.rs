@@ -55,7 +55,7 @@ pub(super) struct Seat {
 /// The leader's use of the index. Dropping it ends the use.
 pub(super) struct Observation {
     hub: Arc<Hub>,
-    reads_counters: bool,
+    pub reads_counters: bool,
     pub tables: watch::Receiver<Tables>,
 }
 

@@ -12,7 +12,7 @@ use pontoon_diagnosis::words::Labels;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS, SERVICES};
 
 use super::fields::{Fields, PodFields};
-use super::host_errors::HostErrors;
+use super::host_errors::{Counters, HostErrors};
 use super::lists::context::Context;
 use super::lists::{self, apps, changes};
 use super::losses::Losses;
@@ -84,7 +84,9 @@ impl Index {
         }
     }
 
-    pub(super) fn note_host_errors(&mut self, errors: &HostErrors) {
+    pub(super) fn note_counters(&mut self, counters: &Counters) {
+        let Counters { errors, is_complete } = counters;
+        self.tables.has_counters = *is_complete;
         if self.host_errors != *errors {
             let old = std::mem::replace(&mut self.host_errors, errors.clone());
             let ingresses = old.keys().chain(errors.keys()).map(|(key, _)| key.clone());

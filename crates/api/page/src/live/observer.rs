@@ -39,6 +39,10 @@ fn news(observation: &Observation, seen: &mut [u64; 4], lists: [List; 3]) -> Opt
 }
 
 impl Observer for RowObserver {
+    fn awaits_counters(&self) -> bool {
+        self.observation.reads_counters && !self.observation.tables.borrow().has_counters
+    }
+
     fn problems(&mut self) -> Option<Vec<Problem>> {
         news(&self.observation, &mut self.problems, [List::Problems, List::Changes, List::Stacks])
             .map(|it| problems(&it))

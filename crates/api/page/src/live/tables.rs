@@ -31,6 +31,8 @@ pub(super) struct Tables {
     pub loads: OrdMap<String, Load>,
     /// Grows whenever the index is built; 0 before that.
     pub generation: u64,
+    /// Whether the rows of hosts are from a complete reading of the nodes' counters.
+    pub has_counters: bool,
 }
 
 impl Tables {

@@ -13,7 +13,7 @@ use super::objects::{
     unschedulable, waiting, waiting_claim, warning, with, with_conditions, with_tls, without_image,
     without_room, workload,
 };
-use crate::live::host_errors::Errors;
+use crate::live::host_errors::{Counters, Errors};
 
 const NO_CPU: &str = "0/3 nodes are available: 3 Insufficient cpu.";
 
@@ -309,7 +309,7 @@ fn a_closed_route_is_the_cause_with_and_without_requests() {
         let key = Key::new(INGRESSES, Some("shop"), name);
         ((key, "cart.example".to_owned()), Errors { percent: 100, since: 0 })
     });
-    cluster.index.note_host_errors(&errors.into());
+    cluster.index.note_counters(&Counters { errors: errors.into(), is_complete: true });
     cluster.settle();
     let of_neighbour = "failing | 100% of the requests get a server error (5xx): on this host, the \
                         routes are closed: Back at noon";

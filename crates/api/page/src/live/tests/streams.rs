@@ -23,7 +23,7 @@ use super::objects::{
 };
 use super::{Cluster, everything};
 use crate::endpoint::{Action, Endpoint, PageUser};
-use crate::live::host_errors;
+use crate::live::host_errors::{self, Counters};
 use crate::live::hub::{LINGER, STREAMS_MAX, STREAMS_PER_USER_MAX};
 use crate::live::{CopyOfVolume, Live, Manager, Managers, Source};
 
@@ -80,8 +80,12 @@ impl UsageSource for Fixed {
         ready(vec![PodUsage { uid, containers, ..PodUsage::default() }]).boxed()
     }
 
-    /// All requests for `down.example` fail.
+    /// All requests for `down.example` fail, and no node answers for `unread.example`.
     fn history(&self, subject: Subject) -> BoxFuture<'_, Result<History, String>> {
+        if subject == Subject::Host("unread.example".to_owned()) {
+            return ready(Err("no answer".to_owned())).boxed();
+        }
+
         let errors = if subject == Subject::Host("down.example".to_owned()) { 1.0 } else { 0.0 };
         let series = [("requests", 1.0), ("errors", errors)];
         let series = series.map(|(name, rate)| (name.to_owned(), vec![Some(rate)])).into();
@@ -217,13 +221,35 @@ async fn failing_requests_are_a_problem_of_the_ingress_that_has_the_host() {
     ]);
     let source = Fixed(Arc::clone(&cluster.view));
     let tables = watch::Sender::new(cluster.index.tables.clone());
-    let errors = watch::Sender::new(BTreeMap::new());
-    let following = host_errors::follow(&source, &tables, &errors);
+    let counters = watch::Sender::new(Counters::default());
+    let following = host_errors::follow(&source, &tables, &counters);
     tokio::time::timeout(std::time::Duration::from_secs(60), following).await.unwrap_err();
-    let errors = errors.borrow().clone();
-    for (errors, expected) in [(errors, &["down | errors"][..]), (BTreeMap::new(), &[])] {
-        cluster.index.note_host_errors(&errors);
+    let counters = counters.borrow().clone();
+    for (counters, expected) in [(counters, &["down | errors"][..]), (Counters::default(), &[])] {
+        cluster.index.note_counters(&counters);
         cluster.settle();
         assert_eq!(cluster.show(json!({"list": "problems"}), &["name", "remark"]), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_awaits_the_counters_of_all_hosts() {
+    let many = Vec::from_iter((0..300).map(|number| format!("a{number}")));
+    // The other hosts, and a second of the simulated clock in which the observer still waits.
+    for (others, early) in [(Vec::new(), 100), (many, 150), (vec!["unread".to_owned()], 290)] {
+        let names = others.iter().map(String::as_str).chain(["down"]);
+        let hosts = names.map(|name| ingress(name, &format!("{name}.example"), "s"));
+        let cluster = Cluster::of(hosts.chain([service("s", "cart"), endpoints("s")]));
+        let live = live(&cluster, &CancellationToken::new());
+        assert!(!live.observe(false).awaits_counters());
+
+        let mut observer = live.observe(true);
+        for (seconds, awaits) in [(early, true), (60, false)] {
+            tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
+            assert_eq!(observer.awaits_counters(), awaits, "{} other hosts", others.len());
+        }
+
+        let sampled = observer.problems().unwrap().into_iter().filter(|it| it.is_sampled);
+        assert_eq!(Vec::from_iter(sampled.map(|it| it.subject.title)), ["down.example"]);
     }
 }
