@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::Stream;
+use k8s_openapi::api::core::v1::ContainerStatus;
 use pontoon_agent_state::pod_spec::find_container;
 use pontoon_container::{AttachStdin, AttachedStreams, ExecSession, ExecSpec};
 use pontoon_logs::{LogOptions, read_log};
@@ -139,11 +140,12 @@ impl Agent {
         let newest_log =
             kept.map_or_else(|| dirs.log(container, restarts), |directory| directory.log());
         let (pod, container) = (pod.to_owned(), container.to_owned());
-        let path = match restarts.checked_sub(1) {
-            Some(previous_run) if options.previous => dirs.log(&container, previous_run),
+        let path = match status_of(&snapshot, &container).and_then(previous_run) {
             None if options.previous => return Err(AccessError::NoPrevious { pod, container }),
             // During its restart a container has no log yet: use that of the previous run.
-            Some(previous_run) if !newest_log.exists() => dirs.log(&container, previous_run),
+            Some(run) if run < restarts && (options.previous || !newest_log.exists()) => {
+                dirs.log(&container, run)
+            }
             _ => newest_log,
         };
         if !path.exists() && running_id.is_none() {
@@ -238,15 +240,25 @@ fn running(
     })
 }
 
-/// Why a container that has not run yet is waiting, from its status.
-fn waiting_reason(snapshot: &PodSnapshot, container: &str) -> String {
+fn status_of<'s>(snapshot: &'s PodSnapshot, container: &str) -> Option<&'s ContainerStatus> {
     let status = &snapshot.status;
     let lists = [
         &status.init_container_statuses,
         &status.container_statuses,
         &status.ephemeral_container_statuses,
     ];
-    let found = lists.into_iter().flatten().flatten().find(|status| status.name == container);
+    lists.into_iter().flatten().flatten().find(|status| status.name == container)
+}
+
+/// The number of the run that `lastState` describes. During a back-off, that is the newest run.
+fn previous_run(status: &ContainerStatus) -> Option<u32> {
+    let id = status.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref()?;
+    id.rsplit_once('.')?.1.parse().ok()
+}
+
+/// Why a container that has not run yet is waiting, from its status.
+fn waiting_reason(snapshot: &PodSnapshot, container: &str) -> String {
+    let found = status_of(snapshot, container);
     let waiting = found.and_then(|status| status.state.as_ref()?.waiting.as_ref()?.reason.clone());
     waiting.unwrap_or_else(|| "ContainerCreating".to_owned())
 }

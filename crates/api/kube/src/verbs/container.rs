@@ -52,7 +52,8 @@ fn names<'p>(pod: &'p Value, pointer: &str) -> Vec<&'p str> {
 }
 
 /// Checks that the container has logs: it runs or has run before. With `previous` those of the run
-/// before its last restart are requested (`kubectl logs --previous`).
+/// before its last restart are requested (`kubectl logs --previous`). Only the node knows whether
+/// there is such a run, because the pod's status lags behind a restart.
 pub(super) fn check_has_logs(
     pod: &Value,
     name: &str,
@@ -66,20 +67,15 @@ pub(super) fn check_has_logs(
         ));
     };
     let state = |pointer: &str| status.pointer(pointer).filter(|state| state.is_object());
-    let has_terminated_before = state("/lastState/terminated").is_some();
+    let runs = ["/state/running", "/state/terminated", "/lastState/terminated"];
+    if runs.into_iter().any(|pointer| state(pointer).is_some()) {
+        return Ok(());
+    }
+
     if previous {
-        if has_terminated_before {
-            return Ok(());
-        }
         return refuse(&format!(
             "previous terminated container \"{container}\" in pod \"{name}\" not found"
         ));
-    }
-    if state("/state/running").is_some()
-        || state("/state/terminated").is_some()
-        || has_terminated_before
-    {
-        return Ok(());
     }
     let reason = status.pointer("/state/waiting/reason").and_then(Value::as_str);
     refuse(&match reason {
@@ -176,8 +172,10 @@ mod tests {
             "lastState": {"terminated": {"exitCode": 1}}});
         check(backing_off.clone(), CURRENT, HAS_LOGS);
         check(backing_off, PREVIOUS, HAS_LOGS);
+        // The node may have restarted the container since.
+        check(json!({"name": "c", "state": {"terminated": {}}}), PREVIOUS, HAS_LOGS);
         check(
-            json!({"name": "c", "state": {"running": {}}}),
+            json!({"name": "c", "state": {"waiting": {"reason": "ContainerCreating"}}}),
             PREVIOUS,
             Some("previous terminated container \"c\" in pod \"p\" not found"),
         );

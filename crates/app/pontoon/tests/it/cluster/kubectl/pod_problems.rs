@@ -23,7 +23,12 @@ const WAITING_REASON: &str = ".status.containerStatuses[0].state.waiting.reason"
 /// The program exits, is killed, or does not exist.
 pub(super) fn exits_are_reported(kubectl: &Kubectl) {
     let pods = [
-        pod("crash", "image: 'box:1', command: [sh, -c, 'echo run; exit 3']"),
+        // Each run prints another line, and repeats it in its termination message.
+        pod(
+            "crash",
+            "image: 'box:1', terminationMessagePolicy: FallbackToLogsOnError, \
+             command: [sh, -c, 'cat /proc/sys/kernel/random/uuid; exit 3']",
+        ),
         // `tail` needs unlimited memory for this endless line.
         pod(
             "memory",
@@ -34,8 +39,13 @@ pub(super) fn exits_are_reported(kubectl: &Kubectl) {
     kubectl.apply(&pods.concat());
     kubectl.wait_for_event("BackOff", "crash");
     kubectl.wait_for_field("pod crash", WAITING_REASON, "CrashLoopBackOff");
-    assert_eq!(kubectl.run("logs crash -p"), "run\n");
     let last_exit = ".status.containerStatuses[0].lastState.terminated";
+    wait_until("the previous log is that of the crash before the back-off", || {
+        let message = kubectl.field("pod crash", &format!("{last_exit}.message"));
+        let log = kubectl.run("logs crash -p");
+        let is_backing_off = kubectl.field("pod crash", WAITING_REASON) == "CrashLoopBackOff";
+        (is_backing_off && !log.is_empty() && log.trim() == message.trim()).then_some(())
+    });
     assert_eq!(kubectl.field("pod crash", &format!("{last_exit}.exitCode")), "3");
     kubectl.wait_for_field("pod memory", &format!("{last_exit}.reason"), "OOMKilled");
     assert_contains(&kubectl.wait_for_event("Failed", "noprogram"), "cannot run \"/nosuch\"");
