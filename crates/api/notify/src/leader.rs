@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::channel::StoredChannel;
 use crate::courier::Courier;
-use crate::incident::Incidents;
+use crate::incident::{Incidents, Outcome};
 use crate::outbox::Failure;
 use crate::problem::{Change, Observer, Problem, ProblemSource, Subject};
 use crate::records::{Records, Versioned};
@@ -187,7 +187,6 @@ impl<'m> Leader<'m> {
         let has_channels = !self.channels.is_empty();
         if !has_history && !has_channels {
             (self.observer, self.problems) = (None, Some(Vec::new()));
-            self.tracker.awaits_counters = false;
             return;
         }
 
@@ -197,8 +196,6 @@ impl<'m> Leader<'m> {
                 (Some((has_channels, self.source.observe(has_channels))), None);
         }
         if let Some((_, observer)) = &mut self.observer {
-            // In this order, the problems are at least as new as the flag.
-            self.tracker.awaits_counters = observer.awaits_counters();
             self.problems = observer.problems().or(self.problems.take());
         }
     }
@@ -212,8 +209,13 @@ impl<'m> Leader<'m> {
                 subject.resource().map(|resource| Key::new(resource, namespace, &subject.name));
             key.is_some_and(|key| self.manager.view.read().entry(&key).is_some())
         };
+        let outcome = |absent: &Problem| match &self.observer {
+            _ if !exists(&absent.subject) => Some(Outcome::Deleted),
+            Some((_, observer)) if observer.is_undecided(absent) => None,
+            _ => Some(Outcome::Resolved),
+        };
 
-        let changed = self.tracker.step(problems.iter().chain(&of_channels), exists, now);
+        let changed = self.tracker.step(problems.iter().chain(&of_channels), outcome, now);
         self.save(Vec::from_iter(changed)).await
     }
 

@@ -85,10 +85,6 @@ pub struct Problem {
     /// Whether it was found in the nodes' counters, which a new leader takes a while to read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_sampled: bool,
-    /// Whether only an attempt is under way, such as a deployment. That neither begins nor ends an
-    /// incident.
-    #[serde(skip)]
-    pub is_undecided: bool,
     #[serde(skip)]
     pub origin: Origin,
 }
@@ -133,8 +129,9 @@ pub trait ProblemSource: Send + Sync + 'static {
 /// `problems` and `changes` return `None` until the diagnosis is complete, and while there is
 /// nothing new.
 pub trait Observer: Send {
-    /// Whether the next problems may lack some that are [sampled](Problem::is_sampled).
-    fn awaits_counters(&self) -> bool;
+    /// Whether it is too early to call an absent problem resolved: a deployment is under way, new
+    /// pods are starting, or the nodes' counters are not all read.
+    fn is_undecided(&self, problem: &Problem) -> bool;
 
     fn problems(&mut self) -> Option<Vec<Problem>>;
 

@@ -73,8 +73,6 @@ impl Open {
 pub(crate) struct Tracker {
     pub incidents: Incidents,
     pub next_id: u64,
-    /// While the nodes' counters are not all read, the absence of a sampled problem says nothing.
-    pub awaits_counters: bool,
     open: BTreeMap<Key, Open>,
     pending: BTreeMap<Key, Pending>,
     changed: BTreeSet<u64>,
@@ -87,28 +85,29 @@ impl Tracker {
         let open = incidents.values().filter(|it| it.is_open());
         let open = open.map(|incident| (key_of(&incident.problem), Open::new(incident.id, began)));
         let (open, pending, changed) = (open.collect(), BTreeMap::new(), BTreeSet::new());
-        Self { incidents, next_id, awaits_counters: true, open, pending, changed }
+        Self { incidents, next_id, open, pending, changed }
     }
 
-    /// Takes all present problems. Returns the ids of the incidents that have changed.
+    /// Takes all present problems. `outcome` says how an absent one has ended, or `None` if that is
+    /// undecided. Returns the ids of the incidents that have changed.
     pub(crate) fn step<'p>(
         &mut self,
         problems: impl Iterator<Item = &'p Problem>,
-        exists: impl Fn(&Subject) -> bool,
+        outcome: impl Fn(&Problem) -> Option<Outcome>,
         now: Timestamp,
     ) -> BTreeSet<u64> {
         let present = BTreeMap::from_iter(problems.map(|problem| (key_of(problem), problem)));
         for key in Vec::from_iter(self.open.keys().cloned()) {
             match present.get(&key) {
                 Some(problem) => self.follow(&key, problem, now),
-                None => self.clear(&key, exists(&key.0), now.as_second()),
+                None => self.clear(&key, &outcome, now.as_second()),
             }
         }
 
         let second = now.as_second();
         self.pending.retain(|_, pending| (0..=CLEAR).contains(&(second - pending.last)));
-        let decided = present.iter().filter(|(_, problem)| !problem.is_undecided);
-        let mut new = Vec::from_iter(decided.filter(|(key, _)| !self.open.contains_key(key)));
+        let mut new =
+            Vec::from_iter(present.iter().filter(|(key, _)| !self.open.contains_key(key)));
         for (key, problem) in &new {
             let seen = || Pending { first: second, last: second, worst: (**problem).clone() };
             let pending = self.pending.entry((*key).clone()).or_insert_with(seen);
@@ -138,9 +137,6 @@ impl Tracker {
         let (second, known) = (now.as_second(), &incident.problem);
         let age = second - incident.opened.as_second();
         open.gone_since = None;
-        if problem.is_undecided {
-            return;
-        }
 
         let is_worse = problem.severity > known.severity;
         open.worse_since = is_worse.then(|| open.worse_since.unwrap_or(second));
@@ -179,18 +175,18 @@ impl Tracker {
     }
 
     /// Ends the incident of a problem that has been gone for long enough.
-    fn clear(&mut self, key: &Key, exists: bool, now: i64) {
+    fn clear(&mut self, key: &Key, outcome: impl Fn(&Problem) -> Option<Outcome>, now: i64) {
         let Some(open) = self.open.get_mut(key) else { return };
         let Some(incident) = self.incidents.get(&open.id) else { return };
-        if exists && incident.problem.is_sampled && self.awaits_counters {
+        let Some(outcome) = outcome(&incident.problem) else {
             open.gone_since = None;
             return;
-        }
+        };
 
         let since = *open.gone_since.insert(open.gone_since.unwrap_or(now).min(now));
-        let repeats = if exists { incident.repeats } else { 0 };
+        let repeats = if outcome == Outcome::Resolved { incident.repeats } else { 0 };
         if now - since >= CLEAR.saturating_mul(4_i64.saturating_pow(repeats)).min(CLEAR_MAX) {
-            self.end(key, if exists { Outcome::Resolved } else { Outcome::Deleted }, since);
+            self.end(key, outcome, since);
         }
     }
 

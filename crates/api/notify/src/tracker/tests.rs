@@ -30,6 +30,8 @@ struct World {
     silences: Vec<Silence>,
     is_channel_up: bool,
     pairs_ids: bool,
+    /// Of the problems that are absent.
+    outcome: Option<Outcome>,
     now: i64,
 }
 
@@ -43,6 +45,7 @@ impl World {
             silences: Vec::new(),
             is_channel_up: true,
             pairs_ids: false,
+            outcome: Some(Outcome::Resolved),
             now: 0,
         }
     }
@@ -52,7 +55,7 @@ impl World {
         let mut messages = Vec::new();
         for _ in 0..seconds {
             self.now += 1;
-            self.tracker.step(problems.iter(), |_| true, at(self.now));
+            self.tracker.step(problems.iter(), |_| self.outcome, at(self.now));
 
             let audience =
                 Audience { namespace: self.namespace, secret: "", pairs_ids: self.pairs_ids };
@@ -94,11 +97,14 @@ fn a_problem_is_one_message_and_a_blip_is_none() {
 #[test]
 fn an_attempt_is_neither_a_problem_nor_its_end() {
     let (mut world, failed) = (World::new(None), [problem("shop/web")]);
-    let attempt = [Problem { is_undecided: true, ..failed[0].clone() }];
+    world.outcome = None;
+    assert_eq!([world.run(60, &[]), world.run(60, &failed)].concat(), ["+web"]);
 
-    assert_eq!([world.run(60, &attempt), world.run(60, &failed)].concat(), ["+web"]);
-    assert_eq!([world.run(600, &attempt), world.run(60, &failed)].concat(), NOTHING);
-    assert_eq!(world.run(60, &[]), ["-web"]);
+    world.change_leader();
+    assert_eq!([world.run(600, &[]), world.run(60, &failed)].concat(), NOTHING);
+
+    world.outcome = Some(Outcome::Resolved);
+    assert_eq!(world.run(CLEAR + 1, &[]), ["-web"]);
 }
 
 #[test]
@@ -233,18 +239,6 @@ fn a_channel_that_was_down_ends_with_the_present_state() {
 
     world.is_channel_up = true;
     assert_eq!(world.run(60, &all[..1]), ["-db,web", "+web"]);
-}
-
-#[test]
-fn a_new_leader_waits_for_the_counters() {
-    let mut world = World::new(None);
-    assert_eq!(world.run(300, &[Problem { is_sampled: true, ..problem("shop/site") }]), ["+site"]);
-
-    world.change_leader();
-    assert_eq!(world.run(3_600, &[]), NOTHING);
-
-    world.tracker.awaits_counters = false;
-    assert_eq!(world.run(CLEAR + 1, &[]), ["-site"]);
 }
 
 proptest! {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use pontoon_diagnosis::cause::{HostCause, Topic};
+use pontoon_cache::Key;
+use pontoon_diagnosis::cause::{AppCause, HostCause, Topic};
 use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
 use pontoon_model::resource::{JOBS, PODS};
 use pontoon_notify::problem::{Change, Observer, Origin, Problem, Severity, Subject};
@@ -20,36 +21,43 @@ const CHANGES_MAX: usize = 3;
 pub(super) struct RowObserver {
     observation: Observation,
     /// The generation and the versions of the lists that were returned last.
-    problems: [u64; 4],
-    changes: [u64; 4],
+    problems: [u64; 3],
+    changes: [u64; 3],
 }
 
 impl RowObserver {
     pub(super) fn new(observation: Observation) -> Self {
-        Self { observation, problems: [0; 4], changes: [0; 4] }
+        Self { observation, problems: [0; 3], changes: [0; 3] }
     }
 }
 
 /// The tables, if they are built and one of the lists has changed.
-fn news(observation: &Observation, seen: &mut [u64; 4], lists: [List; 3]) -> Option<Tables> {
+fn news(observation: &Observation, seen: &mut [u64; 3], lists: [List; 2]) -> Option<Tables> {
     let tables = observation.tables.borrow();
-    let [first, second, third] = lists.map(|list| tables.version(list));
-    let versions = [tables.generation, first, second, third];
+    let [first, second] = lists.map(|list| tables.version(list));
+    let versions = [tables.generation, first, second];
     (tables.generation > 0 && std::mem::replace(seen, versions) != versions).then(|| tables.clone())
 }
 
 impl Observer for RowObserver {
-    fn awaits_counters(&self) -> bool {
-        self.observation.reads_counters && !self.observation.tables.borrow().has_counters
+    fn is_undecided(&self, problem: &Problem) -> bool {
+        let tables = self.observation.tables.borrow();
+        match problem.is_sampled {
+            true => self.observation.reads_counters && !tables.has_counters,
+            false => is_starting(&tables, problem),
+        }
     }
 
     fn problems(&mut self) -> Option<Vec<Problem>> {
-        news(&self.observation, &mut self.problems, [List::Problems, List::Changes, List::Stacks])
-            .map(|it| problems(&it))
+        let tables = news(&self.observation, &mut self.problems, [List::Problems, List::Changes])?;
+        let mut all = problems(&tables);
+        // An open tab also has the counters read, but its errors would end with that tab.
+        all.retain(|problem| self.observation.reads_counters || !problem.is_sampled);
+        Some(all)
     }
 
     fn changes(&mut self) -> Option<Vec<Change>> {
-        let tables = news(&self.observation, &mut self.changes, [List::Changes; 3])?;
+        let tables = news(&self.observation, &mut self.changes, [List::Changes; 2])?;
         // Single pods and jobs come and go all the time, and a move belongs to its node's loss.
         let lasting = tables
             .rows(List::Changes, "")
@@ -99,12 +107,24 @@ pub(super) fn problems(tables: &Tables) -> Vec<Problem> {
             row.findings.iter().filter(|it| it.is_problem && topics.insert(it.cause.topic()));
         all.extend(firsts.map(|finding| problem(tables, row, finding)));
     }
-
-    let is_busy = |row: &Row| matches!(&row.fields, Fields::Stack(stack) if stack.is_busy);
-    let busy = tables.rows(List::Stacks, "").filter(|row| is_busy(row) && !row.is_problem());
-    let attempt = Problem { topic: Topic::Deployment, is_undecided: true, ..Problem::default() };
-    all.extend(busy.map(|row| Problem { subject: subject(row), ..attempt.clone() }));
     all
+}
+
+/// Whether the subject of a problem makes a new attempt, which has neither failed nor succeeded.
+fn is_starting(tables: &Tables, Problem { subject, topic, .. }: &Problem) -> bool {
+    let Some(resource) = subject.resource() else { return false };
+    let id = id_of(&Key::new(resource, Some(&subject.namespace), &subject.name));
+
+    let is_short = |finding: &Finding| matches!(finding.cause, Cause::App(AppCause::Short { .. }));
+    match topic {
+        Topic::Health => {
+            tables.row(List::Apps, &id).is_some_and(|row| row.findings.iter().any(is_short))
+        }
+        Topic::Deployment => tables
+            .row(List::Stacks, &id)
+            .is_some_and(|row| matches!(&row.fields, Fields::Stack(stack) if stack.is_busy)),
+        _ => false,
+    }
 }
 
 fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
@@ -151,7 +171,6 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
         since,
         changes,
         is_sampled,
-        is_undecided: false,
         origin,
     }
 }

@@ -9,17 +9,19 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
+use pontoon_diagnosis::cause::Topic;
 use pontoon_http::Body;
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::{History, PodUsage, Subject, Usage, UsageSource};
 use pontoon_model::status::Status;
+use pontoon_notify::problem::{self, Problem};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::objects::{
-    NOW, bound_claim, created, endpoints, ingress, node, object, pod, service, unready, warning,
-    without_image,
+    NOW, bound_claim, cart, created, endpoints, ingress, node, object, pod, service, unready,
+    warning, without_image,
 };
 use super::{Cluster, everything};
 use crate::endpoint::{Action, Endpoint, PageUser};
@@ -241,15 +243,33 @@ async fn an_observer_awaits_the_counters_of_all_hosts() {
         let hosts = names.map(|name| ingress(name, &format!("{name}.example"), "s"));
         let cluster = Cluster::of(hosts.chain([service("s", "cart"), endpoints("s")]));
         let live = live(&cluster, &CancellationToken::new());
-        assert!(!live.observe(false).awaits_counters());
+        let (mut of_history, mut observer) = (live.observe(false), live.observe(true));
+        let absent = Problem { is_sampled: true, ..Problem::default() };
+        assert!(!of_history.is_undecided(&absent));
 
-        let mut observer = live.observe(true);
         for (seconds, awaits) in [(early, true), (60, false)] {
             tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
-            assert_eq!(observer.awaits_counters(), awaits, "{} other hosts", others.len());
+            assert_eq!(observer.is_undecided(&absent), awaits, "{} other hosts", others.len());
         }
 
         let sampled = observer.problems().unwrap().into_iter().filter(|it| it.is_sampled);
         assert_eq!(Vec::from_iter(sampled.map(|it| it.subject.title)), ["down.example"]);
+        assert!(of_history.problems().unwrap().iter().all(|it| !it.is_sampled));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_app_has_not_recovered_until_its_pods_are_ready() {
+    let [kind, namespace, name, title] = ["Deployment", "shop", "cart", "cart"].map(str::to_owned);
+    let subject = problem::Subject { kind, namespace, name, title };
+    let absent = Problem { subject, topic: Topic::Health, ..Problem::default() };
+
+    for (app, is_undecided) in [(cart(0, 1, []), true), (cart(1, 1, [pod("p")]), false)] {
+        let live = live(&Cluster::of(app), &CancellationToken::new());
+        let mut observer = live.observe(false);
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+
+        assert!(observer.problems().unwrap().iter().all(|it| it.subject != absent.subject));
+        assert_eq!(observer.is_undecided(&absent), is_undecided);
     }
 }
