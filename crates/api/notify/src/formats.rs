@@ -139,7 +139,7 @@ fn ntfy(topic: &str, message: &Message) -> Value {
 fn alerts(message: &Message, now: Timestamp) -> Value {
     let alert = |entry: &Entry| {
         let (incident, subject) = (&entry.incident, &entry.incident.problem.subject);
-        let is_failing = incident.problem.severity == Severity::Failing;
+        let is_failing = incident.problem.severity == Severity::Failing && !incident.is_escalated;
         // Labels identify an alert, so none of them ever changes.
         let mut alert = json!({
             "labels": {

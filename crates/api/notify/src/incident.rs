@@ -28,6 +28,9 @@ pub struct Incident {
     pub parent: Option<u64>,
     /// How often the problem had ended shortly before.
     pub repeats: u32,
+    /// Whether it was opened as a warning, and has become a failure.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_escalated: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -144,7 +144,9 @@ impl Tracker {
         let hold = || if self.pending.keys().any(is_node_loss) { HOLD_OF_SITE } else { HOLD };
         if let Some(first) = open.worse_since.filter(|first| second - first >= hold()) {
             if age < CRASH_WINDOW && known.pod.is_some() && problem.pod.is_some() {
-                return self.edit(incident.id, |it| it.problem.severity = problem.severity);
+                return self.edit(incident.id, |it| {
+                    (it.problem.severity, it.is_escalated) = (problem.severity, true);
+                });
             }
             self.end(key, Outcome::Worsened, first);
             return self.open(key, Pending { first, last: second, worst: problem.clone() }, now);

@@ -54,8 +54,10 @@ fn markup_stays_text() {
 
 #[test]
 fn an_alert_keeps_its_labels_until_it_ends() {
-    let (open, channel) = (incident(1, "shop/cart", "Why"), "type=alertmanager url=http://a.test");
-    let mut ended = incident(1, "shop/cart", "Another cause");
+    let channel = "type=alertmanager url=http://a.test";
+    let [mut open, mut ended] = ["Why", "Another cause"].map(|why| incident(1, "shop/cart", why));
+    open.problem.severity = Severity::Warning;
+    (ended.problem.severity, ended.is_escalated) = (Severity::Failing, true);
     ended.ended = Some(at(8));
 
     let [open, ended] = [open, ended].map(|it| sent(channel, &message(&[it], 1, None)).1[0].take());

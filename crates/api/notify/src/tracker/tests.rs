@@ -173,6 +173,7 @@ fn a_crash_that_becomes_a_loop_is_one_message() {
         (World::new(None), Problem { pod: Some("p".into()), ..problem("a/web") });
     assert_eq!(world.run(30, &[warning_of(&crash)]), ["+web"]);
     assert_eq!(world.run(2 * CRASH_WINDOW, &[crash]), NOTHING);
+    assert!(world.tracker.incidents[&1].is_escalated);
     assert_eq!(world.run(60, &[]), ["-web"]);
 }
 
