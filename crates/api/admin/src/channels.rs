@@ -33,6 +33,7 @@ const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 const VIEW_PAUSE: Duration = Duration::from_millis(10);
 /// How many test messages are under way at once.
 static TESTS: Semaphore = Semaphore::const_new(8);
+const TESTS_PER_USER: usize = 2;
 
 /// Handles a request. `path` has the segments after `channels`, and `node` is this manager.
 pub(crate) async fn serve(
@@ -170,7 +171,8 @@ impl OneChannel<'_> {
     }
 
     async fn test(&self, channel: &Channel, consequence: &str) -> Result<(), RpcError> {
-        let (manager, _turn) = (self.caller.manager, TESTS.acquire().await);
+        let _turn = self.caller.take_turn("test messages", TESTS_PER_USER)?;
+        let (manager, _permit) = (self.caller.manager, TESTS.acquire().await);
         let page = page_url(&manager.store, self.node).await;
         let sent = pontoon_notify::send_test(&manager.view, channel, page).await;
         sent.map_err(|why| {

@@ -2,14 +2,16 @@
 //! One in `kube-system` is the cluster's, and any other is its namespace's.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Uri};
 use k8s_openapi::api::core::v1::Secret;
 use lettre::message::Mailbox;
-use pontoon_cache::Cache;
+use pontoon_cache::{Cache, CachedObject};
 use pontoon_dial::tls::Trust;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::object::Meta;
 use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::seconds;
 use serde::{Deserialize, Serialize};
@@ -226,15 +228,32 @@ impl StoredChannel {
     /// All channels, by their namespaces and names. Those beyond the limit are invalid.
     #[must_use]
     pub fn all(cache: &Cache) -> Vec<Self> {
+        Self::read_all(&Self::secrets(cache))
+    }
+
+    /// The Secrets of all channels, by their namespaces and names.
+    pub(crate) fn secrets(cache: &Cache) -> Vec<Arc<CachedObject>> {
         let own =
             cache.entries(SECRETS, None).filter(|(key, _)| key.name.starts_with(SECRET_PREFIX));
-        let mut all = Vec::from_iter(own.filter_map(|(_, it)| Self::of(it.object.typed().ok()?)));
-        for of_namespace in all.chunk_by_mut(|a, b| a.namespace == b.namespace) {
-            for extra in of_namespace.iter_mut().skip(CHANNELS_MAX) {
-                extra.channel = Err(format!("a namespace has at most {CHANNELS_MAX} channels"));
-            }
-        }
-        all
+        own.map(|(_, secret)| Arc::clone(secret)).collect()
+    }
+
+    pub(crate) fn read_all(secrets: &[Arc<CachedObject>]) -> Vec<Self> {
+        let read = |(place, secret): (usize, &Arc<CachedObject>)| match place < CHANNELS_MAX {
+            true => Self::of(secret.object.typed().ok()?),
+            false => Self::beyond_limit(secret.meta()),
+        };
+        let by_namespace = secrets.chunk_by(|a, b| a.meta().namespace == b.meta().namespace);
+        by_namespace.flat_map(|own| own.iter().enumerate()).filter_map(read).collect()
+    }
+
+    fn beyond_limit(meta: &Meta) -> Option<Self> {
+        Some(Self {
+            namespace: meta.namespace.clone()?,
+            name: meta.name.strip_prefix(SECRET_PREFIX)?.to_owned(),
+            uid: meta.uid.clone(),
+            channel: Err(format!("a namespace has at most {CHANNELS_MAX} channels")),
+        })
     }
 
     #[must_use]
@@ -245,6 +264,10 @@ impl StoredChannel {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use pontoon_cache::Key;
+    use pontoon_model::object::Object;
+    use serde_json::json;
+
     use super::*;
 
     /// A channel of the cluster, from words such as `type=slack`.
@@ -275,6 +298,27 @@ pub(crate) mod tests {
             let error = parse(words).err().unwrap();
             assert!(error.starts_with(why) && !error.contains("SECRET"), "{words}: {error}");
         }
+    }
+
+    #[test]
+    fn each_namespace_has_its_own_limit() {
+        let secret = |namespace: &str, number: usize| {
+            let name = format!("{SECRET_PREFIX}{number:02}");
+            let metadata = json!({"namespace": namespace, "name": name, "uid": name});
+            let value = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata});
+            let object = Object::from_value(SECRETS, value, 1).unwrap();
+            let key = Key::new(SECRETS, Some(namespace), &name);
+            Arc::new(CachedObject::read(&key, object).unwrap())
+        };
+        let secrets = (0..=CHANNELS_MAX).map(|number| secret("bank", number));
+        let secrets = Vec::from_iter(secrets.chain([secret("shop", 0)]));
+
+        let all = StoredChannel::read_all(&secrets);
+
+        let is_extra =
+            |it: &&StoredChannel| it.channel.as_ref().is_err_and(|why| why.contains("at most"));
+        let extra = all.iter().filter(is_extra).map(|it| format!("{}/{}", it.namespace, it.name));
+        assert_eq!((all.len(), Vec::from_iter(extra)), (12, vec!["bank/10".to_owned()]));
     }
 
     #[test]

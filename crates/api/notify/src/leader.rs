@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_backoff::{Backoff, Schedule};
-use pontoon_cache::Key;
+use pontoon_cache::{CachedObject, Key};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::cause::Topic;
 use pontoon_diagnosis::words::cut;
@@ -95,6 +95,8 @@ struct Leader<'m> {
     tracker: Tracker,
     /// What is stored. Couriers send nothing else.
     published: watch::Sender<Arc<Incidents>>,
+    /// What `channels` was read from.
+    secrets: Vec<Arc<CachedObject>>,
     /// By the uids of their Secrets.
     channels: BTreeMap<String, Running>,
     /// With whether it reads the nodes' counters.
@@ -124,6 +126,7 @@ impl<'m> Leader<'m> {
             published: watch::Sender::new(Arc::new(incidents.clone())),
             tracker: Tracker::new(incidents, head.value.max(1), now),
             saved: saved.iter().map(|change| (identity(change), change.at)).collect(),
+            secrets: Vec::new(),
             channels: BTreeMap::new(),
             observer: None,
             problems: None,
@@ -156,7 +159,13 @@ impl<'m> Leader<'m> {
     }
 
     fn follow_channels(&mut self) {
-        let all = StoredChannel::all(&self.manager.view.read());
+        let secrets = StoredChannel::secrets(&self.manager.view.read());
+        if secrets.iter().map(Arc::as_ptr).eq(self.secrets.iter().map(Arc::as_ptr)) {
+            return;
+        }
+        self.secrets = secrets;
+
+        let all = StoredChannel::read_all(&self.secrets);
         let mut before = std::mem::take(&mut self.channels);
         for stored in all {
             let same = before.remove(&stored.uid).filter(|running| running.stored == stored);

@@ -46,8 +46,12 @@ fn key_of(problem: &Problem) -> Key {
     (problem.subject.clone(), problem.topic)
 }
 
-fn is_node_loss((subject, topic): &Key) -> bool {
-    subject.is_node() && *topic == Topic::Health
+/// The entries about the loss of a node.
+fn node_losses<V>(all: &BTreeMap<Key, V>) -> impl Iterator<Item = &V> {
+    // Nodes have no namespace, so no key of their kind comes before this one.
+    let first = Subject { kind: NODES.kind.to_owned(), ..Subject::default() };
+    let nodes = all.range((first, Topic::Health)..).take_while(|(key, _)| key.0.is_node());
+    nodes.filter(|(key, _)| key.1 == Topic::Health).map(|(_, value)| value)
 }
 
 /// A problem that has no incident yet.
@@ -119,8 +123,23 @@ impl Tracker {
 
         // Parents come before their children.
         new.sort_by_key(|(key, it)| (!key.0.is_node(), matches!(it.origin, Origin::Apps(_))));
-        new.into_iter().for_each(|(key, _)| self.open_if_due(key, now));
+        self.open_within_limits(new.into_iter().map(|(key, _)| key), now);
         std::mem::take(&mut self.changed)
+    }
+
+    fn open_within_limits<'k>(&mut self, keys: impl Iterator<Item = &'k Key>, now: Timestamp) {
+        let mut by_namespace = BTreeMap::<String, usize>::new();
+        for (subject, _) in self.open.keys() {
+            *by_namespace.entry(subject.namespace.clone()).or_default() += 1;
+        }
+
+        for key in keys {
+            let own = by_namespace.entry(key.0.namespace.clone()).or_default();
+            if self.has_room(&key.0, *own) {
+                self.open_if_due(key, now);
+                *own += usize::from(self.open.contains_key(key));
+            }
+        }
     }
 
     fn edit(&mut self, id: u64, change: impl FnOnce(&mut Incident)) {
@@ -141,7 +160,7 @@ impl Tracker {
         let is_worse = problem.severity > known.severity;
         open.worse_since = is_worse.then(|| open.worse_since.unwrap_or(second));
         // A node that is about to get its incident may explain the failure.
-        let hold = || if self.pending.keys().any(is_node_loss) { HOLD_OF_SITE } else { HOLD };
+        let hold = || node_losses(&self.pending).next().map_or(HOLD, |_| HOLD_OF_SITE);
         if let Some(first) = open.worse_since.filter(|first| second - first >= hold()) {
             if age < CRASH_WINDOW && known.pod.is_some() && problem.pod.is_some() {
                 return self.edit(incident.id, |it| {
@@ -212,15 +231,11 @@ impl Tracker {
         // A node that is about to get its incident may explain this one.
         let is_young =
             |other: &Pending| other.last == pending.last && other.last - other.first < HOLD;
-        let awaits_node = !key.0.is_node()
-            && !joins_node
-            && self.pending.iter().any(|(key, other)| is_node_loss(key) && is_young(other));
+        let awaits_node =
+            !key.0.is_node() && !joins_node && node_losses(&self.pending).any(is_young);
         let waits = (is_lone_site || awaits_node) && now.as_second() - pending.first < HOLD_OF_SITE;
 
-        if !waits
-            && self.has_room(&key.0)
-            && let Some(pending) = self.pending.remove(key)
-        {
+        if !waits && let Some(pending) = self.pending.remove(key) {
             self.open(key, pending, now);
         }
     }
@@ -245,19 +260,15 @@ impl Tracker {
         self.next_id += 1;
     }
 
-    fn has_room(&self, subject: &Subject) -> bool {
-        let own = self.open.keys().filter(|(other, _)| other.namespace == subject.namespace);
+    /// `own` is the number of open incidents in the subject's namespace.
+    fn has_room(&self, subject: &Subject, own: usize) -> bool {
         let share = if [JOBS.kind, PODS.kind].contains(&subject.kind.as_str()) { 2 } else { 1 };
         let fits_all = self.open.len() < OPEN_MAX / share || subject.namespace == NAMESPACE_SYSTEM;
-        subject.is_node() || (fits_all && own.count() < NAMESPACE_OPEN_MAX / share)
+        subject.is_node() || (fits_all && own < NAMESPACE_OPEN_MAX / share)
     }
 
     fn lost_nodes(&self) -> impl Iterator<Item = &Incident> {
-        // Nodes have no namespace, so no key of their kind comes before this one.
-        let first = Subject { kind: NODES.kind.to_owned(), ..Subject::default() };
-        let nodes = self.open.range((first, Topic::Health)..).take_while(|it| it.0.0.is_node());
-        let lost = nodes.filter(|(key, _)| is_node_loss(key));
-        lost.filter_map(|(_, open)| self.incidents.get(&open.id).map(|it| &**it))
+        node_losses(&self.open).filter_map(|open| self.incidents.get(&open.id).map(|it| &**it))
     }
 
     /// The open incident that a problem's cause names. A warning explains no failure of a site.

@@ -213,6 +213,7 @@ fn failed_jobs_leave_room_for_other_problems() {
     };
     let (mut world, mut all) = (World::new(None), Vec::from_iter((0..NAMESPACE_OPEN_MAX).map(job)));
     world.run(10, &all);
+    assert_eq!(world.tracker.incidents.len(), NAMESPACE_OPEN_MAX / 2);
 
     all.push(problem("shop/web"));
     assert_eq!(world.run(10, &all), ["+web"]);
