@@ -28,6 +28,11 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 const DISK_SHARE: u64 = 10;
 const LOW_DISK_SHARE: u64 = 100;
 
+/// A part of a disk. A size that could not be read is 0, and must not empty the archive.
+fn share(disk_bytes: u64, parts: u64) -> u64 {
+    if disk_bytes == 0 { u64::MAX } else { disk_bytes / parts }
+}
+
 /// The newest file of each run that a pod's directory has. Blocking.
 fn runs_of(config: &AgentConfig, pod: &Pod) -> Vec<(LogOrigin, PathBuf)> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
@@ -114,7 +119,7 @@ impl Agent {
     fn log_limits(&self, assignments: &Assignments) -> Option<ArchiveLimits> {
         let budget = u64::try_from(LOG_BUDGET.value(assignments.settings())).unwrap_or(0);
         let age = SignedDuration::from_secs(LOG_RETENTION.value(assignments.settings()));
-        let bytes = || budget.min(self.facts().disk_bytes / DISK_SHARE);
+        let bytes = || budget.min(share(self.facts().disk_bytes, DISK_SHARE));
         assignments.complete.then(|| ArchiveLimits { bytes: bytes(), age })
     }
 
@@ -139,7 +144,7 @@ impl Agent {
     /// and may explain what has filled the disk.
     pub(crate) async fn shrink_old_logs(&self) {
         let (archive, bytes) =
-            (self.log_archive().clone(), self.facts().disk_bytes / LOW_DISK_SHARE);
+            (self.log_archive().clone(), share(self.facts().disk_bytes, LOW_DISK_SHARE));
         let trim = move || {
             archive.trim(ArchiveLimits { bytes, age: SignedDuration::MAX }, Timestamp::now())
         };
