@@ -37,7 +37,7 @@ const REFRESH: Duration = Duration::from_secs(60);
 /// How many problems of a message get their logs, how many lines, and how long that may take.
 const LOGS_MAX: usize = 3;
 const LOG_LINES: usize = 10;
-const LOG_TIMEOUT: Duration = Duration::from_secs(3);
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Courier {
     pub manager: ManagerContext,
