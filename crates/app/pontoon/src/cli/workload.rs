@@ -121,8 +121,8 @@ pub(crate) struct NamespaceOptions {
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("search").multiple(true).conflicts_with_all(["follow", "previous"]))]
 pub(crate) struct Logs {
-    /// A pod, or an application or service for all its pods; also as KIND/NAME. A search also
-    /// takes a stack, and NAMESPACE/NAME
+    /// A pod, or an application, service or stack for all its pods; also as KIND/NAME. A search
+    /// also takes NAMESPACE/NAME
     #[arg(value_name = "NAME")]
     pub pod: String,
     /// Namespace
