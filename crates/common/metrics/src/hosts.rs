@@ -141,7 +141,8 @@ impl HostSum {
         let series = values.map(|(name, value)| {
             (name.to_owned(), self.steps.iter().map(|step| value(step.as_ref()?)).collect())
         });
-        History { start: self.first * STEP, step: STEP as u32, series: series.into() }
+        let series = series.into();
+        History { start: self.first * STEP, step: STEP as u32, series, is_partial: false }
     }
 }
 

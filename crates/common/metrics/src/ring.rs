@@ -75,7 +75,8 @@ impl<const N: usize> Ring<N> {
             let values = values.map(|value| Some(value).filter(|value| value.is_finite()));
             ((*name).to_owned(), values.collect())
         });
-        History { start: steps.start * STEP, step: STEP as u32, series: series.collect() }
+        let series = series.collect();
+        History { start: steps.start * STEP, step: STEP as u32, series, is_partial: false }
     }
 
     /// The points of a history that are in the hour that ends at `now`.

@@ -80,6 +80,9 @@ pub struct History {
     pub step: u32,
     /// Points by the name of their series, all of one length. `None` where nothing was sampled.
     pub series: BTreeMap<String, Vec<Option<f32>>>,
+    /// Whether it is a sum that lacks a node which has not responded.
+    #[serde(skip)]
+    pub is_partial: bool,
 }
 
 impl History {

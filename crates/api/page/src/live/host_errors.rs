@@ -90,8 +90,8 @@ pub(super) async fn follow(
             if !ingresses.is_empty() {
                 let history = source.usage().history(Subject::Host(host.clone())).await;
                 sleep(pause).await;
-                if let Ok(history) = history {
-                    found = Errors::of(&history);
+                found = history.as_ref().ok().and_then(Errors::of);
+                if found.is_some() || history.is_ok_and(|history| !history.is_partial) {
                     unread_since.remove(&host);
                 } else {
                     // A node that is slow must not make a problem vanish.
@@ -145,7 +145,8 @@ mod tests {
             ("requests".to_owned(), steps.iter().map(|step| rate(step.0)).collect()),
             ("errors".to_owned(), steps.iter().map(|step| rate(step.1)).collect()),
         ]);
-        Errors::of(&History { start: 0, step: 10, series }).map(|one| (one.percent, one.since))
+        Errors::of(&History { step: 10, series, ..History::default() })
+            .map(|one| (one.percent, one.since))
     }
 
     #[test]

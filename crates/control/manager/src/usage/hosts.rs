@@ -31,7 +31,9 @@ impl ClusterUsage {
         for node in records.iter().filter(|node| serving.contains(&node.name)) {
             requests.push(self.host_steps(node, &path));
         }
-        let (mut sum, mut has_response) = (HostSum::new(Timestamp::now().as_second()), false);
+
+        let mut sum = HostSum::new(Timestamp::now().as_second());
+        let (asked, mut responses) = (requests.len(), 0);
         while let Some(response) = requests.next().await {
             let Some(steps) = response else { continue };
             if steps.is_left_out {
@@ -40,10 +42,12 @@ impl ClusterUsage {
                 ));
             }
             sum.add(&steps);
-            has_response = true;
+            responses += 1;
         }
+
         let none = || "no node that serves Ingresses has responded; see `pontoon ingress ls`";
-        has_response.then(|| sum.history()).ok_or_else(|| none().to_owned())
+        let history = || History { is_partial: responses < asked, ..sum.history() };
+        (responses > 0).then(history).ok_or_else(|| none().to_owned())
     }
 
     fn serving_nodes(&self) -> Vec<String> {

@@ -82,7 +82,8 @@ impl UsageSource for Fixed {
         ready(vec![PodUsage { uid, containers, ..PodUsage::default() }]).boxed()
     }
 
-    /// All requests for `down.example` fail, and no node answers for `unread.example`.
+    /// All requests for `down.example` fail. No node answers for `unread.example`, and only some
+    /// for `partial.example`.
     fn history(&self, subject: Subject) -> BoxFuture<'_, Result<History, String>> {
         if subject == Subject::Host("unread.example".to_owned()) {
             return ready(Err("no answer".to_owned())).boxed();
@@ -91,7 +92,8 @@ impl UsageSource for Fixed {
         let errors = if subject == Subject::Host("down.example".to_owned()) { 1.0 } else { 0.0 };
         let series = [("requests", 1.0), ("errors", errors)];
         let series = series.map(|(name, rate)| (name.to_owned(), vec![Some(rate)])).into();
-        ready(Ok(History { start: NOW, step: 10, series })).boxed()
+        let is_partial = subject == Subject::Host("partial.example".to_owned());
+        ready(Ok(History { start: NOW, step: 10, series, is_partial })).boxed()
     }
 }
 
@@ -238,7 +240,8 @@ async fn failing_requests_are_a_problem_of_the_ingress_that_has_the_host() {
 async fn an_observer_awaits_the_counters_of_all_hosts() {
     let many = Vec::from_iter((0..300).map(|number| format!("a{number}")));
     // The other hosts, and a second of the simulated clock in which the observer still waits.
-    for (others, early) in [(Vec::new(), 100), (many, 150), (vec!["unread".to_owned()], 290)] {
+    let [unread, partial] = ["unread", "partial"].map(|name| vec![name.to_owned()]);
+    for (others, early) in [(Vec::new(), 100), (many, 150), (unread, 290), (partial, 290)] {
         let names = others.iter().map(String::as_str).chain(["down"]);
         let hosts = names.map(|name| ingress(name, &format!("{name}.example"), "s"));
         let cluster = Cluster::of(hosts.chain([service("s", "cart"), endpoints("s")]));
