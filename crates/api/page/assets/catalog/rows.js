@@ -21,6 +21,12 @@ const VALUES_MAX = 500;
 /** The Service that the cluster makes for the sites of an app: the app, two hashes, and the namespace. */
 const GENERATED = /^(.+?)(?:-[\da-f]{6})?-ingress-[a-z\d]{5}(-.+|)$/;
 
+/** Whether it is the readiness of a pod. @param {Check} check */
+const isOfPod = (check) => check.CheckID === `${check.ServiceID}/ready`;
+
+/** @param {string} name Of a Service of the cluster. */
+const titleOf = (name) => name.replace(GENERATED, '$1$2 (sites)');
+
 /** @param {string} key */
 export const keyPath = (key) => `kv/${encodeURIComponent(key).replaceAll('%2F', '/')}`;
 
@@ -69,9 +75,9 @@ export function services() {
       const statuses = instances.map((own) => worstStatus([...own, ...(ofNodes.get(own[0].Node) ?? [])]));
       const passing = statuses.filter((status) => status === 'passing').length;
       const isDown = statuses.length && statuses.every((status) => status === 'critical');
-      const isOurs = instances.some(([check]) => check.CheckID === `${check.ServiceID}/ready`);
+      const isOurs = instances.some(([check]) => isOfPod(check));
       return {
-        id: name, kind: 'CatalogService', namespace: '', name, title: isOurs ? name.replace(GENERATED, '$1$2 (sites)') : name,
+        id: name, kind: 'CatalogService', namespace: '', name, title: isOurs ? titleOf(name) : name,
         state: isDown ? 'failing' : passing < statuses.length ? 'warning' : 'fine',
         status: statuses.length ? `${passing}/${statuses.length} passing` : 'no checks',
         texts: [isOurs ? 'Kubernetes' : name === 'consul' ? 'the managers' : 'registered', (tags ?? []).slice(0, 20).join(', ')],
@@ -96,8 +102,9 @@ export function nodes() {
 
 export function checks() {
   const all = allChecks();
-  return derived([all], () => (all.value ?? []).map((check) =>
-    ({ ...checkRow(check), texts: [check.Name, check.Node, check.Output.slice(0, 300)] })));
+  return derived([all], () => (all.value ?? []).map((check) => ({
+    ...checkRow(check), title: isOfPod(check) ? titleOf(check.ServiceName) : undefined, texts: [check.Name, check.Node, check.Output.slice(0, 300)],
+  })));
 }
 
 /** The names of the keys below a folder, and their entries unless they are too many. @param {string} folder */

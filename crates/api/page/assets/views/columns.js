@@ -32,7 +32,7 @@ export const several = (items, style = '') =>
 const metric = (value, format) => (value === undefined ? none : format(value));
 
 /** @param {Amount} amount */
-const load = (amount) => html`<span class="load">${meter(amount)}<span>${percent(amount.requested, amount.capacity)}</span></span>`;
+const load = ({ capacity, requested }) => html`<span class="load">${meter({ capacity, requested })}<span>${percent(requested, capacity)}</span></span>`;
 
 /** @param {Lists['hosts']} row */
 export function certificate({ certificate }) {
