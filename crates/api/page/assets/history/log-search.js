@@ -3,6 +3,7 @@
 import { adminPath } from '../api/admin.js';
 import { linesOf, request } from '../api/http.js';
 import { inNamespace } from '../api/kube.js';
+import { link } from '../api/live.js';
 import { count, date, flags, now, number, quote, seconds } from '../core/format.js';
 import { afterDraw, asError, keep, loading, redraw } from '../core/frame.js';
 import { cut, html, visible } from '../core/html.js';
@@ -54,13 +55,19 @@ function search({ namespace, name, grep, period, until }, signal) {
   return state;
 }
 
+/** `default`, unless the user has only others. */
+function usualNamespace() {
+  const own = link.cluster?.namespaces ?? [];
+  return own.includes('default') || !own.length ? 'default' : own[0];
+}
+
 /** @param {Ref} [of] Otherwise the user names what to search. @param {View} [buttons] */
 export function logSearch(of, buttons) {
   const { params } = route;
   /** @type {LogQuery} */
   const query = of
     ? { namespace: of.namespace, name: of.kind === 'Pod' ? of.name : nameOf(of), grep: params.find ?? '', period: periodOf(params.old, '24h'), until: '' }
-    : { namespace: params.in ?? params.ns ?? 'default', name: params.name ?? '', grep: params.grep ?? '', period: periodOf(params.since, '24h'), until: params.until ?? '' };
+    : { namespace: params.in ?? params.ns ?? usualNamespace(), name: params.name ?? '', grep: params.grep ?? '', period: periodOf(params.since, '24h'), until: params.until ?? '' };
   const key = `log search ${JSON.stringify(query)}`;
   const [values, tries] = [keep(`${key} form`, () => ({ ...query })), keep(`${key} tries`, () => ({ count: 0 }))];
   // All logs of a namespace are read only on request.

@@ -285,6 +285,7 @@ pub(super) struct VolumeFields {
     /// The copies of a replicated volume.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<pontoon_model::replicated::CopySummary>,
+    /// Whoever sees the claim sees these, since a namespace's users make and restore its backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupFields>,
 }
@@ -448,7 +449,6 @@ impl Fields {
             Self::Change(change) => drop(change.note.take_if(is_hidden)),
             Self::Volume(volume) => {
                 volume.node.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
-                volume.backup.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
                 volume.size.take_if(|_| volume.docker && !sight.has(PERSISTENT_VOLUMES));
                 volume.apps.retain(|_| sight.has(PODS));
             }

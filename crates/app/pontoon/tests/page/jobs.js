@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync } from 'node:fs';
 
-import { audit, button, details, freshPage, sees, statusOf } from './browser.js';
+import { audit, button, details, freshPage, sees, statusOf, visit } from './browser.js';
 import { get, kubectl, pontoon, SHARED, until } from './cluster.js';
 import { dialog, enter, fill, find, phone, press, reach, showTab, submit } from './keyboard.js';
 import { shop } from './shop.js';
@@ -220,6 +220,10 @@ export async function aPhoneAddsANodeAndAUser() {
   await ann.keyboard.press('6');
   await button(ann, 'Add a channel').waitFor();
   assert.equal(await ann.getByRole('link', { name: 'Users' }).count(), 0);
+  await visit(ann, 'apps/volumes?open=PersistentVolumeClaim/shop/db-data');
+  await details(ann).getByRole('heading', { name: 'Backups' }).waitFor();
+  await visit(ann, 'past/logs');
+  assert.equal(await ann.locator('#view').getByLabel('Namespace').inputValue(), 'shop');
 
   await submit(page, 'Done');
   await press(button(page, 'Remove ann'));

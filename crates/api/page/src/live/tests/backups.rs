@@ -40,6 +40,17 @@ fn an_unprotected_volume_is_a_note_until_backups_are_set_up() {
 }
 
 #[test]
+fn a_user_of_the_namespace_sees_the_backups_but_not_their_target() {
+    let cluster = Cluster::of(bound_claim("a").into_iter().chain([node("a"), settings(60)]));
+    let in_shop = |action: &crate::endpoint::Action<'_>| action.namespace == "shop";
+
+    let line = cluster.line(&mut tab(json!({"q": {"list": "volumes"}})), &in_shop);
+
+    assert_eq!(line["results"]["q"]["rows"][0]["backup"]["protection"], "backups");
+    assert!(!line.to_string().contains("/mnt/backups"), "{line}");
+}
+
+#[test]
 fn backups_become_problems_by_their_records_and_by_time() {
     let objects = bound_claim("a").into_iter().chain([node("a"), settings(60)]);
     let mut cluster = Cluster::of(objects);
