@@ -39,7 +39,11 @@ pub(crate) enum NotifyCommand {
     Add(NewChannel),
     /// List the channels with their state, and the silences
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon notify ls")]
-    Ls,
+    Ls {
+        /// Only those of this namespace [default: all]
+        #[arg(long, short)]
+        namespace: Option<String>,
+    },
     /// Send a test message
     #[command(after_help = "Examples:\n  pontoon notify test slack")]
     Test(ChannelName),

@@ -23,7 +23,7 @@ pub(super) async fn run(global: &Global, options: NotifyOptions) -> anyhow::Resu
     let (client, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
     match options.command {
         NotifyCommand::Add(new) => add(client, output, new).await,
-        NotifyCommand::Ls => list(client, output).await,
+        NotifyCommand::Ls { namespace } => list(client, output, namespace.as_deref()).await,
         NotifyCommand::Test(channel) => {
             let result = client.post(&format!("{}/test", path(&channel)), &Value::Null).await?;
             output::print_result(
@@ -104,9 +104,19 @@ fn silenced(silence: &Value) -> String {
         .map_or(name.to_owned(), |namespace| format!("{name} in {namespace}"))
 }
 
-async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
+async fn list(
+    client: &DaemonClient,
+    output: OutputFormat,
+    namespace: Option<&str>,
+) -> anyhow::Result<()> {
     let mut all = client.get(CHANNELS).await?;
     all["silences"] = client.get(SILENCES).await?["silences"].take();
+    for field in ["channels", "silences"] {
+        if let (Some(namespace), Some(list)) = (namespace, all[field].as_array_mut()) {
+            list.retain(|item| item["namespace"] == namespace);
+        }
+    }
+
     output::print(output, &all, |all| {
         let (mut table, now) = (
             TextTable::new(&["NAME", "TYPE", "TO", "ABOUT", "LAST SENT", "STATE"]),
@@ -130,7 +140,7 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
     })?;
 
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
-        if items(&all, "channels").is_empty() {
+        if namespace.is_none() && items(&all, "channels").is_empty() {
             output::note("nobody is told of problems; see `pontoon notify add --help`");
         }
         for silence in items(&all, "silences") {

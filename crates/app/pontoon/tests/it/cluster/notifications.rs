@@ -164,6 +164,8 @@ fn every_channel_gets_a_test_message(cluster: &Cluster) {
     let listed = cluster.pontoon("notify ls").expect_ok().out;
     assert!(listed.contains("telegram") && !listed.contains("refused"), "{listed}");
     assert!(!listed.contains("secret") && !listed.contains("the-token"), "{listed}");
+    let of_shop = cluster.list("notify ls -n shop", "channels");
+    assert_eq!(Vec::from_iter(of_shop.iter().map(|it| &it["name"])), [SHOP]);
 }
 
 fn each_problem_is_one_message(cluster: &Cluster) {
