@@ -46,6 +46,8 @@ pub(crate) async fn send(
             "it does not speak SMTP; port 465 needs smtps://".clone_into(&mut why);
         } else if why.contains("STARTTLS is not supported") {
             "it offers no TLS; smtp+plain:// does without".clone_into(&mut why);
+        } else if why.contains("UnknownIssuer") {
+            "its certificate is from an unknown CA; `--ca` names one".clone_into(&mut why);
         }
         if error.status().is_some() {
             break;

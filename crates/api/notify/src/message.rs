@@ -111,7 +111,8 @@ impl Entry {
 
         if incident.is_open() {
             lines.extend(incident.problem.changes.iter().map(|change| {
-                let lead = span(began.as_second() - change.at.as_second());
+                let seconds = began.as_second() - change.at.as_second();
+                let lead = if seconds > 0 { span(seconds) } else { "Just".to_owned() };
                 format!("{lead} before, {}: {}.", change.subject, change.what)
             }));
             lines.extend(

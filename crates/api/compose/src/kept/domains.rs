@@ -18,7 +18,8 @@ pub(super) fn add(
         let wrong = |why: &str| {
             let undo = format!("`pontoon stack domain {} {host} --remove` removes it", stack.name);
             ComposeError::new(format!(
-                "the domain {host} leads to the service {service}, {why}; {undo}"
+                "the domain {host} leads to the service {service}, {why}; if the stack has this \
+                 domain already, {undo}"
             ))
         };
         let has_site = |other: &&StackService| {

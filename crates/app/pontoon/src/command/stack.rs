@@ -53,7 +53,8 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
                 let before = spec.version.domains.remove(host);
                 ensure!(
                     before.is_some() || target.is_some(),
-                    "domain {host} not found; see `pontoon stack show {stack}`"
+                    "{host} was not added to {stack} as a domain; if the stack's file has this host, \
+                     remove it there"
                 );
                 spec.version.domains.extend(target.clone().map(|target| (host.clone(), target)));
                 Ok(())
