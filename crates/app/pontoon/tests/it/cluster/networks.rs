@@ -238,7 +238,11 @@ fn isolated_pods_accept_only_nodes([shop, blog]: &[App; 2]) {
 
 /// A pod reaches an address in another network only while it is in that network, too.
 fn a_running_pod_joins_and_leaves_a_network([shop, blog]: &[App; 2]) {
-    let (world, pod) = (&*shop.world, shop.pod_on("b"));
+    let world = &*shop.world;
+    // A pod that happens to have its node's address drops the node's ICMP errors as its own.
+    let has_address_of_b = shop.address_of(shop.pod_on("b")) == world.address("b").to_string();
+    let pod = shop.pod_on(if has_address_of_b { "c" } else { "b" });
+
     let starts = world.container_starts("a", shop.name);
     let (in_blog, blocked) = (blog.address_of(blog.pod_on("a")), Outcome::Blocked(NO_ROUTE));
     assert_eq!(request(world, pod, &in_blog), blocked, "from one network to the other");
