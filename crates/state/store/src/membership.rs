@@ -109,6 +109,9 @@ impl Core {
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
                 return Err(MemberError::NotFound { id });
             }
+            Err(RaftError::APIError(InitializeError::InvalidMembership(error))) => {
+                return Err(MemberError::Refused { reason: error.to_string() });
+            }
             Err(RaftError::Fatal(_)) => return Err(MemberError::Stopped),
         }
         let mut leadership = self.leadership.subscribe();

@@ -131,6 +131,14 @@ impl openraft::Instant for Instant {
     fn now() -> Instant {
         Instant::now()
     }
+
+    fn checked_add(&self, time: Duration) -> Option<Instant> {
+        self.0.checked_add(time).map(Instant)
+    }
+
+    fn checked_sub(&self, time: Duration) -> Option<Instant> {
+        self.0.checked_sub(time).map(Instant)
+    }
 }
 
 /// Starts a task.

@@ -26,7 +26,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ABANDONED: usize = 8;
 
 /// The response to one request, or why there is none.
-pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(super) type AppendResult = Result<openraft::raft::AppendResult<Types>, RPCError<Types>>;
 
 /// An idle connection between two append sessions.
 pub(super) struct IdleConnection {
@@ -190,7 +190,8 @@ where
         };
         let response = match step {
             Ok(None) => return Poll::Ready(None),
-            Ok(Some(frame)) => decode::<StreamAppendResult<Types>>(&frame),
+            Ok(Some(frame)) => decode::<StreamAppendResult<Types>>(&frame)
+                .map(|response| response.map_err(Into::into)),
             Err(error) => Err(error),
         };
         if !matches!(response, Ok(Ok(_))) {

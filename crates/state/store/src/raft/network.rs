@@ -13,8 +13,8 @@ use futures::{SinkExt, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use pontoon_backoff::Schedule;
 
@@ -195,6 +195,7 @@ impl RaftNetworkFactory<Types> for PeerConnections {
             append: Mutex::new(None),
             dial: Dial::default(),
             failures: 0,
+            retry_at: None,
         }
     }
 }
@@ -210,6 +211,9 @@ pub(crate) struct PeerLink {
     dial: Dial,
     /// Consecutive connection failures.
     failures: u32,
+    /// The end of the pause after the last failure. The engine backs off for entries, but not for
+    /// heartbeats; its pause counts towards this one.
+    retry_at: Option<Instant>,
 }
 
 /// The log entries that a member has acknowledged to the current leader. The member must not lose
@@ -238,7 +242,7 @@ impl Acknowledged {
                 self.last = self.last.max(Some(acknowledged.index()));
                 None
             }
-            Ok(Err(StreamAppendError::Conflict(missing))) => {
+            Ok(Err(AppendError::Conflict { log_id: missing, .. })) => {
                 let missing = missing.index();
                 self.last.take_if(|last| *last >= missing).map(|_| missing)
             }
@@ -270,13 +274,10 @@ impl RaftNetworkV2<Types> for PeerLink {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> AppendResult {
         let requests = futures::stream::iter([request]);
         let mut responses = RaftNetworkV2::stream_append(self, requests, option).await?;
-        match responses.next().await {
-            Some(response) => Ok(response?.into()),
-            None => Err(unexpected_response()),
-        }
+        responses.next().await.unwrap_or_else(|| Err(unexpected_response()))
     }
 
     fn stream_append<'s, S>(
@@ -293,6 +294,9 @@ impl RaftNetworkV2<Types> for PeerLink {
             let idle = match slot.take() {
                 Some(idle) => idle,
                 None => {
+                    if let Some(retry_at) = self.retry_at.take() {
+                        runtime::sleep_until(retry_at).await;
+                    }
                     if !self.dial.is_fresh() {
                         self.dial = self.peer.take_early_dial();
                     }
@@ -300,9 +304,7 @@ impl RaftNetworkV2<Types> for PeerLink {
                     match self.dial.connect(dialer, member, ConnectionKind::Append).await {
                         Ok(stream) => IdleConnection::new(stream),
                         Err(error) => {
-                            // Without this pause the engine would retry in a busy loop: a host
-                            // without a running daemon refuses connections at once.
-                            runtime::sleep(retry_delay(self.failures)).await;
+                            self.retry_at = Some(Instant::now() + retry_delay(self.failures));
                             self.failures = self.failures.saturating_add(1);
                             return Err(Unreachable::new(&error).into());
                         }
@@ -331,7 +333,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.peer.dial_early();
-        match self.peer.call_urgently(PeerCall::Vote(request)).await? {
+        match self.peer.call_urgently(PeerCall::Vote(request.into())).await? {
             PeerResponse::Vote(response) => Ok(response),
             _ => Err(unexpected_response()),
         }
@@ -343,7 +345,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.peer.dial_early();
-        match self.peer.call_urgently(PeerCall::PreVote(request)).await? {
+        match self.peer.call_urgently(PeerCall::PreVote(request.into())).await? {
             PeerResponse::Vote(response) => Ok(response),
             _ => Err(unexpected_response()),
         }

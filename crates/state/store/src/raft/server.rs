@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{SinkExt, Stream, StreamExt};
-use openraft::raft::AppendEntriesRequest;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::state_machine::{RaftEngine, RaftSnapshot, SnapshotData, load};
@@ -81,7 +82,9 @@ impl PeerServer {
         };
         let write = async move {
             while let Some(response) = responses.next().await {
-                let response = response.map_err(io::Error::other)?;
+                // The format of released members has no room for a conflict's hint.
+                let response: StreamAppendResult<Types> =
+                    response.map_err(io::Error::other)?.map_err(Into::into);
                 sink.send(encode(&response)?).await?;
             }
             io::Result::Ok(())
@@ -130,7 +133,7 @@ impl PeerServer {
     async fn handle(&self, call: PeerCall) -> Result<PeerResponse, PeerError> {
         // A leadership transfer releases this member from its promise; see `votes_from`.
         let must_wait = match &call {
-            PeerCall::Vote(request) | PeerCall::PreVote(request) => !request.leadership_transfer,
+            PeerCall::Vote(request) | PeerCall::PreVote(request) => !request.is_transfer,
             _ => false,
         };
         if must_wait && Instant::now() < self.votes_from {
@@ -138,11 +141,13 @@ impl PeerServer {
         }
         let response = match call {
             PeerCall::Vote(request) => {
-                PeerResponse::Vote(self.engine.vote(request).await.map_err(|_| PeerError::Stopped)?)
+                let response = self.engine.vote(request.into_request(self.own_vote())).await;
+                PeerResponse::Vote(response.map_err(|_| PeerError::Stopped)?)
             }
-            PeerCall::PreVote(request) => PeerResponse::Vote(
-                self.engine.pre_vote(request).await.map_err(|_| PeerError::Stopped)?,
-            ),
+            PeerCall::PreVote(request) => {
+                let response = self.engine.pre_vote(request.into_request(self.own_vote())).await;
+                PeerResponse::Vote(response.map_err(|_| PeerError::Stopped)?)
+            }
             PeerCall::Transfer(request) => {
                 let response = self.engine.handle_transfer_leader(request).await;
                 PeerResponse::Transfer(response.map_err(|_| PeerError::Stopped)?)
@@ -150,6 +155,11 @@ impl PeerServer {
             call => self.calls.handle(call).await?,
         };
         Ok(response)
+    }
+
+    /// The engine's vote. If this is out of date, the engine refuses to waive its lease.
+    fn own_vote(&self) -> Vote {
+        self.engine.metrics().borrow_watched().vote
     }
 
     async fn serve_snapshot(&self, mut frames: Frames) -> io::Result<()> {

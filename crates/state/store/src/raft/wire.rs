@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use super::types::{SnapshotMeta, Types, Vote};
+use super::types::{LogId, SnapshotMeta, Types, Vote};
 use crate::command::{CommandOutcome, Proposal};
 use crate::error::{MemberError, ReadError, WriteError};
 use crate::integrity::{FileReport, StateHash};
@@ -66,8 +66,8 @@ pub(super) struct ResponseFrame {
 /// The calls between members.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum PeerCall {
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
+    Vote(VoteCall),
+    PreVote(VoteCall),
     /// Leadership transfer.
     Transfer(TransferLeaderRequest<Types>),
     /// ReadIndex: the index that must be applied before a linearizable read.
@@ -83,6 +83,39 @@ pub(crate) enum PeerCall {
     Hash(u64),
     /// The result of verifying the member's files.
     Files,
+}
+
+/// A [`VoteRequest`] in the layout that every release sends. For a leadership transfer, the
+/// engine's own type has the former leader's vote in place of the flag.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct VoteCall {
+    vote: Vote,
+    last_log_id: Option<LogId>,
+    /// The leader of the previous term has asked the candidate to take over.
+    pub(super) is_transfer: bool,
+}
+
+impl From<VoteRequest<Types>> for VoteCall {
+    fn from(request: VoteRequest<Types>) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl VoteCall {
+    /// The request for the engine of a member whose vote is `own_vote`.
+    ///
+    /// The engine waives its leader's lease only if that leader has authorized the transfer. A term
+    /// has one leader, and the candidate asks for the term after that of its leader. So the voter
+    /// follows the same leader exactly if its own vote is a committed one of the previous term.
+    pub(super) fn into_request(self, own_vote: Vote) -> VoteRequest<Types> {
+        let follows_same_leader = own_vote.committed
+            && own_vote.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        let leadership_transfer_from =
+            (self.is_transfer && follows_same_leader).then_some(own_vote);
+
+        VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
+    }
 }
 
 /// How the leader confirms that it still leads.
@@ -218,4 +251,39 @@ pub(super) async fn accept(
         return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
     }
     Ok(handshake.kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::types::log_id;
+    use super::*;
+    use crate::log::Position;
+
+    /// Member 2 asks for term 5, with a log that ends at index 9 of term 4.
+    fn vote_call(leadership_transfer_from: Option<Vote>) -> VoteCall {
+        let last_log_id = Some(log_id(Position { term: 4, index: 9 }));
+        VoteRequest { vote: Vote::new(5, 2), last_log_id, leadership_transfer_from }.into()
+    }
+
+    #[test]
+    fn a_vote_call_has_the_layout_of_released_members() {
+        let transfer = vote_call(Some(Vote::new_committed(4, 1)));
+
+        // The term, `Some(candidate)`, `committed`; `Some((term, index))`; the flag.
+        assert_eq!(encode(&vote_call(None)).unwrap()[..], [5, 1, 2, 0, 1, 4, 9, 0]);
+        assert_eq!(encode(&transfer).unwrap()[..], [5, 1, 2, 0, 1, 4, 9, 1]);
+    }
+
+    #[test]
+    fn a_transfer_waives_only_the_lease_of_the_leader_that_began_it() {
+        let leader = Vote::new_committed(4, 1);
+        let waived =
+            |from, own_vote| vote_call(from).into_request(own_vote).leadership_transfer_from;
+
+        assert_eq!(waived(Some(leader), leader), Some(leader));
+        assert_eq!(waived(None, leader), None);
+        for other in [Vote::new_committed(3, 3), Vote::new(4, 3), Vote::new_committed(5, 3)] {
+            assert_eq!(waived(Some(leader), other), None, "{other}");
+        }
+    }
 }
