@@ -7,7 +7,6 @@ pub mod autoscale_label;
 pub mod backups;
 pub mod certificate_problem;
 pub mod certificate_request;
-pub mod codec;
 pub mod completion_indexes;
 pub mod conditions;
 pub mod copy_schedule;
@@ -68,3 +67,10 @@ pub mod volumes;
 pub mod waiting_reason;
 
 pub use ephemeral::to_container;
+
+// Our own kinds. Those of Kubernetes have their codecs already.
+pontoon_codec::codecs! {
+    networks => { OverlayNetwork }
+    stack => { Stack, StackDeployment }
+    task_record => { TaskRecord }
+}

@@ -16,9 +16,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_codec::from_bytes;
 use serde_json::Value;
 
-use crate::codec::from_bytes;
 use crate::defaults::remove_nulls;
 use crate::resource::{Resource, Typed};
 

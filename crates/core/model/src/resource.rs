@@ -14,9 +14,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_codec::Codec;
 use serde_json::Value;
 
-use crate::codec::Codec;
 use crate::limit_range::LimitRanger;
 use crate::patch::MergeType;
 use crate::printer::Printer;

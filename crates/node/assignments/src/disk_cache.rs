@@ -51,11 +51,11 @@ const ANNOTATIONS: [&str; 6] = [
 /// The cached part of the [`Assignments`].
 #[derive(Serialize, Deserialize)]
 struct CachedAssignments {
-    #[serde(with = "pontoon_model::codec::list")]
+    #[serde(with = "pontoon_codec::list")]
     nodes: Vec<Arc<Node>>,
-    #[serde(with = "pontoon_model::codec::list")]
+    #[serde(with = "pontoon_codec::list")]
     services: Vec<Arc<Service>>,
-    #[serde(with = "pontoon_model::codec::list")]
+    #[serde(with = "pontoon_codec::list")]
     slices: Vec<Arc<EndpointSlice>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     system: Option<Arc<Namespace>>,
@@ -69,11 +69,11 @@ struct CachedAssignments {
 /// The Ingresses, Gateways and routes that a node serves, and their Secrets.
 #[derive(Default, Serialize, Deserialize)]
 struct CachedIngresses {
-    #[serde(with = "pontoon_model::codec::list")]
+    #[serde(with = "pontoon_codec::list")]
     ingresses: Vec<Arc<Ingress>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     gateways: Vec<Arc<Served>>,
-    #[serde(with = "pontoon_model::codec::list")]
+    #[serde(with = "pontoon_codec::list")]
     secrets: Vec<Arc<Secret>>,
 }
 

@@ -9,7 +9,7 @@ use pontoon_apiserver::{
     DOCKER_PROTOCOL, STORAGE_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL,
 };
 use pontoon_cache::CachedObject;
-use pontoon_model::codec::Codec;
+use pontoon_codec::Codec;
 use pontoon_model::names::ANNOTATION_LAST_APPLIED;
 use serde_json::Value;
 use serde_json::value::RawValue;

@@ -11,7 +11,7 @@ use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
-use pontoon_model::codec::Codec;
+use pontoon_codec::Codec;
 use pontoon_model::tunnel::TunnelPeers;
 use pontoon_routes::gateway::Served;
 use serde_json::value::RawValue;

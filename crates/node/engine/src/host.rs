@@ -78,7 +78,7 @@ pub enum MemberState {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OwnPodRequest {
-    Create(#[serde(with = "pontoon_model::codec::pointer")] Box<Pod>),
+    Create(#[serde(with = "pontoon_codec::pointer")] Box<Pod>),
     Annotate {
         pod: PodIdentity,
         annotations: Vec<(String, Option<String>)>,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::PodStatus;
 use pontoon_admission::Operation;
-use pontoon_model::codec::Codec;
+use pontoon_codec::Codec;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_codec::Codec;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::cause::{ContainerCause, Exit, ExitKind, PodCause};
 use pontoon_diagnosis::pod::PodCase;
 use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_http::percent::encode;
-use pontoon_model::codec::Codec;
 use pontoon_model::pod_state::NODE_NOT_READY;
 use serde_json::Value;
 

@@ -3,10 +3,10 @@
 //! the time to decode it, and less memory, since its lists have no spare capacity.
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use pontoon_codec::from_bytes;
 
 use super::scan::{MemberPosition, position};
 use super::{BadObject, Object};
-use crate::codec::from_bytes;
 
 /// How the member with a pod's node begins.
 const NODE_NAME: &[u8] = br#""nodeName":"#;

@@ -1,9 +1,9 @@
 //! Decodes objects and their parts into the types of Kubernetes.
 
+use pontoon_codec::Codec;
 use serde_json::Value;
 
 use super::type_error;
-use crate::codec::Codec;
 
 /// A value of the wrong type: `spec.replicas: invalid type: string "three", expected i32`.
 /// [`super::WrongType`] is the same with the kind of the object.

@@ -20,7 +20,7 @@ const MAX_BYTES: u64 = 8 * 1024 * 1024;
 /// A pod and its state under the last daemon.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PodRecord {
-    #[serde(with = "pontoon_model::codec::pointer")]
+    #[serde(with = "pontoon_codec::pointer")]
     pub pod: Arc<Pod>,
     pub state: PodState,
 }

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent::Agent;
+use pontoon_codec::Codec;
 use pontoon_container::apparmor;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
@@ -14,7 +15,6 @@ use pontoon_docker_types::spec::{
     BareContainer, ContainerPrivileges, DnsSettings, DockerContainerSpec, ResourceAmounts,
     SecurityMode, TaskResources, bare_pod,
 };
-use pontoon_model::codec::Codec;
 use pontoon_model::docker::{RunOptions, TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::PODS;

@@ -8,10 +8,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Container, NodeCondition, PodTemplateSpec};
 use pontoon_cache::{CachedObject, Key};
+use pontoon_codec::Codec;
 use pontoon_diagnosis::cause::NodeCause;
 use pontoon_diagnosis::words::{created, cut, seconds, text};
 use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
-use pontoon_model::codec::Codec;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::docker::annotation;
 use pontoon_model::names::{

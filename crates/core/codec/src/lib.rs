@@ -2,29 +2,27 @@
 //!
 //! Serde's decoders are generic. They are compiled once for each source (text, bytes, `Value`,
 //! `&Value`), and again in each crate that calls them, and that of a pod is hundreds of kilobytes.
-//! The functions of [`Codec`] are neither generic nor inlined, so only this crate compiles them.
+//! The functions of [`Codec`] are neither generic nor inlined, so they are compiled only once.
 //! Other crates call them in place of `serde_json`'s. A struct with an object in a field uses
 //! [`Embedded`], [`pointer`](mod@pointer) or [`list`], because its derived code would be another
 //! copy.
+//!
+//! This crate takes minutes to compile, so it depends on no other crate of the workspace.
 
-use k8s_openapi::api::{
-    admissionregistration, apps, autoscaling, batch, certificates, coordination, core, discovery,
-    events, flowcontrol, networking, node, policy, rbac, resource, scheduling, storage,
-};
-use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
+mod kubernetes;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
-use crate::{networks, stack, task_record};
+#[doc(hidden)]
+pub const ENCODABLE: &str = "API types have string keys and finite numbers";
 
-const ENCODABLE: &str = "API types have string keys and finite numbers";
-
-/// A kind, or a large part of one, whose conversions are compiled in this crate.
+/// A kind, or a large part of one, whose conversions are compiled only once.
 pub trait Codec: Sized {
     fn from_json_text(text: &str) -> serde_json::Result<Self>;
 
-    /// The error does not name the field; that of [`crate::validate::read`] does.
+    /// The error does not name the field; that of the model's `validate::read` does.
     fn from_json_value(value: &Value) -> serde_json::Result<Self>;
 
     fn to_json_text(&self) -> Box<RawValue>;
@@ -32,79 +30,42 @@ pub trait Codec: Sized {
     fn to_json_value(&self) -> Value;
 }
 
-/// Implements [`Codec`] for the types of each module.
+/// Implements [`Codec`] for the types of each module. The caller needs `serde` and `serde_json`.
+#[macro_export]
 macro_rules! codecs {
     ($($($module:ident)::+ => $types:tt)*) => {
-        $(codecs!(@module [$($module)::+] $types);)*
+        $($crate::codecs!(@module [$($module)::+] $types);)*
     };
     (@module $module:tt { $($name:ident),* $(,)? }) => {
-        $(codecs!(@type $module $name);)*
+        $($crate::codecs!(@type $module $name);)*
     };
     (@type [$($module:tt)*] $name:ident) => {
-        impl Codec for $($module)*::$name {
+        impl $crate::Codec for $($module)*::$name {
             #[inline(never)]
             fn from_json_text(text: &str) -> serde_json::Result<Self> {
                 serde_json::from_str(text)
             }
 
             #[inline(never)]
-            fn from_json_value(value: &Value) -> serde_json::Result<Self> {
-                Self::deserialize(value)
+            fn from_json_value(value: &serde_json::Value) -> serde_json::Result<Self> {
+                serde::Deserialize::deserialize(value)
             }
 
             #[inline(never)]
-            fn to_json_text(&self) -> Box<RawValue> {
-                to_raw_value(self).expect(ENCODABLE)
+            fn to_json_text(&self) -> Box<serde_json::value::RawValue> {
+                serde_json::value::to_raw_value(self).expect($crate::ENCODABLE)
             }
 
             #[inline(never)]
-            fn to_json_value(&self) -> Value {
-                serde_json::to_value(self).expect(ENCODABLE)
+            fn to_json_value(&self) -> serde_json::Value {
+                serde_json::to_value(self).expect($crate::ENCODABLE)
             }
         }
     };
 }
 
-codecs! {
-    admissionregistration::v1 => {
-        MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, MutatingWebhookConfiguration,
-        ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingWebhookConfiguration,
-    }
-    apiregistration::v1 => { APIService }
-    apps::v1 => { ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet }
-    autoscaling::v1 => { HorizontalPodAutoscaler }
-    autoscaling::v2 => { HorizontalPodAutoscaler }
-    batch::v1 => { CronJob, Job }
-    certificates::v1 => { CertificateSigningRequest }
-    coordination::v1 => { Lease }
-    core::v1 => {
-        ConfigMap, Endpoints, Event, LimitRange, Namespace, Node, PersistentVolume,
-        PersistentVolumeClaim, Pod, PodTemplate, ReplicationController, ResourceQuota, Secret,
-        Service, ServiceAccount,
-    }
-    discovery::v1 => { EndpointSlice }
-    events::v1 => { Event }
-    flowcontrol::v1 => { FlowSchema, PriorityLevelConfiguration }
-    networking::v1 => { IPAddress, Ingress, IngressClass, NetworkPolicy, ServiceCIDR }
-    networks => { OverlayNetwork }
-    node::v1 => { RuntimeClass }
-    policy::v1 => { PodDisruptionBudget }
-    rbac::v1 => { ClusterRole, ClusterRoleBinding, Role, RoleBinding }
-    resource::v1 => { DeviceClass, ResourceClaim, ResourceClaimTemplate, ResourceSlice }
-    scheduling::v1 => { PriorityClass }
-    storage::v1 => {
-        CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
-        VolumeAttributesClass,
-    }
-    stack => { Stack, StackDeployment }
-    task_record => { TaskRecord }
-
-    // The parts of objects that are converted alone.
-    core::v1 => { PodSpec, PodStatus, PodTemplateSpec, ResourceRequirements, ServiceSpec }
-}
-
 /// Decodes JSON. It checks once that the text is UTF-8, where `from_slice` checks each string.
-pub(crate) fn from_bytes<K: Codec>(text: &[u8]) -> serde_json::Result<K> {
+pub fn from_bytes<K: Codec>(text: &[u8]) -> serde_json::Result<K> {
     K::from_json_text(str::from_utf8(text).map_err(serde::de::Error::custom)?)
 }
 
