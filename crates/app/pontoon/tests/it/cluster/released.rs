@@ -4,6 +4,7 @@
 mod first;
 mod protocol_6;
 mod protocol_7;
+mod protocol_8;
 mod upgrade;
 
 use std::fs;
@@ -29,10 +30,10 @@ fn data_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name)
 }
 
-/// Unpacks the data directory of a release.
-fn unpack(release: &str, dir: &Path) {
+/// Unpacks `NAME.tgz`, such as the data directory of a release.
+fn unpack(name: &str, dir: &Path) {
     let mut tar = Command::new("tar");
-    tar.args(["--xattrs", "--xattrs-include=*", "-xzf"]).arg(data_file(&format!("{release}.tgz")));
+    tar.args(["--xattrs", "--xattrs-include=*", "-xzf"]).arg(data_file(&format!("{name}.tgz")));
     CommandOutput::from(tar.arg("-C").arg(dir).output().unwrap()).expect_ok();
 }
 
@@ -50,9 +51,16 @@ fn run(command: &mut Command) {
     CommandOutput::from(command.output().unwrap()).expect_ok();
 }
 
-/// A machine like the server that wrote the data: it has the address 10.91.0.1 and no route to any
-/// other network, and its data directory is at [`DATA_DIR`]. `fill` writes that directory.
+/// A machine like the server that wrote the data, and its cluster. `fill` writes the data directory.
 fn original_server(fill: impl FnOnce(&Path)) -> Option<World> {
+    let world = server_at_original_address(fill)?;
+    world.wait_for_nodes(NODE, 1);
+    Some(world)
+}
+
+/// A machine with the address 10.91.0.1 and no route to any other network. Its data directory is at
+/// [`DATA_DIR`], and `fill` writes it.
+fn server_at_original_address(fill: impl FnOnce(&Path)) -> Option<World> {
     let ip = require("ip");
     let world = machines(&[NODE])?;
     world.kill(NODE);
@@ -69,7 +77,6 @@ fn original_server(fill: impl FnOnce(&Path)) -> Option<World> {
     assert_eq!(world.run_inside(NODE, &[ip, "route", "show", "default"]).expect_ok().out, "");
     world.run_inside(NODE, &["mount", "--bind", data_dir.to_str().unwrap(), DATA_DIR]).expect_ok();
     world.let_daemon_restart(NODE);
-    world.wait_for_nodes(NODE, 1);
     Some(world)
 }
 

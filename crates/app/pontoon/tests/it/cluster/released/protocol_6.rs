@@ -3,6 +3,7 @@
 use std::fs;
 use std::ops::Deref;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -39,8 +40,8 @@ pub(super) struct Release {
 
 /// A server with the data of a release.
 pub(super) struct Server {
-    world: World,
-    release: &'static Release,
+    pub world: World,
+    pub release: &'static Release,
 }
 
 impl Deref for Server {
@@ -80,14 +81,18 @@ scenario!(backup: || restore_backup(&RELEASE) => [
 ]);
 
 pub(super) fn open_data_directory(release: &'static Release) -> Option<Server> {
-    let world = original_server(|dir| {
-        unpack(release.version, dir);
-        let layer = dir.join("images/layers").join(release.built_in_layer);
-        fs::create_dir_all(layer.join("fs")).unwrap();
-        let record = json!({"diff": format!("sha256:{}", release.built_in_layer), "size": 0});
-        fs::write(layer.join("layer.json"), record.to_string()).unwrap();
-    })?;
+    let world = original_server(|dir| unpack_data_directory(release, dir))?;
     Some(Server { world, release })
+}
+
+/// An empty layer takes the place of the built-in image.
+pub(super) fn unpack_data_directory(release: &Release, dir: &Path) {
+    unpack(release.version, dir);
+
+    let layer = dir.join("images/layers").join(release.built_in_layer);
+    fs::create_dir_all(layer.join("fs")).unwrap();
+    let record = json!({"diff": format!("sha256:{}", release.built_in_layer), "size": 0});
+    fs::write(layer.join("layer.json"), record.to_string()).unwrap();
 }
 
 /// Restores the backup with nothing but the key of the Secrets.

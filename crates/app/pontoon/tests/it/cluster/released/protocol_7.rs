@@ -60,7 +60,7 @@ scenario!(backup: || restore_backup(&RELEASE) => [
     the_store_is_intact_and_writable,
 ]);
 
-fn custom_resource(world: &World) {
+pub(super) fn custom_resource(world: &World) {
     let boats = "/apis/shop.example/v1/namespaces/shop/boats";
     let red = wait_until("the kind is served", || {
         world.api_get(NODE, &format!("{boats}/red")).filter(|boat| boat["kind"] == "Boat")
@@ -75,7 +75,7 @@ fn custom_resource(world: &World) {
     assert_eq!(code, 422, "the definition's rule holds: {response}");
 }
 
-fn policy_and_autoscaler(world: &World) {
+pub(super) fn policy_and_autoscaler(world: &World) {
     let policy = object(world, "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/closed");
     assert_eq!(policy["spec"]["policyTypes"], json!(["Ingress"]));
     let autoscaler =
@@ -83,7 +83,7 @@ fn policy_and_autoscaler(world: &World) {
     assert_eq!(autoscaler["spec"]["maxReplicas"], 1);
 }
 
-fn site(world: &World) {
+pub(super) fn site(world: &World) {
     let curl = require("curl");
     wait_for_running_pods(world, "default", "site-", 1);
 
@@ -95,7 +95,7 @@ fn site(world: &World) {
     });
 }
 
-fn files_in_named_volumes(world: &World) {
+pub(super) fn files_in_named_volumes(world: &World) {
     assert_eq!(file_in_container(world, "done", "/f/table"), "rows\n");
 
     wait_for_running_pods(world, "default", "keeper-", 1);

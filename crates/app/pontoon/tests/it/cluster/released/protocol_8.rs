@@ -1,0 +1,168 @@
+//! The data of version 0.4.0, which has protocol 8: the objects of 0.3.0, those of its own
+//! features, and a repository with one round of backups.
+
+use std::fs::{self, File};
+use std::process::Command;
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+
+use super::protocol_6::{
+    Release, Server, cron_job_quota_and_ingress, docker_json, docker_network_secret_and_config,
+    docker_service, exited_container, field_manager, file_in_the_volume, loaded_image,
+    name_of_the_loaded_image, restore_backup, secrets_are_encrypted, service_account_and_user,
+    stateful_set, unpack_data_directory,
+};
+use super::protocol_7::{custom_resource, files_in_named_volumes, policy_and_autoscaler, site};
+use super::{
+    NODE, original_server, run, secret_and_consul_key, server_at_original_address,
+    the_store_is_intact_and_writable, unpack,
+};
+use crate::harness::{require, scenario};
+use crate::world::{World, binary, wait_until};
+
+const RELEASE: Release = Release {
+    version: "0.4.0",
+    prints: "pontoon 0.4.0\n",
+    built_in_layer: "b57aed22d8a1d4ea930d87dabfc007ca539d159b0d01ad773fce3975b8f298ad",
+    note_digest: "sha256:4eb66789c89d6945b8f93572aff6d85721ddc40b110a0077b637935d5ef6c984",
+    secrets_key: "3d05de8f8224b316",
+    secrets: 5,
+};
+/// The log of the first deployment's task, in the data directory.
+const ARCHIVED_LOG: &str = "log-archive/default/notes_web/notes-web-b42c1a-dxmzb65hss-2b6np/\
+                            1798684660297881867.notes-web-b42c1a";
+
+scenario!(data_directory: open_data_directory => [
+    secret_and_consul_key,
+    secrets_are_encrypted,
+    field_manager,
+    cron_job_quota_and_ingress,
+    service_account_and_user,
+    stateful_set,
+    file_in_the_volume,
+    docker_network_secret_and_config,
+    docker_service,
+    exited_container,
+    loaded_image,
+    custom_resource,
+    policy_and_autoscaler,
+    site,
+    files_in_named_volumes,
+    settings_and_channel,
+    deployments_of_the_stack,
+    archived_log,
+    the_stack_runs_and_rolls_back (after deployments_of_the_stack, archived_log),
+    the_store_is_intact_and_writable,
+]);
+
+scenario!(backup: || restore_backup(&RELEASE) => [
+    secret_and_consul_key,
+    secrets_are_encrypted,
+    field_manager,
+    cron_job_quota_and_ingress,
+    service_account_and_user,
+    stateful_set,
+    docker_network_secret_and_config,
+    docker_service,
+    name_of_the_loaded_image,
+    custom_resource,
+    policy_and_autoscaler,
+    site,
+    settings_and_channel,
+    deployments_of_the_stack,
+    the_store_is_intact_and_writable,
+]);
+
+scenario!(repository: restore_repository => [
+    secret_and_consul_key,
+    secrets_are_encrypted,
+    field_manager,
+    cron_job_quota_and_ingress,
+    service_account_and_user,
+    file_in_the_volume,
+    docker_network_secret_and_config,
+    docker_service,
+    loaded_image,
+    custom_resource,
+    policy_and_autoscaler,
+    site,
+    files_in_named_volumes,
+    settings_and_channel,
+    deployments_of_the_stack,
+    the_stack_runs_and_rolls_back (after deployments_of_the_stack),
+    the_store_is_intact_and_writable,
+]);
+
+fn open_data_directory() -> Option<Server> {
+    let world = original_server(|dir| {
+        unpack_data_directory(&RELEASE, dir);
+        // The retention of a log begins with its last write.
+        File::open(dir.join(ARCHIVED_LOG)).unwrap().set_modified(SystemTime::now()).unwrap();
+    })?;
+    Some(Server { world, release: &RELEASE })
+}
+
+/// Restores the cluster on an empty server, with nothing but the repository and its password.
+fn restore_repository() -> Option<Server> {
+    let world = server_at_original_address(|_| {})?;
+    let repository = world.machine_dir(NODE).join("repository");
+    fs::create_dir(&repository).unwrap();
+    unpack("0.4.0.restic", &repository);
+    wait_until("the daemon responds", || world.is_up(NODE).then_some(()));
+
+    let mut restore = Command::new(binary());
+    restore.arg("--run-dir").arg(world.run_dir(NODE)).args(["backup", "restore"]).arg(repository);
+    run(restore.args(["--advertise-addr", "10.91.0.1"]).env("RESTIC_PASSWORD", "compat"));
+
+    world.wait_for_nodes(NODE, 1);
+    Some(Server { world, release: &RELEASE })
+}
+
+fn settings_and_channel(world: &World) {
+    let named = |list: &Value, name: &str| {
+        let item = list.as_array().unwrap().iter().find(|item| item["name"] == name);
+        item.unwrap_or_else(|| panic!("no {name} in {list}")).clone()
+    };
+
+    let settings = world.json(NODE, &["settings", "ls"]);
+    assert_eq!(named(&settings["settings"], "encryption")["value"], "true");
+    let channels = world.json(NODE, &["notify", "ls"]);
+    assert_eq!(named(&channels["channels"], "ops")["type"], "webhook");
+}
+
+fn deployments_of_the_stack(world: &World) {
+    let history = world.json(NODE, &["stack", "history", "notes"]);
+
+    let deployments = history["deployments"].as_array().unwrap().iter();
+    let phases: Vec<Value> = deployments.map(|row| json!([row["number"], row["phase"]])).collect();
+    assert_eq!(phases, [json!([1, "Succeeded"]), json!([2, "Succeeded"])], "{history}");
+}
+
+fn archived_log(world: &World) {
+    let search = ["logs", "notes", "--since", "2026-12-31T00:00Z", "--grep", "mode old"];
+    wait_until("the search finds the line of the deleted task", || {
+        world.pontoon(NODE, &search).out.contains("mode old").then_some(())
+    });
+}
+
+/// Going back needs the first deployment's file, variables and built image.
+fn the_stack_runs_and_rolls_back(world: &World) {
+    let curl = require("curl");
+    let request = [curl.to_str().unwrap(), "-s", "--max-time", "5", "--noproxy", "*"];
+    let wait_for_version = |page: &str, variable: &str| {
+        wait_until(&format!("the stack serves `{page}`"), || {
+            let response = world.run_inside(NODE, &[&request[..], &["10.91.0.1:8081"]].concat());
+            (response.out.trim_end() == page).then_some(())
+        });
+        let service = docker_json(world, "/services/notes_web");
+        assert_eq!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"], json!([variable]));
+    };
+
+    wait_for_version("second", "MODE=live");
+    let archive = world.pontoon(NODE, &["volume", "backup", "notes_pages"]).expect_ok().out;
+    assert!(archive.contains("table") && archive.contains("rows\n"));
+
+    world.pontoon(NODE, &["rollback", "notes"]).expect_ok();
+    wait_for_version("first", "MODE=old");
+}
