@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
-use crate::world::{CommandOutput, World, machines, wait_until};
+use crate::world::{CommandOutput, World, disk_with_room, machines, wait_until};
 
 scenario!(concurrent_commands: two_machines => [
     several_starts_start_a_machine_once,
@@ -124,11 +124,17 @@ fn assert_removed_by(world: &World, name: &str, commands: [&str; 3]) {
     assert!(files.iter().all(|file| !file.to_string_lossy().starts_with(name)), "{files:?}");
 }
 
+/// The size in MiB of the disk of the machine `small`.
+fn small_disk() -> u64 {
+    disk_with_room(400)
+}
+
 /// The machine `small` is a cluster of one node.
 fn small_machine() -> Option<World> {
     let mut world = machines(&["plain"])?;
     world.set_variable("PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", "1");
-    world.create("small", &["--cpus", "1", "--memory", "640", "--disk", "600"]).expect_ok();
+    let disk = small_disk().to_string();
+    world.create("small", &["--cpus", "1", "--memory", "640", "--disk", &disk]).expect_ok();
     world.run_inside("small", &["pontoon", "init"]).expect_ok();
     world.wait_for_nodes("small", 1);
     Some(world)
@@ -149,7 +155,7 @@ fn the_node_has_the_requested_capacity(world: &World) {
         Some(mebibytes) => mebibytes.parse::<u64>().unwrap(),
         None => disk.trim_end_matches("Ki").parse::<u64>().unwrap() >> 10,
     };
-    assert!((500..=600).contains(&disk_mb), "{capacity}");
+    assert!((small_disk() * 5 / 6..=small_disk()).contains(&disk_mb), "{capacity}");
 }
 
 fn cpu_time_is_limited(world: &World) {
@@ -183,14 +189,14 @@ fn memory_is_limited(world: &World) {
 
 fn the_disk_is_limited(world: &World) {
     inside(world, "fallocate -l 10M large").expect_ok();
-    let error = inside(world, "fallocate -l 700M large").expect_error();
+    let error = inside(world, &format!("fallocate -l {}M large", small_disk())).expect_error();
     assert!(error.contains("No space left"), "{error}");
     // It keeps what it could allocate.
     inside(world, "rm large").expect_ok();
 }
 
 fn disk_pressure_is_reported(world: &World) {
-    inside(world, "fallocate -l $(($(df --output=avail . | tail -1) - 40000))K large").expect_ok();
+    inside(world, "fallocate -l $(($(df --output=avail . | tail -1) - 30000))K large").expect_ok();
     let nodes = || world.pontoon("small", &["node", "ls"]).out;
     wait_until("the list of nodes shows the pressure", || {
         nodes().contains("Ready,DiskPressure").then_some(())

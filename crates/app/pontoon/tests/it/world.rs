@@ -71,6 +71,13 @@ pub(crate) fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_pontoon"))
 }
 
+/// The size in MiB of a machine's own disk on which this much is left for a test. The built-in image
+/// is a copy of the binary, and a share of any disk must stay free.
+pub(crate) fn disk_with_room(mebibytes: u64) -> u64 {
+    let binary_mebibytes = binary().metadata().unwrap().len() >> 20;
+    mebibytes + binary_mebibytes * 3 / 2
+}
+
 /// Creates machines with these names; `None` if the test is skipped.
 pub(crate) fn machines(names: &[&str]) -> Option<World> {
     machines_with_variables(names, &[])

@@ -10,7 +10,7 @@ use super::super::small_disk;
 use super::{Kubectl, box_archive, split_words};
 use crate::api::send_request;
 use crate::harness::{require, scenario, tests};
-use crate::world::{World, machines, run, small_machines, text, wait_until};
+use crate::world::{World, disk_with_room, machines, run, small_machines, text, wait_until};
 
 scenario!(with_a_small_worker: set_up => [
     a_short_outage_destroys_nothing,
@@ -58,7 +58,8 @@ fn set_up() -> Option<Kubectl> {
         require(program);
     }
     let mut world = small_machines(&["a"], &[])?;
-    world.create("w", &["--memory", "700", "--disk", "1000"]).expect_ok();
+    let disk = disk_with_room(500).to_string();
+    world.create("w", &["--memory", "700", "--disk", &disk]).expect_ok();
     world.form_cluster(&["a"]);
     world.join("w", "a", "worker").expect_ok();
     world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
@@ -205,8 +206,10 @@ fn an_import_that_does_not_fit_leaves_nothing(kubectl: &Kubectl) {
     let (data, work) = (data.display(), work.display());
     let shell = |script: &str| world.run_inside("w", &["sh", "-c", script]);
     let kept = format!("{data}/ballast");
-    shell(&format!("fallocate -l $(($(df --output=avail {data} | tail -1) - 130000))K {kept}"))
-        .expect_ok();
+    // The node keeps a tenth of the disk free.
+    let [available, size] =
+        ["avail", "size"].map(|column| format!("$(df --output={column} {data} | tail -1)"));
+    shell(&format!("fallocate -l $(({available} - {size} / 10 - 30000))K {kept}")).expect_ok();
     shell(&format!("cd {work}; head -c 60M /dev/urandom > large; tar -cf large.tar large"))
         .expect_ok();
     let files = || shell(&format!("find {data}/images -type f -size +100k | sort")).expect_ok().out;
@@ -318,7 +321,8 @@ fn names_cannot_act_on_the_terminal(kubectl: &Kubectl) {
 /// The disk is low, but far from full, and a shell as process 1 ignores SIGTERM.
 fn a_victim_that_is_slow_to_stop_is_the_only_one() {
     require("busybox");
-    let Some(world) = small_machines(&["a"], &["--disk", "8000"]) else { return };
+    let disk = disk_with_room(7500);
+    let Some(world) = small_machines(&["a"], &["--disk", &disk.to_string()]) else { return };
     world.form_cluster(&["a"]);
     world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
     let pods = "/api/v1/namespaces/default/pods";
@@ -327,10 +331,10 @@ fn a_victim_that_is_slow_to_stop_is_the_only_one() {
     let modest = greedy_pod("modest", "a", "busybox fallocate -l 8M /disk/file");
     world.api_create("a", pods, &modest);
     wait_until("a pod runs", || (status("modest")["phase"] == "Running").then_some(()));
-    let leave_680_mib =
-        "busybox fallocate -l $(($(busybox stat -fc %a*%S /disk) - (680 << 20))) /disk/file";
-    let mut culprit =
-        greedy_pod("culprit", "a", &format!("{leave_680_mib}; while :; do sleep 1; done"));
+    let left = (disk * 85 / 1000) << 20;
+    let fill =
+        format!("busybox fallocate -l $(($(busybox stat -fc %a*%S /disk) - {left})) /disk/file");
+    let mut culprit = greedy_pod("culprit", "a", &format!("{fill}; while :; do sleep 1; done"));
     culprit["spec"]["terminationGracePeriodSeconds"] = json!(30);
     world.api_create("a", pods, &culprit);
     wait_until("the culprit has ended", || (status("culprit")["phase"] == "Failed").then_some(()));

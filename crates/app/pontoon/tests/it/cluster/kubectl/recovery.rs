@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::super::disaster::{MANAGERS, wait_for_write};
 use super::{Kubectl, box_archive, split_words};
 use crate::harness::{require, scenario};
-use crate::world::{CommandOutput, World, small_machines, text, wait_until};
+use crate::world::{CommandOutput, World, disk_with_room, small_machines, text, wait_until};
 
 scenario!(data_on_every_node: set_up => [
     snapshots_are_taken_by_themselves,
@@ -25,7 +25,7 @@ fn set_up() -> Option<Kubectl> {
         require(program);
     }
     let mut world = small_machines(&["b", "c"], &[])?;
-    world.create("a", &["--disk", "3000"]).expect_ok();
+    world.create("a", &["--disk", &disk_with_room(2500).to_string()]).expect_ok();
     world.form_cluster(&MANAGERS);
     // The host does not see the one on the disk.
     let kubeconfig = world.pontoon("a", &["kubeconfig"]).expect_ok().out;

@@ -20,7 +20,7 @@ use super::accidents::{Accident, PODS};
 use super::postgres::Postgres;
 use super::{NAMES, SECONDS, number_in_variable};
 use crate::harness::{require, skip, tests};
-use crate::world::{World, small_machines, wait_until};
+use crate::world::{World, disk_with_room, small_machines, wait_until};
 
 const SWARM_PORT: u16 = 15432;
 const NODE_PORT: u16 = 30432;
@@ -76,7 +76,8 @@ fn set_up() -> Option<World> {
     for program in ["busybox", "docker", "python3"] {
         require(program);
     }
-    let world = small_machines(&NAMES, &["--memory", "1000", "--disk", "3000"])?;
+    let disk = disk_with_room(2500).to_string();
+    let world = small_machines(&NAMES, &["--memory", "1000", "--disk", &disk])?;
     world.form_cluster(&NAMES);
     world.pontoon("a", &["image", "load", archives.join("postgres.tar").to_str()?]).expect_ok();
     world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
