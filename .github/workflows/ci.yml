@@ -38,7 +38,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
-  # A release build takes too long for `.ci/run`, which prints the size of the debug build.
+  # A release build takes too long for `.ci/run`, which prints the size of the tests' build.
   size:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04

@@ -1,41 +1,64 @@
-//! `cargo xtask lab`: gets what the lab needs, builds the binary, and hands over to the lab's
-//! script, which has the commands and the scenarios.
+//! `cargo xtask lab`: gets what the lab needs, builds the binary, and runs the lab's script, which
+//! has the commands and the scenarios.
 
+use std::env;
 use std::os::unix::process::CommandExt as _;
-use std::process::Stdio;
+use std::path::Path;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::command::{self, CommandExt};
+use crate::report::Report;
 use crate::tools;
-use crate::workspace::Workspace;
+use crate::workspace::{self, BuildDir, Workspace};
 
 const SCRIPT: &str = "crates/app/pontoon/tests/lab/lab.py";
 /// With one of these arguments the script boots no server.
 const WITHOUT_BOOT: [&str; 6] = ["ssh", "net", "cut", "down", "--help", "-h"];
 
-/// `args` are for the script. Returns only on failure.
-pub(crate) fn run(workspace: &Workspace, args: &[String]) -> Result<()> {
-    let mut script = command::new("python3");
-    script.arg("-B").arg(workspace.root.join(SCRIPT)).arg("--tools").arg(workspace.tools(""));
+/// Whether the script boots servers with these arguments, and so needs a build.
+pub(crate) fn boots(args: &[String]) -> bool {
+    !args.iter().any(|arg| WITHOUT_BOOT.contains(&arg.as_str()))
+}
 
-    if !args.iter().any(|arg| WITHOUT_BOOT.contains(&arg.as_str())) {
+/// Hands over to the script for a command on servers that are up, which need not wait for another
+/// task. Returns only on failure.
+pub(crate) fn hand_over(args: &[String]) -> Result<()> {
+    let mut python = command::new("python3");
+    add_script(&mut python, &workspace::checkout()?, &BuildDir::locate()?);
+
+    let error = python.args(args).exec();
+    Err(error).context(command::cannot_start(&python))
+}
+
+/// `args` are for the script.
+pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
+    report.step("lab", || {
         tools::set_up_lab(workspace)?;
 
+        let mut python = workspace.command("python3");
+        add_script(&mut python, &workspace.root, &workspace.build_dir);
         // The scenario `runtime` builds a test program instead.
         if args != ["runtime"] && !args.iter().any(|arg| arg.starts_with("--program")) {
-            script.arg("--program").arg(build(workspace)?);
+            python.arg("--program").arg(build(workspace)?);
         }
-    }
 
-    let error = script.args(args).exec();
-    Err(error).context(command::cannot_start(&script))
+        // The arguments can have relative paths.
+        python.current_dir(env::current_dir()?).args(args).run()
+    });
+}
+
+fn add_script(python: &mut Command, root: &Path, build_dir: &BuildDir) {
+    python.arg("-B").arg(root.join(SCRIPT)).arg("--tools").arg(build_dir.tools());
 }
 
 /// Builds the binary, and returns its path.
 fn build(workspace: &Workspace) -> Result<String> {
     let mut cargo = workspace.command("cargo");
+    // The lab measures memory, so its binary is relocated like the one that users have.
+    cargo.env_remove(&workspace.rustflags_variable);
     cargo.args(["build", "--locked", "--profile=lab", "--message-format=json-render-diagnostics"]);
     let messages = cargo.stderr(Stdio::inherit()).read()?;
 

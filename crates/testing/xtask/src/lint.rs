@@ -1,5 +1,6 @@
 //! `cargo xtask lint`: formatting, lints, types and licences, for every language in the tree.
 
+mod features;
 mod files;
 mod javascript;
 
@@ -25,7 +26,7 @@ const SHELLCHECK: Package = Package { name: "shellcheck", version: "0.11.0" };
 /// A macro declares the modules in this directory, so `cargo fmt` does not see them.
 const KINDS: &str = "crates/core/model/src/kinds";
 
-/// In the order in which they run: the slow one is last.
+/// In the order in which they run: the slow ones are last.
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(crate) enum Check {
     Rustfmt,
@@ -36,15 +37,22 @@ pub(crate) enum Check {
     Tsc,
     Deny,
     Notices,
+    /// The tests of one crate need no library with other features
+    Features,
     Clippy,
+    /// The product compiles without the features that tests turn on
+    Product,
 }
 
-/// Runs the selected checks, or all if none is selected.
+/// Runs the selected checks, or all if none is selected. A failure ends them before a slow check.
 pub(crate) fn run(workspace: &Workspace, report: &Report, selected: &[Check]) -> Result<()> {
     let files = Files::find(workspace)?;
     let lint = Lint { workspace, report };
     let checks = Check::value_variants().iter();
     for check in checks.filter(|check| selected.is_empty() || selected.contains(check)) {
+        if matches!(check, Check::Clippy | Check::Product) && report.has_failed() {
+            break;
+        }
         lint.check(*check, &files);
     }
     Ok(())
@@ -81,10 +89,17 @@ impl Lint<'_> {
             Check::Notices => {
                 report.step("notices", || notices::run(&workspace.root, true));
             }
+            Check::Features => {
+                report.step("features", || features::check(workspace));
+            }
             Check::Clippy => {
                 let args =
                     ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
                 report.step("clippy", || workspace.command("cargo").args(args).run());
+            }
+            Check::Product => {
+                let args = ["check", "--locked"];
+                report.step("product", || workspace.command("cargo").args(args).run());
             }
         }
     }

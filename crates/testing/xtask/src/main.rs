@@ -1,6 +1,8 @@
 //! Tasks for those who work on Pontoon: `cargo xtask --help`.
 
+mod budget;
 mod command;
+mod cost;
 mod lab;
 mod lint;
 mod notices;
@@ -16,6 +18,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 
+use crate::budget::Times;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
@@ -23,12 +26,8 @@ use crate::workspace::Workspace;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Task {
-    /// Get what the tests need, and run them all
-    Test {
-        /// Parts of the names of the tests to run, then options for the test harness
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
+    /// Get what the tests need, and run them
+    Test(test::Selection),
     /// Get what the tests need, without running them
     Setup {
         /// Print the variables with which `cargo test` finds it: eval "$(cargo xtask setup --env)"
@@ -67,25 +66,57 @@ fn main() -> ExitCode {
 }
 
 fn run(task: Task) -> Result<()> {
-    let workspace = Workspace::locate()?;
-    let report = Report::new(is_ci());
     match task {
-        Task::Test { args } => test::run(&workspace, &report, &args),
-        Task::Setup { env } => {
-            let tools = report.step("setup", || tools::set_up(&workspace, &report));
+        Task::Test(selection) => {
+            in_build_dir("test", selection.is_everything(), |workspace, report| {
+                let run_tests = || test::run(workspace, report, &selection);
+                if is_set("PONTOON_UPDATE") {
+                    workspace.keep_changes(run_tests)
+                } else {
+                    run_tests()
+                }
+            })
+        }
+        Task::Setup { env } => in_build_dir("setup", false, |workspace, report| {
+            let tools = report.step("setup", || tools::set_up(workspace, report));
             if let Some(tools) = tools.filter(|_| env) {
                 print!("{}", tools.shell_exports());
             }
-        }
-        Task::Lab { args } => return lab::run(&workspace, &args),
-        Task::Lint { checks } => lint::run(&workspace, &report, &checks)?,
-        Task::Size { executable } => return size::of(&executable).map(|size| println!("{size}")),
-        Task::Notices { check } => return notices::run(&workspace.root, check),
+            Ok(())
+        }),
+        Task::Lab { args } if !lab::boots(&args) => lab::hand_over(&args),
+        Task::Lab { args } => in_build_dir("lab", args == ["runtime"], |workspace, report| {
+            lab::run(workspace, report, &args);
+            Ok(())
+        }),
+        Task::Lint { checks } => in_build_dir("lint", checks.is_empty(), |workspace, report| {
+            lint::run(workspace, report, &checks)
+        }),
+        Task::Size { executable } => size::of(&executable).map(|size| println!("{size}")),
+        Task::Notices { check } => notices::run(&workspace::checkout()?, check),
+    }
+}
+
+/// Runs a task in the build directory, and prints its summary. Only the times of a task as CI runs
+/// it can be compared with the recorded ones.
+fn in_build_dir(
+    name: &'static str,
+    is_as_in_ci: bool,
+    task: impl FnOnce(&Workspace, &Report) -> Result<()>,
+) -> Result<()> {
+    let workspace = Workspace::open()?;
+    let recorded = Times::read(&workspace.root.join(budget::RECORDED));
+    let report = Report::new(name, recorded, is_set("CI"));
+
+    task(&workspace, &report)?;
+
+    if is_as_in_ci {
+        report.compare_times(&workspace.build_dir.times())?;
     }
     report.finish()
 }
 
-/// Whether nothing may be skipped. The tests read the variable in the same way.
-fn is_ci() -> bool {
-    std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false")
+/// Whether a variable is on. The tests read `CI` in the same way.
+fn is_set(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| !value.is_empty() && value != "false")
 }

@@ -1,14 +1,20 @@
 //! The progress of a task and its summary, both on standard error.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
+use crate::budget::{Part, RECORDED, Times};
+use crate::cost::Cost;
+
 /// What a task has done so far. Steps may run in several threads.
 pub(crate) struct Report {
+    task: &'static str,
     began: Instant,
+    recorded: Times,
     /// Whether the task fails if anything is skipped.
     is_strict: bool,
     state: Mutex<State>,
@@ -21,20 +27,21 @@ struct State {
     notes: Vec<String>,
     failed: Vec<String>,
     skipped: BTreeSet<String>,
+    times: Times,
 }
 
 impl Report {
-    pub(crate) fn new(is_strict: bool) -> Self {
-        Self { began: Instant::now(), is_strict, state: Mutex::default() }
+    pub(crate) fn new(task: &'static str, recorded: Times, is_strict: bool) -> Self {
+        Self { task, began: Instant::now(), recorded, is_strict, state: Mutex::default() }
     }
 
     /// Runs and times a step. Returns `None` if it fails; the task can go on, and fails at its end.
     pub(crate) fn step<T>(&self, name: &str, work: impl FnOnce() -> Result<T>) -> Option<T> {
         eprintln!("== {name}");
-        let began = Instant::now();
-        let result = work();
-        let seconds = began.elapsed().as_secs();
-        let mut state = self.state();
+        let (result, cost) = Cost::of(work);
+        self.add_time(Part::new(self.task, name), cost);
+
+        let (mut state, seconds) = (self.state(), cost.wall);
         match &result {
             Ok(_) => {
                 eprintln!("== {name}: {seconds} s");
@@ -47,6 +54,33 @@ impl Report {
             }
         }
         result.ok()
+    }
+
+    pub(crate) fn add_time(&self, part: Part, cost: Cost) {
+        self.state().times.0.insert(part, cost);
+    }
+
+    pub(crate) fn recorded(&self, part: &Part) -> Option<Cost> {
+        self.recorded.0.get(part).copied()
+    }
+
+    /// Prints all times beside the recorded ones, adds what has grown to the summary, and saves the
+    /// times in `file`.
+    pub(crate) fn compare_times(&self, file: &Path) -> Result<()> {
+        let mut state = self.state();
+        eprint!("\n== times, in seconds\n{}", state.times.table(&self.recorded));
+
+        let growth = state.times.growth(&self.recorded);
+        if !growth.is_empty() {
+            state.notes.extend(growth);
+            state.notes.push(format!("If that is as intended: cp {} {RECORDED}", file.display()));
+        }
+        state.times.save(file)
+    }
+
+    /// Whether a step has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.state().failed.is_empty()
     }
 
     /// Adds a line to the summary.
@@ -95,7 +129,7 @@ mod tests {
 
     #[test]
     fn steps_go_on_after_a_failure_and_the_task_fails() {
-        let report = Report::new(false);
+        let report = Report::new("test", Times::default(), false);
         assert_eq!(report.step("a", || Err::<u8, _>(anyhow!("broken"))), None);
         assert_eq!(report.step("b", || Ok(1)), Some(1));
         assert_eq!(report.finish().unwrap_err().to_string(), "failed: a");
@@ -104,7 +138,7 @@ mod tests {
     #[test]
     fn a_skip_fails_only_a_strict_task() {
         for is_strict in [false, true] {
-            let report = Report::new(is_strict);
+            let report = Report::new("test", Times::default(), is_strict);
             report.skip("a: needs root");
             assert_eq!(report.finish().is_err(), is_strict);
         }

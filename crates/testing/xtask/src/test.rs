@@ -1,55 +1,98 @@
-//! `cargo xtask test`: gets what the tests need while they are compiled, and runs them all.
+//! `cargo xtask test`: gets what the tests need while they are compiled, and runs them.
 //!
 //! This module starts the test programs itself, to time them. The cluster tests run last and alone.
 //! Beside busy unit tests they would end sooner, but now and then run into a timeout.
 
+mod doc_examples;
 mod libraries;
+mod packages;
 mod programs;
 mod runner;
-mod times;
+mod units;
 
 use std::process::Command;
 use std::thread;
-use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
+use clap::Args;
 
-use self::programs::{CARGO_TEST, TestProgram};
-use self::runner::{Results, Runner};
+use self::packages::Package;
+use self::programs::TestProgram;
+use self::runner::{Output, Runner};
+use crate::budget::Part;
 use crate::report::Report;
 use crate::workspace::Workspace;
 use crate::{size, tools};
 
-/// `args` are for the test harness.
-pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
+/// Which tests to run.
+#[derive(Args)]
+pub(crate) struct Selection {
+    /// Build and run only the tests of this crate, such as `agent` or `pontoon-agent`
+    #[arg(long = "package", short, value_name = "CRATE")]
+    packages: Vec<String>,
+    /// Only the tests in `src`
+    #[arg(long, conflicts_with = "test")]
+    lib: bool,
+    /// Only this program in `tests`; `it` has the cluster tests
+    #[arg(long, value_name = "PROGRAM")]
+    test: Option<String>,
+    /// Parts of the names of the tests to run, then options for the test harness
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
+}
+
+impl Selection {
+    pub(crate) fn is_everything(&self) -> bool {
+        self.has_all_programs() && self.args.is_empty()
+    }
+
+    fn has_all_programs(&self) -> bool {
+        self.packages.is_empty() && self.target().is_none()
+    }
+
+    /// Cargo's option for the selected kind of test program.
+    fn target(&self) -> Option<String> {
+        let test = self.test.as_ref().map(|name| format!("--test={name}"));
+        test.or(self.lib.then(|| "--lib".to_owned()))
+    }
+}
+
+pub(crate) fn run(workspace: &Workspace, report: &Report, selection: &Selection) -> Result<()> {
     // `cargo test` needs this separator, so people type it here, too.
-    let args: &[String] = &args.iter().filter(|arg| *arg != "--").cloned().collect::<Vec<_>>();
+    let args: Vec<String> = selection.args.iter().filter(|arg| *arg != "--").cloned().collect();
+    let packages = packages::select(workspace, &selection.packages)?;
 
     let (tools, built) = side_by_side(
         || report.step("setup", || tools::set_up(workspace, report)),
-        || report.step("build", || programs::build(workspace)),
+        || report.step("build", || programs::build(workspace, &packages, selection.target())),
     );
-    let (Some(tools), Some(built)) = (tools, built) else { return };
+    let (Some(tools), Some(built)) = (tools, built) else { return Ok(()) };
 
     let runner = Runner::new(workspace, &tools, report);
     let (clusters, units): (Vec<_>, Vec<_>) =
         built.tests.iter().partition(|program| program.starts_clusters());
-    let in_units = report.step("unit tests", || run_units(&runner, &units, args));
-    let has_libraries = libraries::run(&runner, args);
-    let in_clusters = report.step("cluster tests", || run_clusters(&runner, &clusters, args));
+    let documented = if selection.target().is_none() { &packages[..] } else { &[] };
 
-    if let Some(product) = built.product.filter(|_| args.is_empty()) {
+    let mut counts =
+        vec![report.step("unit tests", || run_units(&runner, &units, documented, &args))];
+    let has_libraries = selection.has_all_programs() && libraries::run(&runner, &args);
+    for program in clusters {
+        counts.push(report.step("cluster tests", || run_clusters(&runner, program, &args)));
+    }
+
+    if let Some(product) = built.product.filter(|_| selection.is_everything()) {
         report.step("size", || size::of(&product).map(|size| report.note(size)));
     }
 
     let only_lists = args.iter().any(|arg| arg == "--list");
-    match in_clusters.zip(in_units).map(|(in_clusters, in_units)| in_clusters + in_units) {
+    match counts.into_iter().sum::<Option<usize>>() {
         Some(0) if !has_libraries && !only_lists && !report.has_skipped() => {
             report.step::<()>("selection", || bail!("no test matches; `--list` prints the names"));
         }
         Some(count @ 1..) => report.note(format!("{count} tests passed.")),
         _ => {}
     }
+    Ok(())
 }
 
 fn side_by_side<A: Send, B>(
@@ -64,49 +107,44 @@ fn side_by_side<A: Send, B>(
 }
 
 /// Returns how many tests have passed.
-fn run_clusters(runner: &Runner<'_>, programs: &[&TestProgram], args: &[String]) -> Result<usize> {
-    let [program] = programs else { bail!("cargo has built no cluster tests") };
-    let Results { passed, scenario_times, status } =
-        runner.run(&mut command(runner, program, args)?)?;
+fn run_clusters(runner: &Runner<'_>, program: &TestProgram, args: &[String]) -> Result<usize> {
+    let results = runner.run(&mut command(runner, program, args)?, Output::Live)?;
 
-    if let Some(lines) = times::slowest("cluster scenarios", scenario_times) {
-        runner.report.note(lines);
+    for (scenario, cost) in results.scenario_times {
+        runner.report.add_time(Part::new("scenario", &scenario), cost);
     }
 
-    ensure!(status.success(), "{status}; the failures are above");
-    Ok(passed)
+    ensure!(results.status.success(), "{}; the failures are above", results.status);
+    Ok(results.passed)
 }
 
-/// Runs each program and then the examples in comments, also after a failure. Returns how many
-/// tests have passed.
-fn run_units(runner: &Runner<'_>, programs: &[&TestProgram], args: &[String]) -> Result<usize> {
+/// Runs the programs, and the examples in the comments of the packages. Returns how many tests have
+/// passed.
+fn run_units(
+    runner: &Runner<'_>,
+    programs: &[&TestProgram],
+    packages: &[Package],
+    args: &[String],
+) -> Result<usize> {
     let mut commands = Vec::new();
     for program in programs {
         commands.push((program.name.as_str(), command(runner, program, args)?));
     }
-    let mut doc_tests = runner.command("cargo")?;
-    doc_tests.args(CARGO_TEST).args(["--doc", "--no-fail-fast", "--"]).args(args);
-    commands.push(("doc tests", doc_tests));
 
-    let (mut passed, mut failed, mut program_times) = (0, Vec::new(), Vec::new());
-    for (name, mut command) in commands {
-        eprintln!("== unit tests: {name}");
-        let began = Instant::now();
-        let results = runner.run(&mut command)?;
-
-        program_times.push((name.to_owned(), began.elapsed()));
-        passed += results.passed;
-        if !results.status.success() {
-            failed.push(format!("{name} ({})", results.status));
+    let mut with_examples = Vec::new();
+    for package in packages {
+        if package.has_library && doc_examples::are_in(runner.workspace, package)? {
+            with_examples.push(package);
         }
     }
-
-    if let Some(lines) = times::slowest("unit tests", program_times) {
-        runner.report.note(lines);
+    if !with_examples.is_empty() {
+        let mut cargo = runner.command("cargo")?;
+        cargo.args(packages::cargo_test(with_examples));
+        cargo.args(["--doc", "--no-fail-fast", "--"]).args(args);
+        commands.push(("doc tests", cargo));
     }
 
-    ensure!(failed.is_empty(), "{}; the failures are above", failed.join(", "));
-    Ok(passed)
+    units::run(runner, commands)
 }
 
 fn command(runner: &Runner<'_>, program: &TestProgram, args: &[String]) -> Result<Command> {

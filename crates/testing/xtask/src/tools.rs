@@ -60,7 +60,12 @@ pub(crate) struct Tools {
 /// Gets what is missing. What cannot be had is reported as skipped: the tests can do without it.
 pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
     let bin = workspace.tools("bin");
+    // A program that only another checkout gets must not be found.
+    if bin.exists() {
+        fs::remove_dir_all(&bin).with_context(|| format!("cannot remove {}", bin.display()))?;
+    }
     fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
+
     let attempt = |what: &str, result: Result<()>| {
         if let Err(error) = result {
             eprintln!("leaving out {what}: {error:#}");
@@ -143,7 +148,7 @@ impl Tools {
 
 pub(crate) fn put_first_in_path(command: &mut Command, dir: &Path) -> Result<()> {
     let path = env::join_paths([dir.to_owned()].into_iter().chain(command::search_path()))
-        .with_context(|| format!("cannot put {} in PATH; set CARGO_TARGET_DIR", dir.display()))?;
+        .with_context(|| format!("cannot put {} in PATH; set PONTOON_BUILD_DIR", dir.display()))?;
     command.env("PATH", path);
     Ok(())
 }
@@ -161,7 +166,7 @@ fn wrap(program: &Path, bin: &Path, script: &str) -> Result<()> {
     })
 }
 
-/// Replaces the entry of a program in `bin` atomically, since tests may be running.
+/// Adds the entry of a program to `bin`, or replaces it.
 fn add_entry(
     program: &Path,
     bin: &Path,

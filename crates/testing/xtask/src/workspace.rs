@@ -1,44 +1,158 @@
 //! Where the sources and the build output are.
+//!
+//! Every checkout, and CI's clone, is built in the same directory: its files are copied to `source`
+//! there, and cargo writes to `target`. So nothing is compiled twice for being in another checkout.
+
+mod mirror;
 
 use std::ffi::OsStr;
+use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, io};
 
 use anyhow::{Context, Result};
-use serde_json::Value;
 
 use crate::command::{self, CommandExt};
 
+/// With this package selected, every dependency has the features of the whole workspace.
+pub(crate) const FEATURES_PACKAGE: &str = "pontoon-test-features";
+/// The variable that names another build directory.
+const BUILD_DIR_VARIABLE: &str = "PONTOON_BUILD_DIR";
+
+/// A checkout and the build directory. Other tasks wait until it is dropped.
 pub(crate) struct Workspace {
+    checkout: PathBuf,
+    /// The copy of the checkout, in which everything is built and tested.
     pub(crate) root: PathBuf,
-    /// Cargo's target directory, as an absolute path.
-    pub(crate) target: PathBuf,
+    /// Its files, by their paths from the root.
+    pub(crate) files: Vec<String>,
+    pub(crate) build_dir: BuildDir,
+    /// The variable with rustc's flags for this computer's platform.
+    pub(crate) rustflags_variable: String,
+    _lock: File,
 }
 
 impl Workspace {
-    /// Asks cargo for the workspace around the current directory.
-    pub(crate) fn locate() -> Result<Self> {
-        let json =
-            command::new("cargo").args(["metadata", "--no-deps", "--format-version=1"]).read()?;
-        let metadata: Value =
-            serde_json::from_str(&json).context("cannot parse cargo's metadata")?;
-        let path = |key: &str| {
-            let path = metadata[key].as_str();
-            path.map(PathBuf::from).with_context(|| format!("cargo's metadata has no {key}"))
-        };
-        Ok(Self { root: path("workspace_root")?, target: path("target_directory")? })
+    /// Takes the build directory, and copies the checkout around the current directory into it.
+    pub(crate) fn open() -> Result<Self> {
+        let (checkout, build_dir) = (checkout()?, BuildDir::locate()?);
+        let lock = build_dir.lock().with_context(|| {
+            format!("cannot use {}; set {BUILD_DIR_VARIABLE}", build_dir.0.display())
+        })?;
+
+        let (root, files) = (build_dir.0.join("source"), list_files(&checkout)?);
+        mirror::update(&checkout, &files, &root)?;
+
+        let host = command::new("rustc").args(["--print", "host-tuple"]).read()?;
+        let host = host.trim().to_uppercase().replace('-', "_");
+        let rustflags_variable = format!("CARGO_TARGET_{host}_RUSTFLAGS");
+        Ok(Self { checkout, root, files, build_dir, rustflags_variable, _lock: lock })
     }
 
     /// A path in the directory for downloaded programs.
     pub(crate) fn tools(&self, path: impl AsRef<Path>) -> PathBuf {
-        self.target.join("tools").join(path)
+        self.build_dir.tools().join(path)
     }
 
-    /// A command that runs in the root of the workspace.
+    /// A command that runs in the root of the workspace. Cargo has the same settings in all of
+    /// them, also if a script starts it.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = command::new(program);
-        // A relative path in the variable would mean another directory there.
-        command.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
+        command.current_dir(&self.root).env("CARGO_TARGET_DIR", self.build_dir.target());
+
+        // Tests start the binary thousands of times. At a fixed address it has nothing to relocate.
+        command.env(&self.rustflags_variable, "-C relocation-model=static");
+        // rustc needs about an eighth less time if its allocator uses huge pages.
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
         command
     }
+
+    /// Does some work, and copies the files that it has changed back to the checkout.
+    pub(crate) fn keep_changes(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let modified = |file: &String| self.root.join(file).metadata()?.modified();
+        let before: Vec<_> = self.files.iter().map(|file| modified(file).ok()).collect();
+
+        work()?;
+
+        for (file, before) in self.files.iter().zip(before) {
+            if modified(file).ok() != before {
+                eprintln!("updating {file}");
+                fs::copy(self.root.join(file), self.checkout.join(file))
+                    .with_context(|| format!("cannot update {file}"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The directory that all checkouts share. Anything in it can be removed between two tasks.
+pub(crate) struct BuildDir(PathBuf);
+
+impl BuildDir {
+    pub(crate) fn locate() -> Result<Self> {
+        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+        if let Some(dir) = variable(BUILD_DIR_VARIABLE) {
+            return Ok(Self(std::path::absolute(dir)?));
+        }
+
+        // Tests run some programs as other users, who cannot enter root's home directory.
+        let caches = if command::is_root() {
+            Some(PathBuf::from("/var/cache"))
+        } else {
+            let in_home = || Some(env::home_dir()?.join(".cache"));
+            variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(in_home)
+        };
+        let caches =
+            caches.with_context(|| format!("no home directory; set {BUILD_DIR_VARIABLE}"))?;
+        Ok(Self(caches.join("pontoon-build")))
+    }
+
+    /// Cargo's target directory.
+    pub(crate) fn target(&self) -> PathBuf {
+        self.0.join("target")
+    }
+
+    pub(crate) fn tools(&self) -> PathBuf {
+        self.target().join("tools")
+    }
+
+    /// The file with the times of the latest runs.
+    pub(crate) fn times(&self) -> PathBuf {
+        self.0.join("times.txt")
+    }
+
+    /// Waits for the directory. Tests read their data from it, so a task holds it to its end.
+    fn lock(&self) -> io::Result<File> {
+        fs::create_dir_all(&self.0)?;
+        let lock = File::create(self.0.join("lock"))?;
+
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => {
+                eprintln!("waiting for another `cargo xtask`, which uses {}", self.0.display());
+                lock.lock()?;
+            }
+            result => result?,
+        }
+        Ok(lock)
+    }
+}
+
+/// The root of the checkout around the current directory.
+pub(crate) fn checkout() -> Result<PathBuf> {
+    let args = ["locate-project", "--workspace", "--message-format=plain"];
+    let manifest = command::new("cargo").args(args).read()?;
+    Ok(Path::new(manifest.trim_end()).with_file_name(""))
+}
+
+/// The files and links that git tracks or would add.
+fn list_files(checkout: &Path) -> Result<Vec<String>> {
+    let mut git = command::new("git");
+    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard", "--deduplicate"]);
+    let listed = git.current_dir(checkout).read().context("cannot list the checkout's files")?;
+
+    // git also lists a deleted file until the deletion is staged, and nested repositories.
+    let is_file =
+        |path: &&str| checkout.join(path).symlink_metadata().is_ok_and(|file| !file.is_dir());
+    Ok(listed.split_terminator('\0').filter(is_file).map(str::to_owned).collect())
 }

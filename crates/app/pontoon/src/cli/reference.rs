@@ -7,7 +7,7 @@ use clap::{Arg, Command, CommandFactory};
 use super::{Cli, DATA_DIR, RUN_DIR};
 
 /// The command that rewrites the page.
-const UPDATE: &str = "PONTOON_UPDATE=1 cargo test -p pontoon --lib cli::reference";
+const UPDATE: &str = "PONTOON_UPDATE=1 cargo xtask test -p pontoon --lib cli::reference";
 
 #[test]
 fn the_page_is_up_to_date() {

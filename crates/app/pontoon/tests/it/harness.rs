@@ -4,7 +4,9 @@
 
 mod guarantees;
 mod run;
+mod times;
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
@@ -15,7 +17,10 @@ pub(crate) use self::run::{Check, Scenario, State};
 use self::run::{Outcome, Skipped};
 
 /// How many scenarios run at once without `--test-threads`. Clusters mostly wait for timers.
-const DEFAULT_THREADS: usize = 4;
+const DEFAULT_THREADS: usize = 6;
+
+/// What a scenario is expected to take until its time is recorded.
+const UNRECORDED_SECONDS: u64 = 60;
 
 /// A function that returns the scenarios of one macro call.
 pub(crate) struct Registration(pub fn() -> Vec<Scenario>);
@@ -76,8 +81,14 @@ pub(crate) fn main() -> ExitCode {
     let (filters, mut arguments) = command_line();
     let mut scenarios: Vec<Scenario> =
         inventory::iter::<Registration>().flat_map(|registration| registration.0()).collect();
+
     // The longest first, so that none is left to run alone at the end.
-    scenarios.sort_by_key(|scenario| (usize::MAX - scenario.len(), scenario.test_name(0)));
+    let recorded = times::recorded();
+    scenarios.sort_by_cached_key(|scenario| {
+        let seconds = recorded.get(&scenario.name()).copied();
+        (Reverse(seconds.unwrap_or(UNRECORDED_SECONDS)), scenario.name())
+    });
+
     let (mut trials, mut queue) = (Vec::new(), Vec::new());
     for scenario in scenarios {
         let mut selected = Vec::new();

@@ -93,7 +93,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.add_argument(option, dest="kernel", action="store_const", const=kernel, help=meaning)
     parser.set_defaults(kernel=Kernel.DEBIAN)
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
-    parser.add_argument("--dir", type=Path, help="for the image and the disks (target/tools/lab)")
+    parser.add_argument("--dir", type=Path, help="for the image and the disks (`lab` among the tools)")
     parser.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
 

@@ -68,7 +68,7 @@ fn run_all(seeds: &[u64]) -> Vec<String> {
                     seeds.get(usize::try_from(next.fetch_add(1, Ordering::Relaxed)).expect("few"))
                 {
                     let replay = format!(
-                        "PONTOON_SIM_SEED={seed} cargo test -p pontoon-store simulation::tests::seeds -- --nocapture"
+                        "PONTOON_SIM_SEED={seed} cargo xtask test -p store simulation::tests::seeds -- --nocapture"
                     );
                     let Ok(outcome) = catch_unwind(|| run(*seed, None)) else {
                         failed.lock().unwrap().push(format!("{replay}  # it panicked"));

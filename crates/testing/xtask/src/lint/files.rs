@@ -7,7 +7,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::command::CommandExt;
 use crate::tools::npm::BROWSER;
 use crate::workspace::Workspace;
 
@@ -34,15 +33,11 @@ pub(super) enum Language {
 pub(super) struct Files(BTreeMap<String, Language>);
 
 impl Files {
-    /// Finds those that git tracks or would add.
     pub(super) fn find(workspace: &Workspace) -> Result<Self> {
-        let args = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
-        let listed = workspace.command("git").args(args).read().context("cannot list the files")?;
         let mut files = Vec::new();
-        for path in listed.split_terminator('\0') {
+        for path in workspace.files.iter().map(String::as_str) {
             let file = workspace.root.join(path);
-            // git also lists links, and deleted files until the deletion is staged.
-            if file.symlink_metadata().is_ok_and(|metadata| metadata.is_file()) {
+            if !file.is_symlink() {
                 files
                     .push((path, beginning(&file).with_context(|| format!("cannot read {path}"))?));
             }

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 
-use super::runner::Runner;
+use super::runner::{Output, Runner};
 use crate::command;
 
 struct LibraryTest {
@@ -46,7 +46,7 @@ pub(super) fn run(runner: &Runner<'_>, args: &[String]) -> bool {
         } else {
             let script = workspace.root.join(test.script);
             report.step(test.name, || {
-                let status = runner.run(&mut runner.command(script)?)?.status;
+                let status = runner.run(&mut runner.command(script)?, Output::Live)?.status;
                 ensure!(status.success(), "{status}; the failure is above");
                 Ok(())
             });

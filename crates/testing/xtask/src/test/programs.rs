@@ -6,12 +6,9 @@ use std::process::Stdio;
 use anyhow::Result;
 use serde_json::Value;
 
+use super::packages::{self, Package};
 use crate::command::CommandExt;
 use crate::workspace::Workspace;
-
-/// Always the whole workspace: for fewer packages, their dependencies would have other features
-/// and be compiled again.
-pub(super) const CARGO_TEST: [&str; 3] = ["test", "--workspace", "--locked"];
 
 /// What `cargo test` has built.
 #[derive(Debug, Default, PartialEq)]
@@ -38,9 +35,15 @@ impl TestProgram {
     }
 }
 
-pub(super) fn build(workspace: &Workspace) -> Result<Built> {
+/// `target` is cargo's option for one kind of test program. Examples are left to clippy.
+pub(super) fn build(
+    workspace: &Workspace,
+    packages: &[Package],
+    target: Option<String>,
+) -> Result<Built> {
     let mut cargo = workspace.command("cargo");
-    cargo.args(CARGO_TEST).args(["--no-run", "--message-format=json-render-diagnostics"]);
+    cargo.args(packages::cargo_test(packages)).arg(target.as_deref().unwrap_or("--tests"));
+    cargo.args(["--no-run", "--message-format=json-render-diagnostics"]);
 
     Ok(parse_messages(&cargo.stderr(Stdio::inherit()).read()?))
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use crate::command::{self, CommandExt};
+use crate::cost::Cost;
 use crate::report::Report;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
@@ -31,12 +32,21 @@ pub(super) struct Runner<'a> {
     has_namespace: bool,
 }
 
+/// When the output of a test program is shown.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Output {
+    Live,
+    /// The caller shows [`Results::held_output`].
+    AtEnd,
+}
+
 /// How a test program has ended.
 pub(super) struct Results {
     pub(super) status: ExitStatus,
     /// How many tests the program says have passed.
     pub(super) passed: usize,
-    pub(super) scenario_times: Vec<(String, Duration)>,
+    pub(super) scenario_times: Vec<(String, Cost)>,
+    pub(super) held_output: String,
 }
 
 impl<'a> Runner<'a> {
@@ -62,11 +72,13 @@ impl<'a> Runner<'a> {
             self.workspace.command(program)
         };
         self.tools.add_to(&mut command)?;
+        // kubectl and docker end before their garbage matters.
+        command.env("GOGC", "400");
         Ok(command)
     }
 
-    /// Runs a command, shows its output, and reports the tests that are skipped or fail.
-    pub(super) fn run(&self, command: &mut Command) -> Result<Results> {
+    /// Runs a command, and reports the tests that are skipped or fail.
+    pub(super) fn run(&self, command: &mut Command, output: Output) -> Result<Results> {
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.with_context(|| command::cannot_start(command))?;
         let (stdout, stderr) =
@@ -74,14 +86,15 @@ impl<'a> Runner<'a> {
 
         let (sender, results) = mpsc::channel();
         let second_sender = sender.clone();
-        thread::spawn(move || forward(stdout, io::stdout(), &sender));
-        thread::spawn(move || forward(stderr, io::stderr(), &second_sender));
+        let is_live = output == Output::Live;
+        thread::spawn(move || forward(stdout, is_live.then(io::stdout), &sender));
+        thread::spawn(move || forward(stderr, is_live.then(io::stderr), &second_sender));
         let status = child.wait().context("cannot wait for the tests")?;
 
         let deadline = Instant::now() + DRAIN_TIME;
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let (mut passed, mut failed, mut panics) = (0, Vec::new(), BTreeMap::new());
-        let mut scenario_times = Vec::new();
+        let (mut scenario_times, mut held_output) = (Vec::new(), String::new());
         while let Ok(result) = results.recv_timeout(remaining()) {
             match result {
                 TestResult::Skipped(what_and_why) => self.report.skip(what_and_why),
@@ -90,7 +103,8 @@ impl<'a> Runner<'a> {
                     panics.entry(thread).or_insert(cause);
                 }
                 TestResult::Passed(count) => passed += count,
-                TestResult::Timed(scenario, time) => scenario_times.push((scenario, time)),
+                TestResult::Timed(scenario, cost) => scenario_times.push((scenario, cost)),
+                TestResult::Held(line) => held_output += &line,
             }
         }
 
@@ -98,7 +112,7 @@ impl<'a> Runner<'a> {
             let cause = panics.get(name).map(|cause| format!("\n    {cause}")).unwrap_or_default();
             self.report.note(format!("failed: {name}{cause}"));
         }
-        Ok(Results { status, passed, scenario_times })
+        Ok(Results { status, passed, scenario_times, held_output })
     }
 }
 
@@ -114,7 +128,9 @@ enum TestResult {
     },
     Passed(usize),
     /// The harness of the cluster tests says how long each scenario took.
-    Timed(String, Duration),
+    Timed(String, Cost),
+    /// Any line that has not been shown yet.
+    Held(String),
 }
 
 impl TestResult {
@@ -133,8 +149,9 @@ impl TestResult {
             return Some(Self::Skipped(what_and_why.to_owned()));
         }
         if let Some(time_and_name) = line.strip_prefix("took ") {
-            let (seconds, name) = time_and_name.split_once(" s: ")?;
-            return Some(Self::Timed(name.to_owned(), Duration::from_secs(seconds.parse().ok()?)));
+            let (wall, rest) = time_and_name.split_once(" s, ")?;
+            let (cpu, name) = rest.split_once(" s of CPU: ")?;
+            return Some(Self::Timed(name.to_owned(), Cost::parse(wall, cpu)?));
         }
         if line.starts_with("test result: ") {
             let (before, _) = line.split_once(" passed;")?;
@@ -145,18 +162,22 @@ impl TestResult {
     }
 }
 
-/// Copies the output of tests, and sends the results in it.
-fn forward(output: impl Read, mut copy: impl Write, results: &mpsc::Sender<TestResult>) {
+/// Sends the results in the output of tests. It copies each line, or else sends that, too.
+fn forward(output: impl Read, mut copy: Option<impl Write>, results: &mpsc::Sender<TestResult>) {
     let mut previous = String::new();
     for mut line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
         let text = String::from_utf8_lossy(&line).into_owned();
         if let Some(result) = TestResult::of(&previous, &text) {
             results.send(result).ok();
         }
-        previous = text;
+
         line.push(b'\n');
         // The tests go on if nobody reads their output.
-        copy.write_all(&line).ok();
+        match &mut copy {
+            Some(copy) => copy.write_all(&line).ok(),
+            None => results.send(TestResult::Held(format!("{text}\n"))).ok(),
+        };
+        previous = text;
     }
 }
 
@@ -167,11 +188,11 @@ mod tests {
     #[test]
     fn all_output_is_copied_and_results_are_collected() {
         let output = b"Running a\nskipped: a::b: needs root\n\xff not skipped: c\ntest d ... ok\n\
-                       thread 'e' (7) panicked at e.rs:1:2:\nwaited 90 s\ntook 91 s: f::g\n\
+                       thread 'e' (7) panicked at e.rs:1:2:\nwaited 90 s\ntook 91 s, 8 s of CPU: f::g\n\
                        test e   ... FAILED\ntest result: FAILED. 12 passed; 1 failed; 0 ignored\n";
         let (sender, results) = mpsc::channel();
         let mut copy = Vec::new();
-        forward(&output[..], &mut copy, &sender);
+        forward(&output[..], Some(&mut copy), &sender);
         assert_eq!(copy, output);
         let expected = [
             TestResult::Skipped("a::b: needs root".to_owned()),
@@ -179,7 +200,7 @@ mod tests {
                 thread: "e".to_owned(),
                 cause: "e.rs:1:2: waited 90 s".to_owned(),
             },
-            TestResult::Timed("f::g".to_owned(), Duration::from_secs(91)),
+            TestResult::Timed("f::g".to_owned(), Cost { wall: 91, cpu: Some(8) }),
             TestResult::Failed("e".to_owned()),
             TestResult::Passed(12),
         ];

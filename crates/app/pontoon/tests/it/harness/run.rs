@@ -4,7 +4,8 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::sync::mpsc::Sender;
-use std::time::Instant;
+
+use super::times::Stopwatch;
 
 /// What the checks of a scenario share. It is dropped by the thread of a check that panics, so that
 /// a cluster can print its logs.
@@ -97,13 +98,18 @@ impl Scenario {
         self.checks.len()
     }
 
+    /// Its name among the recorded times. A test that stands alone has only its own.
+    pub(super) fn name(&self) -> String {
+        if self.len() == 1 { self.test_name(0) } else { self.path.clone() }
+    }
+
     pub(super) fn test_name(&self, index: usize) -> String {
         format!("{}::{}", self.path, self.checks[index].name)
     }
 
     /// Runs these checks, and sends the outcome of each.
     pub(super) fn run(&self, selected: &[(usize, Sender<Outcome>)]) {
-        let started = Instant::now();
+        let stopwatch = Stopwatch::start();
         let mut progress = None;
         let mut ended = BTreeMap::new();
         let Some(((last, last_sender), others)) = selected.split_last() else { return };
@@ -115,11 +121,8 @@ impl Scenario {
         // Dropping the state can fail, too.
         let name = self.test_name(*last);
         let outcome = in_thread(&name, || drop(progress)).err().unwrap_or(outcome);
-        let seconds = started.elapsed().as_secs();
-        if seconds > 0 {
-            // `cargo xtask test` reads this line.
-            let scenario = if self.len() == 1 { &name } else { &self.path };
-            print_line(format!("took {seconds} s: {scenario}"));
+        if let Some(line) = stopwatch.stop(&self.name()) {
+            print_line(line);
         }
         last_sender.send(outcome).ok();
     }
