@@ -35,8 +35,8 @@ pub(crate) const SHORTEST_LEASE: Duration = Duration::from_millis(500);
 /// Timeouts and limits of a store; the same on every member of a cluster.
 #[derive(Clone, Debug)]
 pub struct StoreTuning {
-    /// The heartbeat interval. The engine waits no longer for the response, so this must be more
-    /// than a round trip.
+    /// The heartbeat interval. A member gets the next heartbeat only after its response, so this
+    /// should be more than a round trip.
     pub heartbeat: Duration,
     /// The election timeout: a member starts an election when it has heard no leader for
     /// `election_max` plus a random time from `election_min` to `election_max`. With the defaults

@@ -434,8 +434,8 @@ impl Core {
         let metrics = self.engine.server_metrics();
         let is_joint = metrics.borrow_watched().membership_config.get_joint_config().len() > 1;
         if is_joint && self.leader().is_me {
-            // The engine leaves the joint configuration with any change, even an empty one. If the
-            // unfinished change was a removal, the member must not stay as a learner.
+            // The engine leaves the joint configuration with any change of voters, even an empty
+            // one. If the unfinished change was a removal, the member must not stay as a learner.
             let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
             if let Err(error) = self.engine.change_membership(no_change, REMOVE_ENTIRELY).await {
                 tracing::debug!(%error, "a membership change is still incomplete");

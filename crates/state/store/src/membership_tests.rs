@@ -9,8 +9,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{EntryPayload, Membership};
 
 use crate::testing::{StoreCluster, member, pause, run};
 use crate::{
@@ -221,7 +221,7 @@ fn is_change_unfinished(store: &Store) -> bool {
     metrics.membership_config.get_joint_config().len() > 1
 }
 
-/// The client of a removal is gone before the second step.
+/// A leader of version 0.4 removes a member in two steps, and has taken only the first.
 #[test]
 fn an_unfinished_removal_is_completed() {
     run(async {
@@ -229,20 +229,13 @@ fn an_unfinished_removal_is_completed() {
         let leader = cluster.leader(&cluster.ids()).await;
         let others: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
         let (removed, kept) = (others[0], others[1]);
-        // Without this member the first step is not committed, so that the second does not begin.
-        cluster.net.partition(&[kept]);
-        let store = cluster.store(leader).clone();
-        let removal = tokio::spawn(async move {
-            let change = ChangeMembers::RemoveVoters(BTreeSet::from([removed]));
-            let retain_as_learner = false;
-            let engine = &store.core_for_tests().engine;
-            drop(engine.change_membership(change, retain_as_learner).await);
-        });
-        while !is_change_unfinished(cluster.store(leader)) {
-            pause().await;
-        }
-        removal.abort();
-        cluster.net.heal();
+
+        let voters = vec![BTreeSet::from([leader, kept, removed]), BTreeSet::from([leader, kept])];
+        let nodes = BTreeMap::from([leader, kept, removed].map(|id| (id, member(id))));
+        let joint = Membership::new(voters, nodes).expect("every voter has a node");
+        let engine = &cluster.store(leader).core_for_tests().engine;
+        engine.append_membership(joint, EntryPayload::Blank, []).await.expect("committed");
+
         while is_change_unfinished(cluster.store(leader))
             || role(cluster.store(leader), removed).is_some()
         {

@@ -1,6 +1,6 @@
-//! Opens connections to members. The engine drops a heartbeat or a vote after little more than one
-//! round trip, and a connection takes two. So each is opened by a task, which outlives the call
-//! that has asked for it.
+//! Opens connections to members. A connection takes two round trips, and the call that has asked for
+//! it can end sooner, by its timeout or with its election. So each is opened by a task, which
+//! outlives that call.
 
 use std::io;
 use std::sync::Arc;
