@@ -27,7 +27,8 @@ const RELEASE: Release = Release {
     built_in_layer: "b57aed22d8a1d4ea930d87dabfc007ca539d159b0d01ad773fce3975b8f298ad",
     note_digest: "sha256:4eb66789c89d6945b8f93572aff6d85721ddc40b110a0077b637935d5ef6c984",
     secrets_key: "3d05de8f8224b316",
-    secrets: 5,
+    // Five Secrets, the stack and its two deployments.
+    secrets: 8,
 };
 /// The log of the first deployment's task, in the data directory.
 const ARCHIVED_LOG: &str = "log-archive/default/notes_web/notes-web-b42c1a-dxmzb65hss-2b6np/\
