@@ -19,7 +19,7 @@ jobs:
   ci:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 150
     # The tests download Debian's packages, and make namespaces, cgroups and overlay mounts as root.
     # /tmp is a volume because an overlay cannot keep its changes on another overlay.
     container:
@@ -35,8 +35,10 @@ jobs:
           init-shell: none
       - run: rustup component add clippy rustfmt
       # The checkout belongs to the runner's user.
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: git config --global --add safe.directory '*'
       - run: .ci/run
+      # The tests run the demo with their own build. This one is a newcomer's, and takes too long for `.ci/run`.
+      - run: cargo demo --once
 
   # A release build takes too long for `.ci/run`, which prints the size of the tests' build.
   size:

@@ -3,7 +3,7 @@
 use crate::resource::Resource;
 
 /// Declares the module of each kind, exports its resource, and lists them in [`ALL`]. `cargo fmt`
-/// does not see these modules; `.ci/run` checks their format.
+/// does not see these modules; `cargo xtask lint` checks their format.
 macro_rules! kinds {
     ($($file:ident::$resource:ident,)*) => {
         $(mod $file;)*

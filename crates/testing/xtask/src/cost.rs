@@ -17,9 +17,8 @@ impl Cost {
     /// Does the work. Its CPU time includes every thread and process that it starts: unlike
     /// `getrusage`, the counter also follows daemons, and leaves out the work of other threads.
     pub(crate) fn of<T>(work: impl FnOnce() -> T) -> (T, Self) {
-        let mut builder = Builder::new().kind(Software::TASK_CLOCK);
-        builder.inherit(true).enabled(true);
-        let (counter, began) = (builder.build(), Instant::now());
+        let counter = Builder::new(Software::TASK_CLOCK).inherit(true).enabled(true).build();
+        let began = Instant::now();
 
         let result = work();
 

@@ -70,6 +70,11 @@ impl Report {
         let mut state = self.state();
         eprint!("\n== times, in seconds\n{}", state.times.table(&self.recorded));
 
+        // What fails or is skipped takes another time.
+        if !state.failed.is_empty() || !state.skipped.is_empty() {
+            return Ok(());
+        }
+
         let growth = state.times.growth(&self.recorded);
         if !growth.is_empty() {
             state.notes.extend(growth);

@@ -71,6 +71,10 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, selection: &Selection)
     let runner = Runner::new(workspace, &tools, report);
     let (clusters, units): (Vec<_>, Vec<_>) =
         built.tests.iter().partition(|program| program.starts_clusters());
+    ensure!(
+        !selection.has_all_programs() || !clusters.is_empty(),
+        "cargo has built no cluster tests"
+    );
     let documented = if selection.target().is_none() { &packages[..] } else { &[] };
 
     let mut counts =

@@ -5,13 +5,13 @@
 
 mod mirror;
 
+use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, io};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::command::{self, CommandExt};
 
@@ -37,11 +37,16 @@ impl Workspace {
     /// Takes the build directory, and copies the checkout around the current directory into it.
     pub(crate) fn open() -> Result<Self> {
         let (checkout, build_dir) = (checkout()?, BuildDir::locate()?);
+        ensure!(
+            !build_dir.0.starts_with(&checkout),
+            "{} is in the checkout; set {BUILD_DIR_VARIABLE} to a directory outside it",
+            build_dir.0.display()
+        );
         let lock = build_dir.lock().with_context(|| {
             format!("cannot use {}; set {BUILD_DIR_VARIABLE}", build_dir.0.display())
         })?;
 
-        let (root, files) = (build_dir.0.join("source"), list_files(&checkout)?);
+        let (root, files) = (build_dir.source(), list_files(&checkout)?);
         mirror::update(&checkout, &files, &root)?;
 
         let host = command::new("rustc").args(["--print", "host-tuple"]).read()?;
@@ -62,7 +67,8 @@ impl Workspace {
         command.current_dir(&self.root).env("CARGO_TARGET_DIR", self.build_dir.target());
 
         // Tests start the binary thousands of times. At a fixed address it has nothing to relocate.
-        command.env(&self.rustflags_variable, "-C relocation-model=static");
+        let fixed_address = "-C relocation-model=static";
+        command.env(&self.rustflags_variable, fixed_address).env("RUSTDOCFLAGS", fixed_address);
         // rustc needs about an eighth less time if its allocator uses huge pages.
         command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
         command
@@ -70,15 +76,16 @@ impl Workspace {
 
     /// Does some work, and copies the files that it has changed back to the checkout.
     pub(crate) fn keep_changes(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
-        let modified = |file: &String| self.root.join(file).metadata()?.modified();
-        let before: Vec<_> = self.files.iter().map(|file| modified(file).ok()).collect();
+        let read = |dir: &Path, file: &str| fs::read(dir.join(file)).ok();
+        let before: Vec<_> = self.files.iter().map(|file| read(&self.root, file)).collect();
 
         work()?;
 
         for (file, before) in self.files.iter().zip(before) {
-            if modified(file).ok() != before {
+            if let Some(after) = read(&self.root, file).filter(|now| Some(now) != before.as_ref()) {
+                ensure!(read(&self.checkout, file) == before, "{file} was edited during the run");
                 eprintln!("updating {file}");
-                fs::copy(self.root.join(file), self.checkout.join(file))
+                fs::write(self.checkout.join(file), after)
                     .with_context(|| format!("cannot update {file}"))?;
             }
         }
@@ -108,6 +115,10 @@ impl BuildDir {
         Ok(Self(caches.join("pontoon-build")))
     }
 
+    fn source(&self) -> PathBuf {
+        self.0.join("source")
+    }
+
     /// Cargo's target directory.
     pub(crate) fn target(&self) -> PathBuf {
         self.0.join("target")
@@ -123,9 +134,13 @@ impl BuildDir {
     }
 
     /// Waits for the directory. Tests read their data from it, so a task holds it to its end.
-    fn lock(&self) -> io::Result<File> {
+    fn lock(&self) -> Result<File> {
         fs::create_dir_all(&self.0)?;
-        let lock = File::create(self.0.join("lock"))?;
+
+        // The lock file also marks the directory as ours: a task removes what it finds in `source`.
+        let path = self.0.join("pontoon-build.lock");
+        ensure!(path.exists() || !self.source().exists(), "it has a `source` that is not ours");
+        let lock = File::create(path)?;
 
         match lock.try_lock() {
             Err(TryLockError::WouldBlock) => {
@@ -155,4 +170,23 @@ fn list_files(checkout: &Path) -> Result<Vec<String>> {
     let is_file =
         |path: &&str| checkout.join(path).symlink_metadata().is_ok_and(|file| !file.is_dir());
     Ok(listed.split_terminator('\0').filter(is_file).map(str::to_owned).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_with_other_sources_is_refused() {
+        let [ours, foreign] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [ours, foreign] = [&ours, &foreign].map(|dir| BuildDir(dir.path().to_owned()));
+        ours.lock().unwrap();
+
+        for dir in [&ours, &foreign] {
+            fs::create_dir(dir.source()).unwrap();
+        }
+
+        ours.lock().unwrap();
+        assert_eq!(foreign.lock().unwrap_err().to_string(), "it has a `source` that is not ours");
+    }
 }

@@ -93,7 +93,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.add_argument(option, dest="kernel", action="store_const", const=kernel, help=meaning)
     parser.set_defaults(kernel=Kernel.DEBIAN)
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
-    parser.add_argument("--dir", type=Path, help="for the image and the disks (`lab` among the tools)")
+    parser.add_argument("--dir", type=Path, help="for the image and the disks (TOOLS/lab)")
     parser.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
 
@@ -216,6 +216,10 @@ def main() -> int:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         raise Failure(f"another run uses {arguments.dir}") from error
+    if arguments.words == ["runtime"]:
+        # It boots no server, so it leaves alone those that are up.
+        runtime.runtime(lab)
+        return 0
     prepare(lab, arguments)
     if arguments.words[:1] == ["up"]:
         lab.up(int(arguments.words[1]) if arguments.words[1:] else 1)

@@ -74,6 +74,9 @@ impl<'a> Runner<'a> {
         self.tools.add_to(&mut command)?;
         // kubectl and docker end before their garbage matters.
         command.env("GOGC", "400");
+        // With RUST_BACKTRACE set, every error would have a backtrace. The first one costs a process
+        // at a fixed address a third of a second, in which it sorts its unwind tables.
+        command.env("RUST_LIB_BACKTRACE", "0");
         Ok(command)
     }
 
@@ -175,6 +178,10 @@ fn forward(output: impl Read, mut copy: Option<impl Write>, results: &mpsc::Send
         // The tests go on if nobody reads their output.
         match &mut copy {
             Some(copy) => copy.write_all(&line).ok(),
+            // If the test hangs, the held lines are never shown.
+            None if text.contains(" has been running for over ") => {
+                io::stderr().write_all(&line).ok()
+            }
             None => results.send(TestResult::Held(format!("{text}\n"))).ok(),
         };
         previous = text;

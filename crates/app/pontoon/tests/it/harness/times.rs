@@ -27,9 +27,8 @@ pub(super) struct Stopwatch {
 
 impl Stopwatch {
     pub(super) fn start() -> Self {
-        let mut builder = Builder::new().kind(Software::TASK_CLOCK);
-        builder.inherit(true).enabled(true);
-        Self { started: Instant::now(), cpu: builder.build().ok() }
+        let cpu = Builder::new(Software::TASK_CLOCK).inherit(true).enabled(true).build();
+        Self { started: Instant::now(), cpu: cpu.ok() }
     }
 
     /// The line that `cargo xtask test` reads; `None` for less than a second.
