@@ -2,6 +2,7 @@
 //! check is a test of its own all the same: it can be run alone, and if it fails, the others go on
 //! with a new cluster. The command line is that of Rust's own harness.
 
+mod admission;
 mod guarantees;
 mod run;
 mod times;
@@ -9,15 +10,13 @@ mod times;
 use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 
 use libtest_mimic::{Arguments, Completion, Trial};
 
+use self::admission::{Admission, DEFAULT_LIMITS};
 pub(crate) use self::run::{Check, Scenario, State};
 use self::run::{Outcome, Skipped};
-
-/// How many scenarios run at once without `--test-threads`. Clusters mostly wait for timers.
-const DEFAULT_THREADS: usize = 6;
 
 /// What a scenario is expected to take until its time is recorded.
 const UNRECORDED_SECONDS: u64 = 60;
@@ -112,17 +111,18 @@ pub(crate) fn main() -> ExitCode {
         }
     }
     // A trial only waits for its outcome, so all wait at once, and report as soon as they can.
-    let threads = arguments.test_threads.replace(trials.len().max(1)).unwrap_or(DEFAULT_THREADS);
-    let queue = Mutex::new(queue.into_iter());
-    let next = || queue.lock().unwrap().next();
+    let threads = arguments.test_threads.replace(trials.len().max(1)).map(|count| count.max(1));
+    let mut admission = Admission::new(threads.map_or(DEFAULT_LIMITS, |count| count..=count));
     std::thread::scope(|scope| {
-        for _ in 0..threads.max(1) {
-            scope.spawn(|| {
-                while let Some((scenario, selected)) = next() {
+        scope.spawn(move || {
+            for (scenario, selected) in queue {
+                let ticket = admission.admit();
+                scope.spawn(move || {
                     scenario.run(&selected);
-                }
-            });
-        }
+                    drop(ticket);
+                });
+            }
+        });
         libtest_mimic::run(&arguments, trials).exit_code()
     })
 }

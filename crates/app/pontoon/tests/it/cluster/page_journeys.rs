@@ -12,7 +12,10 @@ tests![a_browser_completes_the_journeys];
 /// The main ones, or those of `PONTOON_JOURNEYS`. The script has its own time limits.
 fn a_browser_completes_the_journeys() {
     let script_runner = require("node");
-    let mut node = Command::new(require("nsenter"));
+    // Linux shares the cores equally among sessions. In this one, the browser's threads would starve
+    // the clients of all other tests.
+    let mut node = Command::new(require("setsid"));
+    node.arg("--wait").arg(require("nsenter"));
     node.env("PONTOON_CHROMIUM", require("chromium")).env("PONTOON_KUBECTL", require("kubectl"));
     if std::env::var_os("PONTOON_BROWSER_PACKAGES").is_none() {
         skip("playwright-core is not installed; `cargo xtask test` gets it");
