@@ -38,15 +38,10 @@ impl BackupCoordinator {
             RecordPlace::Volumes(set) => set,
             RecordPlace::Status(entry) => {
                 let before = jobs(&self.volumes.view.read()).remove(&entry).unwrap_or_default();
-                // A check that could not reach the target has not shown that the damage is gone.
-                let keeps_damage = matches!(job, Job::Check { .. }) && is_damaged(&before);
-                let mut record = after(before.clone(), result, now);
-                if let (true, Some(new), Some(old)) =
-                    (keeps_damage, &mut record.failure, before.failure)
-                    && new.kind != FailureKind::Damaged
-                {
-                    (new.kind, new.message) = (old.kind, old.message);
-                }
+                let record = match job {
+                    Job::Check { reads_all } => after_check(before, *reads_all, result, now),
+                    _ => after(before, result, now),
+                };
                 return self.write_status(json!({ entry: json!(record).to_string() })).await;
             }
         };
@@ -190,9 +185,44 @@ fn after(before: JobRecord, result: &Result<Outcome, JobError>, now: Timestamp) 
     }
 }
 
+/// The record after a check. Only a successful check of all data shows that damage is gone: another
+/// one may have missed the target, or have begun before the damage was found.
+fn after_check(
+    before: JobRecord,
+    reads_all: bool,
+    result: &Result<Outcome, JobError>,
+    now: Timestamp,
+) -> JobRecord {
+    let Some(damage) = before.failure.clone().filter(|_| is_damaged(&before)) else {
+        return after(before, result, now);
+    };
+    if result.is_ok() && !reads_all {
+        return before;
+    }
+
+    let mut record = after(before, result, now);
+    if let Some(failure) = record.failure.as_mut().filter(|new| new.kind != FailureKind::Damaged) {
+        (failure.kind, failure.message) = (damage.kind, damage.message);
+    }
+    record
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_good_check_of_all_data_clears_damage() {
+        let now = Timestamp::UNIX_EPOCH;
+        let failed = |kind| Err(JobError::new(kind, "why".to_owned()));
+        let damaged = after_check(JobRecord::default(), false, &failed(FailureKind::Damaged), now);
+        let stays =
+            |reads_all, result| is_damaged(&after_check(damaged.clone(), reads_all, &result, now));
+
+        assert!(stays(false, Ok(Outcome::default())));
+        assert!(stays(true, failed(FailureKind::Target)));
+        assert!(!stays(true, Ok(Outcome::default())));
+    }
 
     #[test]
     fn failures_are_counted_until_a_success_and_keep_the_last_one() {

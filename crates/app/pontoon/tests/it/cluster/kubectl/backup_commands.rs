@@ -210,7 +210,7 @@ fn a_check_finds_damage(kubectl: &Kubectl) {
     let pack = packs.map(|entry| entry.unwrap().path()).next().unwrap();
 
     fs::rename(&pack, &away).unwrap();
-    backup(kubectl, &["check"]).expect_error();
+    assert_contains(&backup(kubectl, &["check"]).expect_error(), "the repository is damaged");
     assert_contains(&text(&status(kubectl)["problem"]), "the check of the backups has failed");
     assert_contains(&backup(kubectl, &["prune"]).expect_error(), "has found damage");
 
