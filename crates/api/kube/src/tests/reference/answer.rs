@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::tests::cluster::TestResponse;
@@ -137,9 +138,18 @@ fn flatten(value: &Value, path: String, uid: &Value, values: &mut BTreeMap<Strin
                 flatten(item, format!("{path}[{index}]"), uid, values);
             }
         }
-        Value::String(text) if value == uid || text.starts_with(TOKEN_VOLUME) => {
+        Value::String(text)
+            if value == uid || text.starts_with(TOKEN_VOLUME) || is_recent(text) =>
+        {
             values.insert(path, json!("chosen"));
         }
         _ => drop(values.insert(path, value.clone())),
     }
+}
+
+/// Whether a server has read this time from its clock. The two servers answer one after the other,
+/// so a new second can begin between them. The times in the cases are long past.
+fn is_recent(text: &str) -> bool {
+    let age = text.parse().map(|time| Timestamp::now().duration_since(time));
+    age.is_ok_and(|age| age.abs() < SignedDuration::from_mins(10))
 }
