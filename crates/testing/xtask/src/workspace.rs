@@ -20,6 +20,9 @@ pub(crate) const FEATURES_PACKAGE: &str = "pontoon-test-features";
 /// The variable that names another build directory.
 const BUILD_DIR_VARIABLE: &str = "PONTOON_BUILD_DIR";
 
+/// With less free space, the compiler's incremental state is removed.
+const FREE_GIB_MIN: u64 = 15;
+
 /// A checkout and the build directory. Other tasks wait until it is dropped.
 pub(crate) struct Workspace {
     checkout: PathBuf,
@@ -50,6 +53,8 @@ impl Workspace {
         mirror::update(&checkout, &files, &root)?;
 
         let host = command::new("rustc").args(["--print", "host-tuple"]).read()?;
+        build_dir.make_room(host.trim())?;
+
         let host = host.trim().to_uppercase().replace('-', "_");
         let rustflags_variable = format!("CARGO_TARGET_{host}_RUSTFLAGS");
         Ok(Self { checkout, root, files, build_dir, rustflags_variable, _lock: lock })
@@ -131,6 +136,21 @@ impl BuildDir {
     /// The file with the times of the latest runs.
     pub(crate) fn times(&self) -> PathBuf {
         self.0.join("times.txt")
+    }
+
+    /// Cargo keeps the state of every former version and profile, and each takes gigabytes. Without
+    /// it nothing is compiled again, but the next change of each crate takes longer.
+    fn make_room(&self, host: &str) -> Result<()> {
+        let state = self.target().join(host).join("debug/incremental");
+        let df = command::new("df").args(["--output=avail", "-k"]).arg(&self.0).read()?;
+        let free_kib = df.split_whitespace().last().and_then(|word| word.parse::<u64>().ok());
+
+        if state.exists() && free_kib.is_some_and(|kib| kib >> 20 < FREE_GIB_MIN) {
+            eprintln!("less than {FREE_GIB_MIN} GiB are free; removing {}", state.display());
+            fs::remove_dir_all(&state)
+                .with_context(|| format!("cannot remove {}", state.display()))?;
+        }
+        Ok(())
     }
 
     /// Waits for the directory. Tests read their data from it, so a task holds it to its end.
