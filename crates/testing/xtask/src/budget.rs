@@ -114,7 +114,7 @@ impl Times {
         lines
     }
 
-    /// The median of the CPU times, each divided by its recorded one. A few parts are no measure.
+    /// The median of the CPU times, each divided by its recorded one; 1 with too few parts.
     fn typical_slowdown(&self, recorded: &Self) -> f64 {
         let ratio = |(part, cost): (&Part, &Cost)| {
             let before = recorded.0.get(part)?.cpu.filter(|cpu| *cpu >= TELLING_CPU_SECONDS)?;
