@@ -50,7 +50,7 @@ async function readTheLog(page, text) {
 /** @param {Page} page */
 async function changeAVariable(page) {
   await showTab(page, 'Variables');
-  await sees(details(page), 'GREETING');
+  await sees(details(page), /GREETING/);
   assert.doesNotMatch(await details(page).innerText(), /hello/);
   await press(button(page, 'Change GREETING'));
   await fill(page, { Value: 'good $day' });

@@ -16,7 +16,9 @@ fn a_browser_completes_the_journeys() {
     // the clients of all other tests.
     let mut node = Command::new(require("setsid"));
     node.arg("--wait").arg(require("nsenter"));
-    node.env("PONTOON_CHROMIUM", require("chromium")).env("PONTOON_KUBECTL", require("kubectl"));
+    // The whole browser takes twice as much CPU, for a window that nobody sees.
+    node.env("PONTOON_CHROMIUM", require("chromium-headless-shell"));
+    node.env("PONTOON_KUBECTL", require("kubectl"));
     if std::env::var_os("PONTOON_BROWSER_PACKAGES").is_none() {
         skip("playwright-core is not installed; `cargo xtask test` gets it");
     }
