@@ -19,6 +19,8 @@ use crate::command::{self, CommandExt};
 pub(crate) const FEATURES_PACKAGE: &str = "pontoon-test-features";
 /// The variable that names another build directory.
 const BUILD_DIR_VARIABLE: &str = "PONTOON_BUILD_DIR";
+/// Cargo starts rustc through this script for the crates of the workspace.
+const RUSTC_WRAPPER: &str = "crates/testing/xtask/rustc-wrapper";
 
 /// With less free space, the compiler's incremental state is removed.
 const FREE_GIB_MIN: u64 = 15;
@@ -74,6 +76,7 @@ impl Workspace {
         // Tests start the binary thousands of times. At a fixed address it has nothing to relocate.
         let fixed_address = "-C relocation-model=static";
         command.env(&self.rustflags_variable, fixed_address).env("RUSTDOCFLAGS", fixed_address);
+        command.env("RUSTC_WORKSPACE_WRAPPER", self.root.join(RUSTC_WRAPPER));
         // rustc needs about an eighth less time if its allocator uses huge pages.
         command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
         command

@@ -9,7 +9,7 @@ use crate::command::{self, CommandExt};
 /// Debian's packages, each with a program or file that shows that it is installed.
 const PACKAGES: [(&str, &str); 16] = [
     ("bind9-dnsutils", "dig"),
-    ("chromium", "chromium"),
+    ("chromium-headless-shell", "chromium-headless-shell"),
     ("curl", "curl"),
     ("e2fsprogs", "e2fsck"),
     ("git", "git"),
