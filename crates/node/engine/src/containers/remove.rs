@@ -56,7 +56,11 @@ pub async fn remove(
         end(engine, container, None, Some(SIGKILL)).await?;
     }
     forget(engine, container, volumes);
-    Ok(())
+
+    // The client may use the name again, even if the daemon dies now.
+    let removed = Arc::clone(container);
+    let removal = tokio::task::spawn_blocking(move || removed.remove_record()).await;
+    removal.map_err(DockerError::internal)?.map_err(DockerError::internal)
 }
 
 /// Removes a stopped container from the table, unless another request has done so. Its files are

@@ -114,10 +114,17 @@ impl DockerContainer {
         write_private(&path, &bytes)
     }
 
+    /// Removes the record of a container that has left the table, so that the next daemon does not
+    /// bring the container back. Blocks while the record is written.
+    pub(super) fn remove_record(&self) -> io::Result<()> {
+        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        unless_missing(fs::remove_file(self.directory.path().join(RECORD)))
+    }
+
     /// Removes the record and all files. Blocks.
     fn remove_files(&self) -> io::Result<()> {
-        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        remove_directory(self.directory.path())?;
+        self.remove_record()?;
+        unless_missing(remove_tree(self.directory.path()))?;
         self.directory.remove_log()
     }
 }
@@ -125,9 +132,15 @@ impl DockerContainer {
 /// Removes a container's directory, its record first: the next daemon removes directories without a
 /// record.
 fn remove_directory(path: &Path) -> io::Result<()> {
-    let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-    fs::remove_file(path.join(RECORD)).or_else(|e| if is_missing(&e) { Ok(()) } else { Err(e) })?;
-    remove_tree(path).or_else(|e| if is_missing(&e) { Ok(()) } else { Err(e) })
+    unless_missing(fs::remove_file(path.join(RECORD)))?;
+    unless_missing(remove_tree(path))
+}
+
+fn unless_missing(removal: io::Result<()>) -> io::Result<()> {
+    match removal {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
 }
 
 /// All containers of `docker run`, by id.
@@ -383,9 +396,12 @@ fn check_name(
 
 #[cfg(test)]
 pub(super) mod tests {
+    use futures::FutureExt;
     use jiff::Timestamp;
 
     use super::*;
+    use crate::containers::{FoundContainer, remove};
+    use crate::tests::engine_without_agent;
 
     pub(in crate::containers) fn record(name: &str) -> ContainerRecord {
         ContainerRecord {
@@ -399,6 +415,23 @@ pub(super) mod tests {
             is_removed: false,
             is_restarting: false,
         }
+    }
+
+    #[tokio::test]
+    async fn a_removal_waits_until_a_restart_cannot_undo_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = engine_without_agent(dir.path());
+        let container =
+            engine.containers.add("0a".repeat(32), record("web"), |_| Ok(())).await.unwrap();
+        let found = FoundContainer::Own(Arc::clone(&container));
+        let mut removal = Box::pin(remove(&engine, &found, false, false));
+
+        {
+            let _slow_write = container.writing.lock().unwrap();
+            assert!((&mut removal).now_or_never().is_none());
+        }
+        removal.await.unwrap();
+        assert!(ContainerTable::open(dir.path().to_owned()).all().is_empty());
     }
 
     #[tokio::test]
