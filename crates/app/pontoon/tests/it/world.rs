@@ -66,6 +66,10 @@ pub(crate) struct ContainerStart {
     pub started_at: Option<String>,
 }
 
+/// The option of curl for a request whose body the server may not read. With HTTP/2, curl 7.88 drops
+/// a response that ends the stream before the body is sent.
+pub(crate) const CURL_FOR_REFUSAL: &str = "--http1.1";
+
 /// The binary under test.
 pub(crate) fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_pontoon"))

@@ -11,7 +11,7 @@ use super::etcd::{address, etcdctl, machines_with_etcd_and};
 use crate::api::send_request;
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
-use crate::world::{CommandOutput, World, run_with_input, text, wait_until};
+use crate::world::{CURL_FOR_REFUSAL, CommandOutput, World, run_with_input, text, wait_until};
 
 scenario!(two_managers: set_up => [
     each_api_accepts_writes,
@@ -203,7 +203,7 @@ fn each_api_accepts_writes(Cluster { world, kubeconfig, etcd_files, .. }: &Clust
     });
     let token = format!("authorization: Bearer {}", token.out.trim());
     let url = format!("https://{}:6443{CONFIG_MAPS}", address(world, "b"));
-    let curl = ["curl", "-s", "--cacert", ca, "-H", &token, "-d", "{}", &url];
+    let curl = ["curl", "-s", CURL_FOR_REFUSAL, "--cacert", ca, "-H", &token, "-d", "{}", &url];
     let refused = world.run_inside("a", &curl).expect_ok().out;
     assert!(refused.contains("cannot create resource"), "{refused}");
 }

@@ -8,7 +8,7 @@ use super::{Cluster, SITE};
 use crate::cluster::kubectl::clients::Background;
 use crate::cluster::kubectl::split_words;
 use crate::harness::require;
-use crate::world::{run, wait_until};
+use crate::world::{CURL_FOR_REFUSAL, run, wait_until};
 
 const TOKEN: &str = "s3cret-token";
 const URL: &str = "https://news.test/";
@@ -120,7 +120,8 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     let secret =
         shown.err.lines().find_map(|line| line.strip_prefix("secret of the webhook: ")).unwrap();
     let hook = |port: u16, secret: &str| {
-        let options = ["--data", "{}", "--header", &format!("X-Gitlab-Token: {secret}")];
+        let options =
+            [CURL_FOR_REFUSAL, "--data", "{}", "--header", &format!("X-Gitlab-Token: {secret}")];
         cluster.get("b", &format!("https://hooks.test:{port}/hooks/git/news"), &options)
     };
     assert!(hook(6443, "guess").ends_with(" 401"));

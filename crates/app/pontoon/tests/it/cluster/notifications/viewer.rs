@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::Cluster;
 use crate::harness::require;
-use crate::world::{run, text};
+use crate::world::{CURL_FOR_REFUSAL, run, text};
 
 /// Requests that an administrator may send, and that change nothing.
 const FORBIDDEN: [(&str, &str, &str); 11] = [
@@ -58,7 +58,7 @@ pub(in crate::cluster) fn request(
     curl.args(["--silent", "--insecure", "--noproxy", "*", "--max-time", "60", "--cert"]).arg(user);
     curl.args(["--request", method, "--write-out", "\n%{http_code}"]);
     if !body.is_empty() {
-        curl.args(["--header", "Content-Type: application/json", "--data", body]);
+        curl.args([CURL_FOR_REFUSAL, "--header", "Content-Type: application/json", "--data", body]);
     }
     curl.arg(format!("https://{address}:6443/pontoon/v1/{path}"));
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::require;
 use crate::terminal::Background;
-use crate::world::{World, run, text};
+use crate::world::{CURL_FOR_REFUSAL, World, run, text};
 
 /// A response. The code is 0 if there was none.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Tab {
     }
 
     pub(super) fn begin_session(&mut self, body: &Value) -> Reply {
-        let reply = self.send("POST", "/ui/session", &["-d", &body.to_string()]);
+        let reply = self.send("POST", "/ui/session", &[CURL_FOR_REFUSAL, "-d", &body.to_string()]);
         if reply.code == 200 {
             self.cookie = reply.header("set-cookie").split(';').next().unwrap().to_owned();
             self.key = text(&reply.json()["key"]);
