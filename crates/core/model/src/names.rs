@@ -179,6 +179,8 @@ pub const LABEL_INGRESS: &str = "pontoon.io/ingress";
 pub const LABEL_FROM_LABELS: &str = "pontoon.io/from-labels";
 /// The condition of a node whose proxy does not run, or lacks a port.
 pub const CONDITION_INGRESS_UNAVAILABLE: &str = "IngressUnavailable";
+/// The condition of a node whose proxy lacks a listener's port other than 80 and 443.
+pub const CONDITION_GATEWAY_PORTS_IN_USE: &str = "GatewayPortsInUse";
 /// What is wrong with an Ingress, a sentence a line. The ingress controller writes it.
 pub const ANNOTATION_INGRESS_PROBLEMS: &str = "pontoon.io/ingress-problems";
 /// The kind of each of these lines.

@@ -26,8 +26,6 @@ pub use served::{Point, Served};
 pub const CLASS: &str = "pontoon";
 /// The controller of the classes that nodes serve.
 pub const CONTROLLER: &str = "pontoon.io/gateway";
-/// The condition of a node whose proxy lacks a listener's port other than 80 and 443.
-pub const CONDITION_PORTS_IN_USE: &str = "GatewayPortsInUse";
 /// With a Gateway's UID, the name of the Service in `kube-system` that has its own address.
 pub const SERVICE_PREFIX: &str = "pontoon-gateway-";
 

@@ -10,15 +10,14 @@ use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::ingress_problem;
 use pontoon_model::names::{
-    ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_SERVES_TRAFFIC, CONDITION_INGRESS_UNAVAILABLE,
-    INGRESS_CLASS, INGRESS_CONTROLLER, NAMESPACE_SYSTEM,
+    ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_SERVES_TRAFFIC, CONDITION_GATEWAY_PORTS_IN_USE,
+    CONDITION_INGRESS_UNAVAILABLE, INGRESS_CLASS, INGRESS_CONTROLLER, NAMESPACE_SYSTEM,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::newest_marked;
 use pontoon_model::resource;
 use pontoon_model::settings::{INGRESS, INGRESS_CROSS_NAMESPACE};
 use pontoon_routes::claim::Claim;
-use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
 use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
 
 use crate::gateway_routes::{oldest_claim, uses_secret};
@@ -89,7 +88,7 @@ fn problem<'n>(node: &'n Node, condition: &str) -> Option<&'n str> {
 
 /// That, and which other ports of Gateways it lacks.
 pub(crate) fn port_problems(node: &Node) -> [Option<&str>; 2] {
-    [proxy_problem(node), problem(node, CONDITION_PORTS_IN_USE)]
+    [proxy_problem(node), problem(node, CONDITION_GATEWAY_PORTS_IN_USE)]
 }
 
 /// Why a node's proxy lacks a port. A node names such ports as in `80/tcp`, and none if its proxy

@@ -13,11 +13,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent_state::{NodeEvent, ProblemKind, ProblemMap};
 use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::{
-    CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS,
-    RESOURCE_VOLUMES,
+    CONDITION_GATEWAY_PORTS_IN_USE, CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS,
+    LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES,
 };
 use pontoon_model::node_state::NodeConditionType;
-use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
 
 use super::facts::Facts;
 use crate::config::AgentConfig;
@@ -287,7 +286,11 @@ fn conditions(
         ingress,
     ));
     let gateways = health.gateway_problem.as_ref();
-    let all = all.chain(NodeConditionValue::problem(CONDITION_PORTS_IN_USE, "PortInUse", gateways));
+    let all = all.chain(NodeConditionValue::problem(
+        CONDITION_GATEWAY_PORTS_IN_USE,
+        "PortInUse",
+        gateways,
+    ));
     let ipv6 = health.ipv6_problem.as_ref();
     let all = all.chain(NodeConditionValue::problem(IPV6_CONDITION, "SetupFailed", ipv6));
     all.map(|condition| condition.at(now, last_reported)).collect()
