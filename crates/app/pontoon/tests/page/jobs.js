@@ -31,6 +31,8 @@ const deployed = (number) => until(`deployment ${number} has succeeded`, async (
 
 /** @param {Page} page */
 async function deployAComposeFile(page) {
+  // The key does nothing until the page knows that the user may deploy.
+  await page.locator('#deploy:enabled').waitFor({ state: 'attached' });
   await page.keyboard.press('d');
   await fill(page, { 'Compose file or manifest': NOTES });
   await enter(page.getByRole('textbox', { name: 'Variables' }), 'GREETING=hello');
