@@ -77,8 +77,6 @@ impl Workspace {
         let fixed_address = "-C relocation-model=static";
         command.env(&self.rustflags_variable, fixed_address).env("RUSTDOCFLAGS", fixed_address);
         command.env("RUSTC_WORKSPACE_WRAPPER", self.root.join(RUSTC_WRAPPER));
-        // rustc needs about an eighth less time if its allocator uses huge pages.
-        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
         command
     }
 
