@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use rustic_core::{CheckOptions, CheckResults, Id, PruneOptions, ReadSubsetOption};
+use rustic_core::{CheckOptions, CheckResults, Id, PruneOptions, ReadSubsetOption, TreeId};
 
 use crate::error::{Error, Reason, Result, shortened};
+use crate::halt::catching;
 use crate::index::Index;
 use crate::library::{self, explain};
 use crate::lock::{Access, Lock};
@@ -13,6 +14,10 @@ use crate::results::{Checked, Phase, Pruned};
 use crate::session::{Damage, Session};
 use crate::snapshots;
 use crate::store::Kind;
+
+/// The library's panic if its own threads are late, and how often a check begins again after it.
+const INDEX_IN_USE: &str = "index still in use";
+const CHECK_RETRIES: usize = 5;
 
 pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()> {
     let parse = |text: &String| {
@@ -65,9 +70,28 @@ pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Chec
     // backup does not look like damage.
     let _lock = Lock::acquire_if_possible(session)?;
     session.meter.begin(Phase::Checking, None);
-    let trees: Vec<_> = snapshots::load(session, Damage::Fail)?.iter().map(|it| it.tree).collect();
+    let snapshots = snapshots::load(session, Damage::Fail)?;
+    let trees: Vec<_> = snapshots.iter().map(|snapshot| snapshot.tree).collect();
+    let run = |options| catching(|| find_damage(session, options, &trees));
+
+    // Before it reads the data, the library gives the threads that have read the trees 100 ms to
+    // end, and then panics. They take longer on a busy node, or if one of them has met damage. A
+    // check without the data finds such damage, and does not wait for them.
+    let mut result = run(options);
+    for _ in 0..CHECK_RETRIES {
+        if result.as_ref().is_err_and(|error| error.message.contains(INDEX_IN_USE)) {
+            result = run(CheckOptions::default()).and_then(|()| run(options));
+        }
+    }
+    result?;
+
     let snapshots = trees.len() as u64;
-    let results = library::open(session, None)?.check_with_trees(options, trees);
+    Ok(Checked { snapshots, size: data_size(session)?, read: session.meter.bytes() })
+}
+
+/// Runs the library's check, and fails with its first finding.
+fn find_damage(session: &Session, options: CheckOptions, trees: &[TreeId]) -> Result<()> {
+    let results = library::open(session, None)?.check_with_trees(options, trees.to_vec());
     let results = results.map_err(|error| explain(session.halt(), &error))?;
     session.halt().check()?;
 
@@ -76,11 +100,10 @@ pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Chec
         let text = finding.1.to_string();
         CheckResults(vec![finding]).is_ok().is_err().then_some(text)
     });
-    if let Some(first) = faults.next() {
-        let (first, count) = (library::summary(&first), faults.count() + 1);
-        return Err(Error::damaged(format!("{first} (1 of {count} findings)")));
-    }
-    Ok(Checked { snapshots, size: data_size(session)?, read: session.meter.bytes() })
+    let Some(first) = faults.next() else { return Ok(()) };
+
+    let (first, count) = (library::summary(&first), faults.count() + 1);
+    Err(Error::damaged(format!("{first} (1 of {count} findings)")))
 }
 
 fn data_size(session: &Session) -> Result<u64> {

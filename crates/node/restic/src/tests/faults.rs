@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use pontoon_test_support::{SilentDisk, is_root};
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::samples::noise;
 use super::{PATH, Request, Site};
 use crate::protocol::Task;
-use crate::{Client, Error, Opened, Pruned, Reason, Saved, Snapshot};
+use crate::{Client, Error, Opened, Pruned, Reason, Saved, Snapshot, Subset};
 
 /// Runs a job whose requests reach the target only until it has made this many changes. Returns
 /// whether it has died.
@@ -162,6 +163,27 @@ fn damage_is_found_and_the_next_backup_is_whole() {
         assert_eq!(site.files("data").len(), packs);
         assert_eq!(site.restored(&site.back_up().snapshot), site.source());
     }
+}
+
+/// The first lost tree is known while other threads of the library still wait for theirs.
+#[test]
+fn lost_trees_are_damage_on_a_slow_target() {
+    let site = Site::new();
+    for seed in 0..4 {
+        site.write("file", noise(seed, 100 + seed as usize));
+        site.back_up();
+    }
+    site.files("data").into_iter().for_each(|pack| fs::remove_file(pack).unwrap());
+
+    let checked = site.run_hooked::<Value>(&Task::Check(Some(Subset::ALL)), |_, path| {
+        if path.starts_with("data/") {
+            thread::sleep(Duration::from_millis(300));
+        }
+        Ok(())
+    });
+
+    let error = checked.unwrap_err();
+    assert_eq!(error.reason, Reason::Damaged, "{error}");
 }
 
 #[test]
