@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
+use foldhash::quality::FixedState;
 use pontoon_replication::{Phase, Status};
 
 use crate::world::{Blocks, Event, World};
@@ -33,7 +34,8 @@ impl Limits {
 /// Visits every state within the limits, the nearest first. Returns their number, or the shortest
 /// path to a state that breaks an invariant.
 pub(crate) fn explore(start: World, limits: Limits) -> Result<usize, String> {
-    let mut seen = HashSet::new();
+    // With the standard hasher, the hashes of states are a third of the search.
+    let (mut seen, hasher) = (HashSet::new(), FixedState::default());
     // For each state, the one before it and the event between them.
     let mut steps: Vec<Option<(usize, Event)>> = vec![None];
     let mut level = vec![(0, start, limits)];
@@ -44,9 +46,8 @@ pub(crate) fn explore(start: World, limits: Limits) -> Result<usize, String> {
                 let mut next = world.clone();
                 next.apply(event);
                 let left = limits.after(event, &world, &next).filter(|_| next != world);
-                let Some(left) = left.filter(|left| seen.insert(hash((&next, left)))) else {
-                    continue;
-                };
+                let is_new = |left: &Limits| seen.insert(hasher.hash_one((&next, left)));
+                let Some(left) = left.filter(is_new) else { continue };
 
                 steps.push(Some((index, event)));
                 assert!(steps.len() < STATES_MAX, "the search does not end");
