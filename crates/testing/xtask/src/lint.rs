@@ -14,6 +14,7 @@ use self::files::{Files, Language};
 use crate::command::CommandExt;
 use crate::notices;
 use crate::report::Report;
+use crate::threads::side_by_side;
 use crate::tools::conda::Package;
 use crate::tools::npm::NODE;
 use crate::workspace::Workspace;
@@ -48,13 +49,21 @@ pub(crate) enum Check {
 pub(crate) fn run(workspace: &Workspace, report: &Report, selected: &[Check]) -> Result<()> {
     let files = Files::find(workspace)?;
     let lint = Lint { workspace, report };
-    let checks = Check::value_variants().iter();
-    for check in checks.filter(|check| selected.is_empty() || selected.contains(check)) {
-        if matches!(check, Check::Clippy | Check::Product) && report.has_failed() {
-            break;
-        }
-        lint.check(*check, &files);
-    }
+    let checks = Check::value_variants().iter().copied();
+    let checks = checks.filter(|check| selected.is_empty() || selected.contains(check));
+    let (slow, quick): (Vec<_>, Vec<_>) =
+        checks.partition(|check| matches!(check, Check::Clippy | Check::Product));
+    let run_check = |check| lint.check(check, &files);
+
+    // A quick check uses one core. Only rustfmt installs nothing, so it can run beside the others.
+    let (rustfmt, others): (Vec<_>, Vec<_>) =
+        quick.into_iter().partition(|check| *check == Check::Rustfmt);
+    side_by_side(
+        || rustfmt.into_iter().for_each(run_check),
+        || others.into_iter().for_each(run_check),
+    );
+
+    slow.into_iter().take_while(|_| !report.has_failed()).for_each(run_check);
     Ok(())
 }
 

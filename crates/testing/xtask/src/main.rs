@@ -9,6 +9,7 @@ mod notices;
 mod report;
 mod size;
 mod test;
+mod threads;
 mod tools;
 mod workspace;
 

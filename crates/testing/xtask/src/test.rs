@@ -11,7 +11,6 @@ mod runner;
 mod units;
 
 use std::process::Command;
-use std::thread;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -21,6 +20,7 @@ use self::programs::TestProgram;
 use self::runner::{Output, Runner};
 use crate::budget::Part;
 use crate::report::Report;
+use crate::threads::side_by_side;
 use crate::workspace::Workspace;
 use crate::{size, tools};
 
@@ -77,9 +77,13 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, selection: &Selection)
     );
     let documented = if selection.target().is_none() { &packages[..] } else { &[] };
 
-    let mut counts =
-        vec![report.step("unit tests", || run_units(&runner, &units, documented, &args))];
-    let has_libraries = selection.has_all_programs() && libraries::run(&runner, &args);
+    // The tests of client libraries mostly wait.
+    let (has_libraries, unit_count) = side_by_side(
+        || selection.has_all_programs() && libraries::run(&runner, &args),
+        || report.step("unit tests", || run_units(&runner, &units, documented, &args)),
+    );
+
+    let mut counts = vec![unit_count];
     for program in clusters {
         counts.push(report.step("cluster tests", || run_clusters(&runner, program, &args)));
     }
@@ -97,17 +101,6 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, selection: &Selection)
         _ => {}
     }
     Ok(())
-}
-
-fn side_by_side<A: Send, B>(
-    first: impl FnOnce() -> A + Send,
-    second: impl FnOnce() -> B,
-) -> (A, B) {
-    thread::scope(|scope| {
-        let first = scope.spawn(first);
-        let second = second();
-        (first.join().expect("a step does not panic"), second)
-    })
 }
 
 /// Returns how many tests have passed.
