@@ -222,8 +222,13 @@ async fn kill_one(machines: &Machines, running_machines: &[Machine]) -> anyhow::
 
 fn print_next_steps(data_dir: &Path, first: &Machine) {
     let kubeconfig = first.data_dir().join("admin.kubeconfig");
+    // After `cargo demo`, no shell knows the binary.
+    let binary = std::env::current_exe().unwrap_or_default();
+    let directory = binary.parent().unwrap_or(&binary).display();
+
     progress(&format!(
         "\nThe cluster stays up until Ctrl-C. In another terminal:\n\n    \
+         export PATH=\"{directory}:$PATH\"\n    \
          pontoon --run-dir {run} ui\n    \
          curl -k --resolve {host}:443:{address} https://{host}/\n    \
          export KUBECONFIG={}\n    kubectl get pods -o wide\n    kubectl scale deployment hello --replicas=9\n    \
