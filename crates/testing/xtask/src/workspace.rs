@@ -8,6 +8,7 @@ mod mirror;
 use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -35,6 +36,7 @@ pub(crate) struct Workspace {
     pub(crate) build_dir: BuildDir,
     /// The variable with rustc's flags for this computer's platform.
     pub(crate) rustflags_variable: String,
+    rustc_wrapper: PathBuf,
     _lock: File,
 }
 
@@ -53,13 +55,22 @@ impl Workspace {
 
         let (root, files) = (build_dir.source(), list_files(&checkout)?);
         mirror::update(&checkout, &files, &root)?;
+        let rustc_wrapper = build_dir.name_by_content(&root.join(RUSTC_WRAPPER))?;
 
         let host = command::new("rustc").args(["--print", "host-tuple"]).read()?;
         build_dir.make_room(host.trim())?;
 
         let host = host.trim().to_uppercase().replace('-', "_");
         let rustflags_variable = format!("CARGO_TARGET_{host}_RUSTFLAGS");
-        Ok(Self { checkout, root, files, build_dir, rustflags_variable, _lock: lock })
+        Ok(Self {
+            checkout,
+            root,
+            files,
+            build_dir,
+            rustflags_variable,
+            rustc_wrapper,
+            _lock: lock,
+        })
     }
 
     /// A path in the directory for downloaded programs.
@@ -76,7 +87,7 @@ impl Workspace {
         // Tests start the binary thousands of times. At a fixed address it has nothing to relocate.
         let fixed_address = "-C relocation-model=static";
         command.env(&self.rustflags_variable, fixed_address).env("RUSTDOCFLAGS", fixed_address);
-        command.env("RUSTC_WORKSPACE_WRAPPER", self.root.join(RUSTC_WRAPPER));
+        command.env("RUSTC_WORKSPACE_WRAPPER", &self.rustc_wrapper);
         command
     }
 
@@ -139,6 +150,19 @@ impl BuildDir {
         self.0.join("times.txt")
     }
 
+    /// Copies a script to a path that changes with its content. Cargo watches only the path of a
+    /// wrapper.
+    fn name_by_content(&self, script: &Path) -> Result<PathBuf> {
+        let content =
+            fs::read(script).with_context(|| format!("cannot read {}", script.display()))?;
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(content);
+
+        let copy = self.target().join(format!("rustc-wrapper-{hash:016x}"));
+        fs::create_dir_all(self.target())?;
+        fs::copy(script, &copy).with_context(|| format!("cannot write {}", copy.display()))?;
+        Ok(copy)
+    }
+
     /// Cargo keeps the state of every former version and profile, and each takes gigabytes. Without
     /// it nothing is compiled again, but the next change of each crate takes longer.
     fn make_room(&self, host: &str) -> Result<()> {
@@ -196,6 +220,21 @@ fn list_files(checkout: &Path) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_changed_wrapper_has_another_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let (build_dir, script) = (BuildDir(dir.path().to_owned()), dir.path().join("script"));
+
+        let [first, changed, restored] = ["a", "b", "a"].map(|content| {
+            fs::write(&script, content).unwrap();
+            build_dir.name_by_content(&script).unwrap()
+        });
+
+        assert_ne!(first, changed);
+        assert_eq!(first, restored);
+        assert_eq!(fs::read_to_string(changed).unwrap(), "b");
+    }
 
     #[test]
     fn a_directory_with_other_sources_is_refused() {
