@@ -72,21 +72,26 @@ pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Chec
     session.meter.begin(Phase::Checking, None);
     let snapshots = snapshots::load(session, Damage::Fail)?;
     let trees: Vec<_> = snapshots.iter().map(|snapshot| snapshot.tree).collect();
-    let run = |options| catching(|| find_damage(session, options, &trees));
-
-    // Before it reads the data, the library gives the threads that have read the trees 100 ms to
-    // end, and then panics. They take longer on a busy node, or if one of them has met damage. A
-    // check without the data finds such damage, and does not wait for them.
-    let mut result = run(options);
-    for _ in 0..CHECK_RETRIES {
-        if result.as_ref().is_err_and(|error| error.message.contains(INDEX_IN_USE)) {
-            result = run(CheckOptions::default()).and_then(|()| run(options));
-        }
-    }
-    result?;
+    check_patiently(options, |options| catching(|| find_damage(session, options, &trees)))?;
 
     let snapshots = trees.len() as u64;
     Ok(Checked { snapshots, size: data_size(session)?, read: session.meter.bytes() })
+}
+
+/// Before it reads the data, the library gives the threads that have read the trees 100 ms to end,
+/// and then panics. They take longer on a busy node, or if one of them has met damage. A check
+/// without the data finds such damage, and does not wait for them.
+fn check_patiently(
+    options: CheckOptions,
+    mut run: impl FnMut(CheckOptions) -> Result<()>,
+) -> Result<()> {
+    for _ in 0..CHECK_RETRIES {
+        match run(options) {
+            Err(error) if error.message.contains(INDEX_IN_USE) => run(CheckOptions::default())?,
+            result => return result,
+        }
+    }
+    run(options)
 }
 
 /// Runs the library's check, and fails with its first finding.
@@ -108,4 +113,32 @@ fn find_damage(session: &Session, options: CheckOptions, trees: &[TreeId]) -> Re
 
 fn data_size(session: &Session) -> Result<u64> {
     Ok(session.store.list(Kind::Pack)?.iter().map(|(_, pack)| pack.size).sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a check passes after this many panics, and which of its runs read the data.
+    fn check_after(mut panics: usize) -> (bool, Vec<bool>) {
+        let mut runs = Vec::new();
+        let result = check_patiently(CheckOptions::default().read_data(true), |options| {
+            runs.push(options.read_data);
+            if !options.read_data || panics == 0 {
+                return Ok(());
+            }
+
+            panics -= 1;
+            Err(Error::crashed(INDEX_IN_USE))
+        });
+        (result.is_ok(), runs)
+    }
+
+    #[test]
+    fn a_check_passes_only_after_it_has_read_the_data() {
+        assert_eq!(check_after(0), (true, vec![true]));
+        assert_eq!(check_after(1), (true, vec![true, false, true]));
+        assert!(check_after(CHECK_RETRIES).0);
+        assert!(!check_after(CHECK_RETRIES + 1).0);
+    }
 }
