@@ -60,7 +60,12 @@ pub async fn remove(
     // The client may use the name again, even if the daemon dies now.
     let removed = Arc::clone(container);
     let removal = tokio::task::spawn_blocking(move || removed.remove_record()).await;
-    removal.map_err(DockerError::internal)?.map_err(DockerError::internal)
+    removal.map_err(DockerError::internal)?.map_err(|error| {
+        DockerError::internal(format!(
+            "cannot remove the record of the container {}, which may come back after a restart: {error}",
+            container.id
+        ))
+    })
 }
 
 /// Removes a stopped container from the table, unless another request has done so. Its files are
