@@ -220,16 +220,23 @@ async fn kill_one(machines: &Machines, running_machines: &[Machine]) -> anyhow::
     check_load_balancing(&client).await
 }
 
+/// The line by which another shell finds this binary, if it needs one, as after `cargo demo`.
+fn path_export() -> Option<String> {
+    let binary = std::env::current_exe().ok()?;
+    let directory = binary.parent()?;
+
+    let search_path = std::env::var_os("PATH").unwrap_or_default();
+    let is_found = std::env::split_paths(&search_path).any(|entry| entry == directory);
+    (!is_found).then(|| format!("export PATH=\"{}:$PATH\"\n    ", directory.display()))
+}
+
 fn print_next_steps(data_dir: &Path, first: &Machine) {
     let kubeconfig = first.data_dir().join("admin.kubeconfig");
-    // After `cargo demo`, no shell knows the binary.
-    let binary = std::env::current_exe().unwrap_or_default();
-    let directory = binary.parent().unwrap_or(&binary).display();
+    let export = path_export().unwrap_or_default();
 
     progress(&format!(
         "\nThe cluster stays up until Ctrl-C. In another terminal:\n\n    \
-         export PATH=\"{directory}:$PATH\"\n    \
-         pontoon --run-dir {run} ui\n    \
+         {export}pontoon --run-dir {run} ui\n    \
          curl -k --resolve {host}:443:{address} https://{host}/\n    \
          export KUBECONFIG={}\n    kubectl get pods -o wide\n    kubectl scale deployment hello --replicas=9\n    \
          pontoon --run-dir {run} members\n    pontoon --run-dir {run} ps -o wide\n    \
