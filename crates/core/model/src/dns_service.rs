@@ -7,10 +7,7 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 
-use crate::names::{DNS_ADDRESS, DNS_SERVICE, NAMESPACE_SYSTEM};
-
-/// The label that marks the Service as the cluster's.
-const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "pontoon");
+use crate::names::{DNS_ADDRESS, DNS_SERVICE, MANAGED_BY, NAMESPACE_SYSTEM};
 
 /// The tenth address of the range, if it has one.
 #[must_use]

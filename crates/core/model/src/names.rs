@@ -85,6 +85,8 @@ pub const TAINT_OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Docker's availability `drain`: evicts all tasks, those of global services too.
 pub const TAINT_DRAINED: &str = "pontoon.io/drained";
 
+/// The label and its value on a Service that the cluster has made for itself.
+pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "pontoon");
 pub const LABEL_HOSTNAME: &str = "kubernetes.io/hostname";
 pub const LABEL_OS: &str = "kubernetes.io/os";
 pub const LABEL_ARCH: &str = "kubernetes.io/arch";

@@ -5,15 +5,13 @@ use std::net::Ipv4Addr;
 use k8s_openapi::api::core::v1::Service;
 use pontoon_cache::Cache;
 use pontoon_model::load_balancer::{CLASS, INGRESS_SERVICE, port_name};
-use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::names::{MANAGED_BY, NAMESPACE_SYSTEM};
 use pontoon_model::resource;
 use serde_json::json;
 
 use super::{key_of, pool};
 use crate::edit;
 use crate::plan::{PatchedPart, Plan, PlanAction};
-
-const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "pontoon");
 
 /// Creates, corrects or deletes the Service. Administrators may add source ranges to it.
 pub(super) fn keep(plan: &mut Plan, cache: &Cache, address: Option<Ipv4Addr>) {
