@@ -27,7 +27,7 @@ const SHELLCHECK: Package = Package { name: "shellcheck", version: "0.11.0" };
 /// A macro declares the modules in this directory, so `cargo fmt` does not see them.
 const KINDS: &str = "crates/core/model/src/kinds";
 
-/// In the order in which they run: the slow ones are last.
+/// In the order in which they run: the slow one is last.
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(crate) enum Check {
     Rustfmt,
@@ -38,21 +38,18 @@ pub(crate) enum Check {
     Tsc,
     Deny,
     Notices,
-    /// The tests of one crate need no library with other features
+    /// The product and all tests have the same features of libraries, but for a known few
     Features,
     Clippy,
-    /// The product compiles without the features that tests turn on
-    Product,
 }
 
-/// Runs the selected checks, or all if none is selected. A failure ends them before a slow check.
+/// Runs the selected checks, or all if none is selected. A failure ends them before the slow check.
 pub(crate) fn run(workspace: &Workspace, report: &Report, selected: &[Check]) -> Result<()> {
     let files = Files::find(workspace)?;
     let lint = Lint { workspace, report };
     let checks = Check::value_variants().iter().copied();
     let checks = checks.filter(|check| selected.is_empty() || selected.contains(check));
-    let (slow, quick): (Vec<_>, Vec<_>) =
-        checks.partition(|check| matches!(check, Check::Clippy | Check::Product));
+    let (slow, quick): (Vec<_>, Vec<_>) = checks.partition(|check| *check == Check::Clippy);
     let run_check = |check| lint.check(check, &files);
 
     // A quick check uses one core. Only rustfmt installs nothing, so it can run beside the others.
@@ -105,10 +102,6 @@ impl Lint<'_> {
                 let args =
                     ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
                 report.step("clippy", || workspace.command("cargo").args(args).run());
-            }
-            Check::Product => {
-                let args = ["check", "--locked"];
-                report.step("product", || workspace.command("cargo").args(args).run());
             }
         }
     }

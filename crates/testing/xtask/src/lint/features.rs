@@ -1,15 +1,34 @@
-//! Checks that the tests of one crate use the libraries as they are built for all tests.
+//! Checks that the product, the tests of one crate and all tests have the same libraries, so that
+//! one build stands for all three.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 
 use crate::command::CommandExt;
 use crate::workspace::{FEATURES_PACKAGE, Workspace};
 
+/// The features that tests add to the packages of the product. The check of the source tree in
+/// `test_features.rs` keeps the product from using what they offer.
+const ONLY_IN_TESTS: [&str; 7] = [
+    "pontoon-oidc/fake-issuer",
+    // proptest needs all tables of Unicode. They add no item.
+    "regex-syntax/default",
+    "regex-syntax/unicode",
+    "regex-syntax/unicode-age",
+    "regex-syntax/unicode-bool",
+    "regex-syntax/unicode-segment",
+    "tokio/test-util",
+];
+
 pub(super) fn check(workspace: &Workspace) -> Result<()> {
-    let all = packages_with_features(workspace, "--workspace")?;
-    let named = packages_with_features(workspace, &format!("--package={FEATURES_PACKAGE}"))?;
+    check_single_crates(workspace)?;
+    check_product(workspace)
+}
+
+fn check_single_crates(workspace: &Workspace) -> Result<()> {
+    let all = packages_with_features(workspace, &["--workspace"])?;
+    let named = packages_with_features(workspace, &[&format!("--package={FEATURES_PACKAGE}")])?;
 
     let incomplete: Vec<&str> = named.difference(&all).map(String::as_str).collect();
     ensure!(
@@ -21,10 +40,59 @@ pub(super) fn check(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-fn packages_with_features(workspace: &Workspace, selection: &str) -> Result<BTreeSet<String>> {
-    let args = ["tree", "--locked", "--prefix=none", "--format={p} {f}", selection];
-    let tree = workspace.command("cargo").args(args).read()?;
+fn check_product(workspace: &Workspace) -> Result<()> {
+    // Without macros and build scripts, each package is built once.
+    let product = packages_with_features(workspace, &["--edges=normal,no-proc-macro"])?;
+    let tests =
+        packages_with_features(workspace, &["--edges=normal,dev,no-proc-macro", "--workspace"])?;
+
+    let mut unknown = added_features(&product, &tests);
+    unknown.retain(|feature| !ONLY_IN_TESTS.contains(&feature.as_str()));
+    ensure!(
+        unknown.is_empty(),
+        "the tests may pass although the product does not compile, because only they have these \
+         features; turn them on for both or for neither, or see ONLY_IN_TESTS in {}:\n{}",
+        file!(),
+        unknown.join("\n")
+    );
+    Ok(())
+}
+
+/// A line for each package, with its features after a bar.
+fn packages_with_features(workspace: &Workspace, selection: &[&str]) -> Result<BTreeSet<String>> {
+    let args = ["tree", "--locked", "--prefix=none", "--format={p}|{f}"];
+    let tree = workspace.command("cargo").args(args).args(selection).read()?;
 
     // The mark says that a package was listed before.
     Ok(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
+}
+
+/// The features that the tests add to the packages of the product, as `PACKAGE/FEATURE`.
+fn added_features(product: &BTreeSet<String>, tests: &BTreeSet<String>) -> Vec<String> {
+    let product: BTreeMap<_, _> = product.iter().filter_map(|line| line.rsplit_once('|')).collect();
+    let mut added = Vec::new();
+
+    for (package, features) in tests.iter().filter_map(|line| line.rsplit_once('|')) {
+        let Some(own) = product.get(package) else { continue };
+        let name = package.split(' ').next().unwrap_or_default();
+        let is_added = |feature: &&str| own.split(',').all(|own_feature| own_feature != *feature);
+
+        let further = features.split_terminator(',').filter(is_added);
+        added.extend(further.map(|feature| format!("{name}/{feature}")));
+    }
+    added
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_further_features_of_the_same_packages_are_added() {
+        let [product, tests] = ["a v1|std\nb v1|\nb v2|x", "a v1|rc,std\nb v1|x\nb v2|x\nc v1|std"]
+            .map(|tree| tree.lines().map(str::to_owned).collect());
+
+        assert_eq!(added_features(&product, &tests), ["a/rc", "b/x"]);
+        assert!(added_features(&product, &product).is_empty());
+    }
 }

@@ -11,4 +11,5 @@ mod purity;
 mod seams;
 mod shared_names;
 mod style;
+mod test_features;
 mod tree;
