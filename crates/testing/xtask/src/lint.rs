@@ -38,7 +38,7 @@ pub(crate) enum Check {
     Tsc,
     Deny,
     Notices,
-    /// The product and all tests have the same features of libraries, but for a known few
+    /// The product and the tests enable the same features, with a few known exceptions
     Features,
     Clippy,
 }

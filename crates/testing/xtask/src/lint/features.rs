@@ -1,4 +1,4 @@
-//! Checks that the product, the tests of one crate and all tests have the same libraries, so that
+//! Checks that the product, the tests of one crate and all tests enable the same features, so that
 //! one build stands for all three.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +8,11 @@ use anyhow::{Result, ensure};
 use crate::command::CommandExt;
 use crate::workspace::{FEATURES_PACKAGE, Workspace};
 
-/// The features that tests add to the packages of the product. The check of the source tree in
-/// `test_features.rs` keeps the product from using what they offer.
+/// The features that only tests enable in the packages of the product. `test_features.rs`, a check
+/// of the source tree, keeps the product from using their API.
 const ONLY_IN_TESTS: [&str; 7] = [
     "pontoon-oidc/fake-issuer",
-    // proptest needs all tables of Unicode. They add no item.
+    // proptest needs all Unicode tables, which add no API.
     "regex-syntax/default",
     "regex-syntax/unicode",
     "regex-syntax/unicode-age",
@@ -46,21 +46,20 @@ fn check_product(workspace: &Workspace) -> Result<()> {
     let tests =
         packages_with_features(workspace, &["--edges=normal,dev,no-proc-macro", "--workspace"])?;
 
-    let mut unknown = added_features(&product, &tests);
-    unknown.retain(|feature| !ONLY_IN_TESTS.contains(&feature.as_str()));
+    let added = added_features(&product, &tests);
     ensure!(
-        unknown.is_empty(),
-        "the tests may pass although the product does not compile, because only they have these \
-         features; turn them on for both or for neither, or see ONLY_IN_TESTS in {}:\n{}",
+        BTreeSet::from_iter(added.iter().map(String::as_str)) == BTreeSet::from(ONLY_IN_TESTS),
+        "only tests enable these features, so they may pass although the product does not compile; \
+         the list must be that of ONLY_IN_TESTS in {}:\n{}",
         file!(),
-        unknown.join("\n")
+        added.join("\n")
     );
     Ok(())
 }
 
-/// A line for each package, with its features after a bar.
+/// A line for each package, as `PACKAGE|FEATURES`.
 fn packages_with_features(workspace: &Workspace, selection: &[&str]) -> Result<BTreeSet<String>> {
-    let args = ["tree", "--locked", "--prefix=none", "--format={p}|{f}"];
+    let args = ["tree", "--locked", "--color=never", "--prefix=none", "--format={p}|{f}"];
     let tree = workspace.command("cargo").args(args).args(selection).read()?;
 
     // The mark says that a package was listed before.
@@ -77,8 +76,8 @@ fn added_features(product: &BTreeSet<String>, tests: &BTreeSet<String>) -> Vec<S
         let name = package.split(' ').next().unwrap_or_default();
         let is_added = |feature: &&str| own.split(',').all(|own_feature| own_feature != *feature);
 
-        let further = features.split_terminator(',').filter(is_added);
-        added.extend(further.map(|feature| format!("{name}/{feature}")));
+        let extra = features.split_terminator(',').filter(is_added);
+        added.extend(extra.map(|feature| format!("{name}/{feature}")));
     }
     added
 }
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_further_features_of_the_same_packages_are_added() {
+    fn only_extra_features_of_the_same_packages_are_added() {
         let [product, tests] = ["a v1|std\nb v1|\nb v2|x", "a v1|rc,std\nb v1|x\nb v2|x\nc v1|std"]
             .map(|tree| tree.lines().map(str::to_owned).collect());
 
