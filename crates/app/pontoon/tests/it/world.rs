@@ -468,7 +468,9 @@ impl Drop for World {
             for name in &self.names {
                 let log = fs::read_to_string(self.machine_dir(name).join("machine.log"))
                     .unwrap_or_default();
-                let lines: Vec<&str> = log.lines().rev().take(40).collect();
+                // Clients' writes would displace all other lines.
+                let lines = log.lines().filter(|line| !line.contains(r#""target":"audit""#));
+                let lines: Vec<&str> = lines.rev().take(40).collect();
                 eprintln!("--- the end of the log of {name}");
                 for line in lines.iter().rev() {
                     eprintln!("{line}");
