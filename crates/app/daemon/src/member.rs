@@ -21,6 +21,7 @@ mod node_api;
 mod partition;
 mod pod_tokens;
 mod poll_managers;
+mod raft_streams;
 mod ready;
 mod renew;
 pub(crate) mod run_agent;
@@ -182,13 +183,13 @@ impl ClusterMember {
             stop: stop.clone(),
             tasks: tasks.clone(),
         };
+        let (known_nodes, nodes) = watch::channel(Arc::new(known_managers(&membership)));
         let manager = match membership.role {
             NodeRole::Worker => None,
-            _ => Some(Manager::start(config, &context, &dialects, bootstrap).await?),
+            _ => Some(Manager::start(config, &context, &dialects, nodes.clone(), bootstrap).await?),
         };
         context.manager = manager.as_ref().map(Manager::context);
-        let known_nodes = watch::Sender::new(Arc::new(known_managers(&membership)));
-        let peers = Peers::new(&membership.node, &tls, gossip.members(), known_nodes.subscribe());
+        let peers = Peers::new(&membership.node, &tls, gossip.members(), nodes);
         let images = images.with_peers(peers);
         let own = manager.as_ref().map(|manager| (&manager.report_handler, &manager.quorum));
         let annotations = dialects::annotations(config);

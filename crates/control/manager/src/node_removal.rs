@@ -66,8 +66,7 @@ impl NodeRemoval {
     /// When the remaining managers would have no quorum, or the store fails.
     pub async fn remove(&self, node: &NodeRecord) -> Result<(), RpcError> {
         let store = self.objects.store();
-        let is_raft_member = store.members().iter().any(|status| status.member.id == node.raft_id);
-        if is_raft_member {
+        if store.has_member(node.raft_id) {
             store.remove_member(node.raft_id).await.map_err(|e| {
                 RpcError::conflict(format!(
                     "{} cannot be removed from the managers: {}",

@@ -23,8 +23,7 @@ pub async fn promote(
 ) -> Result<NodeRecord, RpcError> {
     let nodes = records.nodes(Read::Linearizable).await?;
     let node = nodes.iter().find(|node| node.name == name).ok_or_else(|| no_such_node(name))?;
-    let is_raft_member = store.members().iter().any(|m| m.member.id == node.raft_id);
-    if node.role == NodeRole::Worker && is_raft_member {
+    if node.role == NodeRole::Worker && store.has_member(node.raft_id) {
         return Err(RpcError::conflict(format!(
             "{name} is still being demoted; promote it again in a moment, when that is done"
         )));

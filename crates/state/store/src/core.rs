@@ -80,6 +80,15 @@ impl Core {
         metrics.membership_config.nodes().map(|(_, member)| member.clone()).collect()
     }
 
+    /// Whether the latest or the last committed configuration has this member.
+    pub(crate) fn has_member(&self, id: MemberId) -> bool {
+        let metrics = self.engine.server_metrics();
+        let metrics = metrics.borrow_watched();
+        [&metrics.membership_config, &metrics.committed_membership_config]
+            .iter()
+            .any(|config| config.nodes().any(|(member, _)| *member == id))
+    }
+
     /// The voters; during joint consensus those of both configurations.
     pub(crate) fn voters(&self) -> BTreeSet<MemberId> {
         let metrics = self.engine.server_metrics();

@@ -152,6 +152,13 @@ impl Store {
         self.core.member_statuses()
     }
 
+    /// Whether this id is a member's, or may be again. [`Store::members`] omits a member as soon as
+    /// its removal is in the log, but the next leader may discard a removal that is not committed.
+    #[must_use]
+    pub fn has_member(&self, id: MemberId) -> bool {
+        self.core.has_member(id)
+    }
+
     /// Watches which member leads.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {

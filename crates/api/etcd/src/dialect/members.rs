@@ -64,7 +64,7 @@ impl Managers {
 
     /// Whether a node with this raft id is in the raft group.
     fn is_member(&self, id: u64) -> bool {
-        self.store.members().iter().any(|status| status.member.id == id)
+        self.store.has_member(id)
     }
 
     /// Whether gossip sees the node alive.

@@ -15,6 +15,7 @@ use pontoon_cache::ClusterSettings;
 use pontoon_cluster::admins::Admins;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::gossip_keys::GossipKeys;
+use pontoon_cluster::known_nodes::KnownNodes;
 use pontoon_cluster::listen;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::{LeaderContact, Quorum};
@@ -46,6 +47,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::Access;
 use super::listeners::listeners;
 use super::manager_api::{JOINS_MAX, ManagerService};
+use super::raft_streams::RaftStreams;
 use super::store_threads::StoreThreads;
 use crate::dialects::{self, ANNOTATIONS};
 
@@ -93,6 +95,7 @@ impl Manager {
         config: &DaemonConfig,
         context: &DialectContext,
         dialects: &Dialects,
+        known_nodes: watch::Receiver<Arc<KnownNodes>>,
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
@@ -162,7 +165,7 @@ impl Manager {
         manager.follow_store(context, senders, contact_sender);
         let leader = manager.leader(config, context, recorder, gossip_keys, token_keys);
         tasks.spawn(leader.run(manager.store.leadership(), stop.clone()).boxed());
-        tasks.spawn(manager.clone().serve_managers(socket, dialects.clone(), stop).boxed());
+        tasks.spawn(manager.clone().serve_managers(socket, dialects, known_nodes, stop).boxed());
         Ok(manager)
     }
 
@@ -248,10 +251,18 @@ impl Manager {
     fn serve_managers(
         self,
         listener: TcpListener,
-        dialects: Dialects,
+        dialects: &Dialects,
+        known_nodes: watch::Receiver<Arc<KnownNodes>>,
         stop: &CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
         let tls = self.access.tls.clone();
+        let raft_streams = RaftStreams {
+            store: self.store.clone(),
+            records: self.records.clone(),
+            node_records: self.assignment_source.node_records.clone(),
+            known_nodes,
+            threads: self.threads,
+        };
         let service = Arc::new(ManagerService {
             records: ClusterRecords::new(self.store.clone()),
             store: self.store,
@@ -264,10 +275,10 @@ impl Manager {
             report_limiter: ReportLimiter::default(),
             removal: self.removal,
             usage: self.usage,
-            dialects,
+            dialects: dialects.clone(),
             tls: tls.clone(),
             stop: stop.clone(),
-            threads: self.threads,
+            raft_streams,
             joins: Semaphore::new(JOINS_MAX),
         });
         let stop = stop.clone();

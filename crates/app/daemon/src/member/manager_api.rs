@@ -41,11 +41,10 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::member::access::{self, Access};
+use crate::member::raft_streams::RaftStreams;
 use crate::member::scrapers;
-use crate::member::store_threads::StoreThreads;
 
 /// Concurrent join requests. Each costs signatures and writes, and anybody can send one.
 pub(crate) const JOINS_MAX: usize = 16;
@@ -60,8 +59,6 @@ const JOIN_BYTES_MAX: usize = 64 << 10;
 const JOIN_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Reports that have waited longer are checked again. No node gives up on a manager sooner.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
-/// Pause between two checks whether the peer of a raft stream is still a manager.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves the manager port.
 pub(crate) struct ManagerService {
@@ -79,8 +76,7 @@ pub(crate) struct ManagerService {
     pub leader_contact: LeaderContact,
     pub tls: Tls,
     pub stop: CancellationToken,
-    /// The runtime for raft streams.
-    pub threads: Arc<StoreThreads>,
+    pub(super) raft_streams: RaftStreams,
     /// Limits concurrent requests of callers without a certificate.
     pub joins: Semaphore,
 }
@@ -93,7 +89,7 @@ impl ManagerService {
         peer: Option<CertifiedPeer>,
     ) {
         match stream.get_ref().1.alpn_protocol() {
-            Some(ALPN_STORE) => self.serve_store(stream, peer).await,
+            Some(ALPN_STORE) => self.raft_streams.serve(stream, peer).await,
             Some(ALPN_H2) => {
                 let client_address = stream.get_ref().0.peer_addr().ok();
                 let client_address = client_address.map(|client| client.ip().to_canonical());
@@ -107,78 +103,6 @@ impl ManagerService {
             _ => {
                 tracing::debug!("refused a connection to the manager port without an ALPN protocol")
             }
-        }
-    }
-
-    /// Serves a raft stream while the peer is a manager.
-    async fn serve_store(&self, mut stream: TlsStream<TcpStream>, peer: Option<CertifiedPeer>) {
-        let Some(peer) = peer.filter(|peer| peer.role == Some(NodeRole::Manager)) else {
-            return tracing::warn!("refused a raft stream without a manager's certificate");
-        };
-        if self.is_manager(&peer).await {
-            if let Err(error) = self.threads.take_over(stream.get_mut().0) {
-                tracing::debug!(%error, "a raft stream stays on the daemon's threads");
-            }
-            let store = self.store.clone();
-            let serving = async move { store.serve(Box::new(stream)).await };
-            let serving = AbortOnDropHandle::new(self.threads.handle().spawn(serving.boxed()));
-            tokio::select! {
-                served = serving => if let Err(error) = served {
-                    tracing::warn!(%error, "a raft stream ended");
-                },
-                () = self.wait_until_demoted(&peer) => {
-                    tracing::warn!(node = peer.name, "closed the raft stream of a node that is no longer a manager");
-                }
-            }
-        } else {
-            tracing::warn!(
-                node = peer.name,
-                "refused a raft stream of a node that is no longer a manager"
-            );
-        }
-    }
-
-    /// Whether a peer with a manager's certificate is still a manager. This manager may lag behind
-    /// and have no record of the peer yet. It catches up only by raft streams, so it must accept
-    /// the certificate then, unless it knows that the node was removed.
-    async fn is_manager(&self, peer: &CertifiedPeer) -> bool {
-        match self.records.node(&peer.name, Read::Local).await {
-            Ok(Some(record)) => record.matches_certificate(peer) && self.is_raft_peer(&record),
-            Ok(None) => {
-                let is_removed = self.records.has_tombstone(peer.node_id.unwrap_or_default()).await;
-                !is_removed.unwrap_or(false)
-            }
-            Err(_) => true,
-        }
-    }
-
-    /// Whether a node takes part in raft: a manager, or a demoted manager that is still a raft
-    /// member. Its vote may be needed for its own removal from the raft group.
-    fn is_raft_peer(&self, record: &NodeRecord) -> bool {
-        record.role == NodeRole::Manager
-            || self.store.members().iter().any(|status| status.member.id == record.raft_id)
-    }
-
-    /// Returns when a known manager was removed, or demoted and has left the raft group. A peer
-    /// that was never known here does not count, see [`Self::is_manager`].
-    async fn wait_until_demoted(&self, peer: &CertifiedPeer) {
-        let mut records = self.assignment_source.node_records.clone();
-        let mut was_raft_peer = false;
-        loop {
-            let newest = records.borrow_and_update().clone();
-            let record = newest.iter().find(|record| record.matches_certificate(peer));
-            let is_raft_peer = record.is_some_and(|record| self.is_raft_peer(record));
-            if was_raft_peer && !is_raft_peer {
-                return;
-            }
-            was_raft_peer |= is_raft_peer;
-            // The record of a demoted manager does not change when it leaves the raft group.
-            let is_demoted = record.is_some_and(|record| record.role != NodeRole::Manager);
-            if !is_demoted && records.changed().await.is_err() {
-                // This manager is stopping, which ends the stream, too.
-                std::future::pending::<()>().await;
-            }
-            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -432,7 +356,7 @@ impl ManagerService {
     /// Removes the calling node from the raft group.
     async fn remove_member(&self, node: &NodeRecord) -> Result<Response<Body>, RpcError> {
         // A retry by a node that did not get the response.
-        if !self.store.members().iter().any(|status| status.member.id == node.raft_id) {
+        if !self.store.has_member(node.raft_id) {
             return Ok(json(&()));
         }
         self.store

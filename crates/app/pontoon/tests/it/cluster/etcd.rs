@@ -64,6 +64,7 @@ scenario!(members: start_cluster => [
     a_voter_is_added_leads_and_is_removed,
     a_learner_is_promoted_and_removes_itself,
     an_unreachable_manager_is_removed,
+    a_manager_follows_a_leader_that_it_knows_as_a_worker (after an_unreachable_manager_is_removed),
 ]);
 
 /// The manager a and the worker b. The machine c is not in the cluster.
@@ -109,7 +110,7 @@ fn a_voter_is_added_leads_and_is_removed(world: &World) {
 
 /// b becomes a learner, and is promoted. The removal is requested from b itself.
 fn a_learner_is_promoted_and_removes_itself(world: &World) {
-    let id_of_b = add_b_as_learner(world);
+    let id_of_b = add_as_learner(world, "b");
     let promote = ["member", "promote", &id_of_b];
     etcdctl(world, &["a"], &promote).expect_ok();
     let second_promotion = etcdctl(world, &["a"], &promote).expect_error();
@@ -157,21 +158,24 @@ fn add_b_as_voter(world: &World) -> String {
     wait_until("both are members", || member_id(world, "b").filter(|_| members(world).len() == 2))
 }
 
-/// Makes the worker b a learner, and returns its member id.
-fn add_b_as_learner(world: &World) -> String {
-    let url = format!("https://{}:2380", address(world, "b"));
-    let add = ["member", "add", "b", "--learner", "--peer-urls", &url];
+/// Makes a worker a learner, and returns its member id.
+fn add_as_learner(world: &World, name: &str) -> String {
+    let url = format!("https://{}:2380", address(world, name));
+    let add = ["member", "add", name, "--learner", "--peer-urls", &url];
     etcdctl(world, &["a"], &add).expect_ok();
-    wait_until("b serves", || etcdctl(world, &["b"], &["get", "k"]).ok.then_some(()));
-    wait_until("b is a learner", || (manager_status(world, "b") == "Learner").then_some(()));
+    wait_until("the learner serves", || etcdctl(world, &[name], &["get", "k"]).ok.then_some(()));
+    wait_until(&format!("{name} is a learner"), || {
+        (manager_status(world, name) == "Learner").then_some(())
+    });
     let listed = etcdctl(world, &["a"], &["member", "list"]).expect_ok().out;
-    let is_b_as_learner = |line: &str| line.contains(", b,") && line.ends_with("true");
-    assert!(listed.lines().any(is_b_as_learner), "{listed}");
+    let is_learner = |line: &str| line.contains(&format!(", {name},")) && line.ends_with("true");
+    assert!(listed.lines().any(is_learner), "{listed}");
+
     // The learner does not vote, so a is the only voter and cannot be removed.
     let id_of_a = member_id(world, "a").expect("a is a member");
     let error = etcdctl(world, &["a"], &["member", "remove", &id_of_a]).expect_error();
     assert!(error.contains("not enough started members"), "{error}");
-    member_id(world, "b").expect("b is a member")
+    member_id(world, name).expect("the learner is a member")
 }
 
 /// A node's manager status in `pontoon node ls`, such as `Reachable` or `Learner`. It is empty for
@@ -217,6 +221,28 @@ fn an_unreachable_manager_is_removed(world: &World) {
     wait_for_worker(world, "b");
     world.wait_for_nodes("a", 3);
     etcdctl(world, &["c"], &["put", "k", "v"]).expect_ok();
+}
+
+/// The manager c is down while the worker b becomes a manager and the leader. Only b can replicate
+/// that promotion to c.
+fn a_manager_follows_a_leader_that_it_knows_as_a_worker(world: &World) {
+    // As a learner, c is not needed for the quorum.
+    world.pontoon("a", &["node", "demote", "c"]).expect_ok();
+    wait_for_worker(world, "c");
+    add_as_learner(world, "c");
+    world.keep_daemon_down("c");
+
+    world.pontoon("a", &["node", "promote", "b"]).expect_ok();
+    wait_until("b votes", || (manager_status(world, "b") == "Reachable").then_some(()));
+    let id_of_b = wait_until("b serves clients", || member_id(world, "b"));
+    etcdctl(world, &["a", "b"], &["move-leader", &id_of_b]).expect_ok();
+    etcdctl(world, &["b"], &["put", "k", "written-without-c"]).expect_ok();
+
+    world.let_daemon_restart("c");
+    wait_until("c is back", || world.json_or_null("c", &["status"])["address"].as_str().map(drop));
+    wait_until("c has caught up", || {
+        etcdctl(world, &["c"], &["get", "k"]).out.contains("written-without-c").then_some(())
+    });
 }
 
 /// A real etcd server inside machine a.

@@ -105,6 +105,36 @@ fn an_idle_leader_serves_a_lease_read_without_waiting() {
     });
 }
 
+/// A leader is partitioned before it can replicate a removal, which the next leader discards.
+#[test]
+fn a_member_stays_until_its_removal_is_committed() {
+    run_simulated(async {
+        let world = world(3, long_timeouts()).await;
+        let (id, others) = leader(&world).await;
+        let (old_leader, removed) = (process(&world, id), others[0]);
+        let is_listed = || old_leader.store.members().iter().any(|m| m.member.id == removed);
+        write(&old_leader, 0..1, 1).await;
+
+        world.net.isolate(id);
+        let store = old_leader.store.clone();
+        let removal = old_leader.host.spawn(async move { store.remove_member(removed).await });
+        while is_listed() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(old_leader.store.has_member(removed));
+
+        write(&process(&world, removed), 1..2, 1).await;
+        assert!(old_leader.store.has_member(removed), "the removal is still not committed");
+
+        // The old leader repeats the request at the new leader.
+        world.net.heal();
+        removal.await.expect("the host is alive").expect("removed");
+        while old_leader.store.has_member(removed) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+}
+
 /// The engine hands the leadership over within the lease, and the successor tells only members.
 #[test]
 fn a_removed_leader_serves_no_stale_lease_read() {
