@@ -27,7 +27,6 @@ const SHELLCHECK: Package = Package { name: "shellcheck", version: "0.11.0" };
 /// A macro declares the modules in this directory, so `cargo fmt` does not see them.
 const KINDS: &str = "crates/core/model/src/kinds";
 
-/// In the order in which they run: the slow one is last.
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(crate) enum Check {
     Rustfmt,
@@ -43,24 +42,21 @@ pub(crate) enum Check {
     Clippy,
 }
 
-/// Runs the selected checks, or all if none is selected. A failure ends them before the slow check.
+/// Runs the selected checks, or all if none is selected. Clippy does not start after a failure.
 pub(crate) fn run(workspace: &Workspace, report: &Report, selected: &[Check]) -> Result<()> {
     let files = Files::find(workspace)?;
     let lint = Lint { workspace, report };
     let checks = Check::value_variants().iter().copied();
     let checks = checks.filter(|check| selected.is_empty() || selected.contains(check));
-    let (slow, quick): (Vec<_>, Vec<_>) = checks.partition(|check| *check == Check::Clippy);
     let run_check = |check| lint.check(check, &files);
 
-    // A quick check uses one core. Only rustfmt installs nothing, so it can run beside the others.
-    let (rustfmt, others): (Vec<_>, Vec<_>) =
-        quick.into_iter().partition(|check| *check == Check::Rustfmt);
+    // The other checks wait for their downloads on a new computer, and then use one core.
+    let (of_rust, others): (Vec<_>, Vec<_>) =
+        checks.partition(|check| matches!(check, Check::Rustfmt | Check::Clippy));
     side_by_side(
-        || rustfmt.into_iter().for_each(run_check),
+        || of_rust.into_iter().take_while(|_| !report.has_failed()).for_each(run_check),
         || others.into_iter().for_each(run_check),
     );
-
-    slow.into_iter().take_while(|_| !report.has_failed()).for_each(run_check);
     Ok(())
 }
 
