@@ -91,14 +91,14 @@ fn packages_are_built() {
         require(program);
     }
     let temp = tempfile::tempdir().unwrap();
-    // Packing is quicker with few symbols and no compression.
+    // Packing is quicker with few symbols and little compression.
     let stripped = temp.path().join("pontoon");
     run(Command::new("strip").args(["--keep-symbol=main", "-o"]).arg(&stripped).arg(binary()));
     fs::write(temp.path().join(".rpmmacros"), "%_binary_payload w.ufdio\n").unwrap();
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../packaging/build");
     let mut command = Command::new(build);
     command.arg("--program").arg(&stripped).arg(temp.path());
-    command.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("HOME", temp.path());
+    command.env("DPKG_DEB_COMPRESSOR_TYPE", "none").env("GZIP", "-1").env("HOME", temp.path());
     // It prints the path of each package.
     let packages = run(&mut command);
     let [tarball, symbols, deb, rpm] = packages.lines().collect::<Vec<_>>()[..] else {
