@@ -17,7 +17,7 @@ const HEADER: &str =
     "# Seconds of wall and CPU time. CONTRIBUTING.md says how to record them again.\n";
 
 /// The time of these steps depends on what earlier runs have left.
-const CACHED_STEPS: [&str; 5] = ["setup", "build", "clippy", "product", "lab"];
+const CACHED_STEPS: [&str; 4] = ["setup", "build", "clippy", "lab::runtime"];
 /// A part has grown if it takes this many times as long as expected, and the seconds below more.
 const GROWTH_FACTOR: f64 = 1.5;
 const GROWTH_CPU_SECONDS: f64 = 5.0;

@@ -50,7 +50,8 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
     });
 }
 
-fn add_script(python: &mut Command, root: &Path, build_dir: &BuildDir) {
+/// Makes `python` run the lab's script.
+pub(crate) fn add_script(python: &mut Command, root: &Path, build_dir: &BuildDir) {
     python.arg("-B").arg(root.join(SCRIPT)).arg("--tools").arg(build_dir.tools());
 }
 

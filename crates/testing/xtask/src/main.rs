@@ -86,7 +86,7 @@ fn run(task: Task) -> Result<()> {
             Ok(())
         }),
         Task::Lab { args } if !lab::boots(&args) => lab::hand_over(&args),
-        Task::Lab { args } => in_build_dir("lab", args == ["runtime"], |workspace, report| {
+        Task::Lab { args } => in_build_dir("lab", false, |workspace, report| {
             lab::run(workspace, report, &args);
             Ok(())
         }),

@@ -3,6 +3,7 @@
 //! This module starts the test programs itself, to time them. The cluster tests run last and alone.
 //! Beside busy unit tests they would end sooner, but now and then run into a timeout.
 
+mod cgroup_v2;
 mod doc_examples;
 mod libraries;
 mod packages;
@@ -77,9 +78,10 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, selection: &Selection)
     );
     let documented = if selection.target().is_none() { &packages[..] } else { &[] };
 
-    // The tests of client libraries mostly wait.
-    let (has_libraries, unit_count) = side_by_side(
-        || selection.has_all_programs() && libraries::run(&runner, &args),
+    // The tests of client libraries mostly wait, and the lab has one core.
+    let run_scripts = || libraries::run(&runner, &args) | cgroup_v2::run(&runner, &units, &args);
+    let (has_scripts, unit_count) = side_by_side(
+        || selection.has_all_programs() && run_scripts(),
         || report.step("unit tests", || run_units(&runner, &units, documented, &args)),
     );
 
@@ -94,7 +96,7 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, selection: &Selection)
 
     let only_lists = args.iter().any(|arg| arg == "--list");
     match counts.into_iter().sum::<Option<usize>>() {
-        Some(0) if !has_libraries && !only_lists && !report.has_skipped() => {
+        Some(0) if !has_scripts && !only_lists && !report.has_skipped() => {
             report.step::<()>("selection", || bail!("no test matches; `--list` prints the names"));
         }
         Some(count @ 1..) => report.note(format!("{count} tests passed.")),

@@ -57,7 +57,7 @@ pub(super) fn run(runner: &Runner<'_>, args: &[String]) -> bool {
 }
 
 /// Whether the test harness would run a test of this name. Filters come before the options.
-fn is_selected(name: &str, args: &[String]) -> bool {
+pub(super) fn is_selected(name: &str, args: &[String]) -> bool {
     let is_exact = args.iter().any(|arg| arg == "--exact");
     let matches = |filter: &String| if is_exact { name == filter } else { name.contains(filter) };
     let mut filters = args.iter().take_while(|arg| !arg.starts_with('-')).peekable();
