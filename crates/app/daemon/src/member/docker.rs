@@ -61,14 +61,20 @@ impl ClusterMember {
             Arc::clone(&images),
             context.membership.cluster_ports.kube,
         ));
-        self.spawn_until_stop(pontoon_stacks::run(StackHost {
-            manager,
+        self.spawn_until_stop(pontoon_deploy::serve(
+            &manager,
+            server.builder().clone(),
+            context.stop.clone(),
+        ));
+        self.spawn_until_stop(pontoon_stacks::run(Arc::new(StackHost {
+            objects: manager.objects,
+            view: manager.view,
             address: context.membership.addresses().public,
             builder: server.builder().clone(),
             docker_socket: self.inner.config.docker_socket(),
             images,
             stop: context.stop.clone(),
-        }));
+        })));
     }
 
     /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.

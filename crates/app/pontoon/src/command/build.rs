@@ -14,9 +14,10 @@ use pontoon_builder::{
 };
 use pontoon_compose::ImageBuild;
 use pontoon_config::docker_socket_in;
+use pontoon_deploy::BUILDS_PATH;
 use pontoon_http::{Body, BoxedStream, client, full};
 use pontoon_image::ImageReference;
-use pontoon_stacks::{BUILDS_PATH, BuildLines, SourceTree, build_of, read_dockerfile};
+use pontoon_stacks::{BuildLines, SourceTree, build_of, read_dockerfile};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 

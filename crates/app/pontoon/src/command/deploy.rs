@@ -7,11 +7,10 @@ use futures::future::BoxFuture;
 use http::Method;
 use pontoon_builder::{BuildSummary, LocalBuild};
 use pontoon_compose::{LocalFiles, ProjectOptions};
+use pontoon_deploy::{KEY_WEBHOOK, webhook_path};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec};
-use pontoon_stacks::{
-    KEY_CA, KEY_PASSWORD, KEY_USERNAME, KEY_WEBHOOK, Source, SourceBuilder, SourceTree,
-};
+use pontoon_stacks::{KEY_CA, KEY_PASSWORD, KEY_USERNAME, Source, SourceBuilder, SourceTree};
 use serde_json::{Map, Value, json};
 
 use super::build;
@@ -216,7 +215,7 @@ async fn follow(
         }
     }
     if let (Ok(_), Some(Value::String(secret))) = (&stack, credentials.get(KEY_WEBHOOK)) {
-        let path = pontoon_stacks::webhook_path(client.name);
+        let path = webhook_path(client.name);
         output::note(&format!(
             "webhook: https://HOST{path}, where HOST is the page's, or a manager with port 6443"
         ));

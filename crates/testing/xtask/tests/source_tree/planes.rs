@@ -8,7 +8,8 @@ use std::path::Path;
 use crate::tree::{crate_dirs, direct_dependencies, root};
 
 /// The lowest comes first. No plane of the product uses `testing`, except in its tests.
-const PLANES: [&str; 8] = ["common", "core", "state", "control", "node", "api", "app", "testing"];
+const PLANES: [&str; 9] =
+    ["common", "core", "state", "control", "node", "jobs", "api", "app", "testing"];
 
 fn name_of(dir: &Path) -> &str {
     dir.file_name().unwrap().to_str().unwrap()

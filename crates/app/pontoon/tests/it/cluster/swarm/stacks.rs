@@ -8,7 +8,7 @@ use super::requests::get;
 use super::{RunningTask, Swarm};
 use crate::world::{run_with_input, wait_until};
 
-/// The files in `crates/api/compose/testdata/stacks`, which have 12 services. The first two have a
+/// The files in `crates/jobs/compose/testdata/stacks`, which have 12 services. The first two have a
 /// service `db` each.
 const STACKS: [&str; 4] = ["voting", "wordpress", "traefik", "portainer"];
 const SERVICES: usize = 12;
@@ -54,7 +54,7 @@ pub(super) fn removed_stacks_leave_no_networks(swarm: &Swarm) {
 }
 
 fn deploy(swarm: &Swarm, stack: &str) {
-    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../api/compose/testdata/stacks");
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jobs/compose/testdata/stacks");
     let file = fs::read_to_string(files.join(format!("{stack}.yaml"))).unwrap();
     // Paths that all servers with Docker have. Here, all machines have the files of the first.
     let volumes = swarm.world.machine_dir("a").join("volumes");

@@ -9,7 +9,7 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use pontoon_builder::{BuildGuest, BuildOrder, STREAM_PROTOCOL, serve_build};
+use pontoon_builder::{BuildGuest, BuildOrder, Builder, STREAM_PROTOCOL, serve_build};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::{ConnectionCancellation, KubernetesApi, MountedApi};
 use pontoon_http::{Body, full};
@@ -17,15 +17,18 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{RESOURCE_BUILDS, RESOURCE_IMAGES};
 use pontoon_rbac::{AccessRequest, Identity};
-
-use crate::StackHost;
-use crate::source::repository_prefix;
+use pontoon_stacks::repository_prefix;
+use tokio_util::sync::CancellationToken;
 
 /// `/NAME` after it makes the build one for that stack.
 pub const BUILDS_PATH: &str = "/builds";
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct RemoteBuilds(pub Arc<StackHost>);
+pub(crate) struct RemoteBuilds {
+    pub kube: Arc<dyn KubernetesApi>,
+    pub builder: Builder,
+    pub stop: CancellationToken,
+}
 
 impl MountedApi for RemoteBuilds {
     fn serve(
@@ -50,7 +53,7 @@ impl RemoteBuilds {
         let path = request.uri().path();
         let stack =
             path.strip_prefix(BUILDS_PATH).unwrap_or(path).trim_start_matches('/').to_owned();
-        let kube = Arc::clone(&self.0.manager.kube);
+        let kube = Arc::clone(&self.kube);
         authorize(&*kube, &user, NAMESPACE_DEFAULT, ["create", RESOURCE_BUILDS, &stack])
             .map_err(RpcError::forbidden)?;
 
@@ -65,7 +68,7 @@ impl RemoteBuilds {
             scope: format!("user {}", user.user),
             check_names: Box::new(move |order| check_names(&*kube, &user, &stack, order)),
         });
-        let (builder, stop) = (self.0.builder.clone(), self.0.stop.clone());
+        let (builder, stop) = (self.builder.clone(), self.stop.clone());
         // It also ends when the user's certificate is revoked.
         let connection = request.extensions_mut().remove::<ConnectionCancellation>();
         let revoked = connection.map_or_else(|| stop.clone(), |connection| connection.0);

@@ -18,7 +18,8 @@ const CONTEXT: &str = "";
 const DOCKERFILE_BYTES_MAX: u64 = 7 << 20;
 
 /// What the names of a stack's builds begin with. Those of two stacks never do with the same.
-pub(crate) fn repository_prefix(stack: &str) -> String {
+#[must_use]
+pub fn repository_prefix(stack: &str) -> String {
     let is_plain = !["_-", "-_", "___"].iter().any(|signs| stack.contains(signs));
     match is_plain {
         true => format!("{REGISTRY}/{stack}/"),

@@ -17,10 +17,9 @@ use pontoon_http::Body;
 use pontoon_model::resource::{SECRETS, STACKS};
 use pontoon_model::stack::Stack;
 use pontoon_rbac::Identity;
+use pontoon_stacks::{NAMESPACE, patch_status};
 use ring::hmac;
 use serde_json::json;
-
-use crate::keeper::{NAMESPACE, patch_status};
 
 /// The key of the webhook's secret, in the Secret of a repository.
 pub const KEY_WEBHOOK: &str = "webhook";

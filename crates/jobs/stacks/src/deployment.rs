@@ -40,7 +40,7 @@ pub(crate) async fn carry_out(
     deployment: &StackDeployment,
     earlier: &[StackDeployment],
 ) -> Result<(), Status> {
-    keeper.host.manager.view.wait_until_synced().await;
+    keeper.host.view.wait_until_synced().await;
     let seconds = stack.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
     let run = Run {
         keeper,

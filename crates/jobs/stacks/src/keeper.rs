@@ -23,7 +23,8 @@ use tokio::sync::{Semaphore, watch};
 use crate::source::repository_prefix;
 use crate::{StackHost, deployment, follow, history};
 
-pub(crate) const NAMESPACE: Option<&str> = Some(NAMESPACE_DEFAULT);
+/// The namespace of all stacks.
+pub const NAMESPACE: Option<&str> = Some(NAMESPACE_DEFAULT);
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 /// How long a build waits for its deployment, as while the next service is built.
 const BUILD_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
@@ -40,7 +41,11 @@ pub(crate) struct Keeper {
     pub unused: Mutex<BTreeMap<String, Instant>>,
 }
 
-pub(crate) async fn patch_status(
+/// Merges fields into the status of a stack or a deployment.
+///
+/// # Errors
+/// When the object is gone, or the store refuses the write.
+pub async fn patch_status(
     objects: &Objects,
     resource: &'static Resource,
     name: &str,
@@ -68,7 +73,7 @@ impl Keeper {
     }
 
     pub(crate) fn objects(&self) -> &Objects {
-        &self.host.manager.objects
+        &self.host.objects
     }
 
     pub(crate) async fn newest(&self) -> Result<Stack, Status> {
@@ -213,7 +218,7 @@ impl Keeper {
 
     /// The names of all builds for this stack.
     async fn images(&self) -> Result<Vec<String>, Status> {
-        let records = ImageRecords(self.host.manager.store.clone());
+        let records = ImageRecords(self.host.objects.store().clone());
         let builds = records.with_prefix(&repository_prefix(&self.name), Read::Local).await;
         let builds = builds.map_err(|error| Status::internal(error.message))?;
         Ok(builds.iter().map(|build| build.reference.to_string()).collect())

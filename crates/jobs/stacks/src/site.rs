@@ -38,7 +38,7 @@ enum Obstacle {
 
 /// Refuses a route that another application has. It would get the route when that one is removed.
 pub(crate) fn check_free(host: &StackHost, stack: &pontoon_compose::Stack) -> Result<(), String> {
-    let (cache, routes) = (host.manager.view.read(), stack.routes());
+    let (cache, routes) = (host.view.read(), stack.routes());
     for ingress in cache.list::<Ingress>(None).filter(|_| !routes.is_empty()) {
         let has = |route: &&LabelRoute| {
             let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
@@ -161,7 +161,7 @@ fn addresses(
     service: &RunningService,
     route: &LabelRoute,
 ) -> Result<Vec<IpAddr>, Obstacle> {
-    let cache = host.manager.view.read();
+    let cache = host.view.read();
     let has_host = |ingress: &Ingress| {
         let mut rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
         ingress.metadata.namespace.as_deref() == NAMESPACE

@@ -17,8 +17,8 @@ use crate::keeper::Keeper;
 const POLLS_MAX: usize = 8;
 const BUILDS_MAX: usize = 4;
 
-pub(crate) async fn run(host: Arc<StackHost>) {
-    let mut leadership = host.manager.store.leadership();
+pub async fn run(host: Arc<StackHost>) {
+    let mut leadership = host.objects.store().leadership();
     while let Ok(term) = leadership.wait_for(|now| now.is_me).await.map(|now| now.term) {
         tokio::select! {
             () = lead(&host) => return,
@@ -29,7 +29,7 @@ pub(crate) async fn run(host: Arc<StackHost>) {
 
 /// Dropping the future stops all keepers. The next leader continues from the objects.
 async fn lead(host: &Arc<StackHost>) {
-    let mut informer = Informer::of(&host.manager.objects, &[STACKS], &host.stop);
+    let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let (polls, builds) =
         (Arc::new(Semaphore::new(POLLS_MAX)), Arc::new(Semaphore::new(BUILDS_MAX)));
     let mut keepers: HashMap<String, (watch::Sender<Stack>, AbortOnDropHandle<()>)> =
