@@ -9,9 +9,9 @@ use crate::dns::DnsRows;
 use crate::server::ConsulServer;
 
 impl ConsulServer {
-    /// The tasks that every manager runs beside the API, each until the store stops or the task is
-    /// dropped. Most of them wait until this server leads. One publishes the rows for DNS, of which
-    /// there are none until they are known.
+    /// The tasks that every manager runs beside the API, each until it is dropped. Most of them
+    /// wait until this server leads. One publishes the rows for DNS, of which there are none until
+    /// they are known.
     #[must_use]
     pub fn background_tasks(
         &self,

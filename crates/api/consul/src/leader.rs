@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use pontoon_store::while_leading;
+
 use crate::error::ApiError;
 use crate::server::ConsulServer;
 
@@ -9,28 +11,18 @@ use crate::server::ConsulServer;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl ConsulServer {
-    /// Runs a task whenever this server is the leader, and restarts it after a failure. Returns
-    /// when the task completes, which means that the store has stopped. `name` is for the log.
+    /// Runs a task whenever this server is the leader, and restarts it after a failure. `name` is
+    /// for the log.
     pub(crate) async fn run_while_leader<F>(&self, name: &str, task: impl Fn() -> F)
     where
         F: Future<Output = Result<(), ApiError>>,
     {
-        let mut leadership = self.inner.leadership.clone();
-        while leadership.wait_for(|current| current.is_me).await.is_ok() {
-            let leadership_lost = async {
-                // An error means that the store has stopped.
-                drop(leadership.wait_for(|current| !current.is_me).await);
-            };
-            tokio::select! {
-                () = leadership_lost => {}
-                result = task() => match result {
-                    Ok(()) => return,
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot {name}; retrying");
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                    }
-                }
+        let retrying = || async {
+            while let Err(error) = task().await {
+                tracing::warn!(%error, "cannot {name}; retrying");
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
-        }
+        };
+        while_leading(self.inner.leadership.clone(), retrying).await;
     }
 }

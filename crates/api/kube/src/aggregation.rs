@@ -22,6 +22,7 @@ use pontoon_http::{NodeProxy, percent};
 use pontoon_model::object::Object;
 use pontoon_model::resource::API_SERVICES;
 use pontoon_model::status::Status;
+use pontoon_store::while_leading;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -66,8 +67,10 @@ impl Aggregator {
 
     /// While this manager leads, keeps the local APIServices and what servers trust.
     pub(crate) fn start_registration(&self) {
-        self.spawn(registration::keep_local(self.objects.clone(), self.remotes.subscribe()));
-        self.spawn(registration::keep_trust(self.objects.clone()));
+        let objects = self.objects.clone();
+        let remotes = self.remotes.subscribe();
+        let register = move || registration::run(objects.clone(), remotes.clone());
+        self.spawn(while_leading(self.objects.store().leadership(), register));
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -11,6 +11,7 @@ mod confirm_access;
 pub(crate) mod docker;
 mod follow;
 mod gossip;
+mod leader_jobs;
 mod listeners;
 mod lockout;
 pub(crate) mod manager;
@@ -257,7 +258,6 @@ impl ClusterMember {
         self.spawn_until_stop(self.follow_shared_images());
         self.spawn_until_stop(usage::report(self.clone()));
         self.spawn_until_stop(tunnel::send_offers(self.clone()));
-        self.spawn_until_stop(tunnel::note_sightings(self.clone()));
         if let Some(manager) = &inner.manager {
             inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());
             let leader_contact = manager.assignment_source.leader_contact.clone();

@@ -17,18 +17,8 @@ use crate::keeper::Keeper;
 const POLLS_MAX: usize = 8;
 const BUILDS_MAX: usize = 4;
 
-pub async fn run(host: Arc<StackHost>) {
-    let mut leadership = host.objects.store().leadership();
-    while let Ok(term) = leadership.wait_for(|now| now.is_me).await.map(|now| now.term) {
-        tokio::select! {
-            () = lead(&host) => return,
-            _ = leadership.wait_for(|now| !now.is_me || now.term != term).map(drop) => {}
-        }
-    }
-}
-
 /// Dropping the future stops all keepers. The next leader continues from the objects.
-async fn lead(host: &Arc<StackHost>) {
+pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let (polls, builds) =
         (Arc::new(Semaphore::new(POLLS_MAX)), Arc::new(Semaphore::new(BUILDS_MAX)));
@@ -50,7 +40,7 @@ async fn lead(host: &Arc<StackHost>) {
             continue;
         }
         let (sender, stack) = watch::channel(stack);
-        let (host, name) = (Arc::clone(host), change.name.clone());
+        let (host, name) = (Arc::clone(&host), change.name.clone());
         let keeper = Keeper {
             host,
             name,

@@ -13,8 +13,6 @@ use pontoon_controllers::EventType;
 use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_manager::events::{EventDetails, Recorder};
 use pontoon_model::volumes::hold;
-use pontoon_store::Leadership;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -41,31 +39,24 @@ const RETRY_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The source of events.
 const COMPONENT: &str = "volume-copies";
 
-/// Runs until the manager stops. `leadership` says when this manager is the leader.
-pub async fn run(
-    coordinator: VolumeCoordinator,
-    recorder: Arc<Recorder>,
-    mut leadership: watch::Receiver<Leadership>,
-) {
-    while leadership.wait_for(|leadership| leadership.is_me).await.is_ok() {
-        coordinator.view.wait_until_synced().await;
-        let schedules = Schedules {
-            coordinator: coordinator.clone(),
-            recorder: recorder.clone(),
-            running: JoinSet::new(),
-            busy: BTreeSet::new(),
-            failed: HashMap::new(),
-            reported: HashMap::new(),
-            reviewed_at: None,
-            health: CopyHealth::default(),
-        };
-        tokio::select! {
-            () = schedules.run() => {}
-            // Separate from the schedules: nodes may take long to answer, and applications wait for
-            // the end of a hold.
-            () = end_expired(&coordinator.objects, &coordinator.view) => {}
-            lost = leadership.wait_for(|leadership| !leadership.is_me) => drop(lost),
-        }
+/// Runs until it is dropped.
+pub async fn run(coordinator: &VolumeCoordinator, recorder: &Arc<Recorder>) {
+    let schedules = Schedules {
+        coordinator: coordinator.clone(),
+        recorder: recorder.clone(),
+        running: JoinSet::new(),
+        busy: BTreeSet::new(),
+        failed: HashMap::new(),
+        reported: HashMap::new(),
+        reviewed_at: None,
+        health: CopyHealth::default(),
+    };
+
+    tokio::select! {
+        () = schedules.run() => {}
+        // Separate from the schedules: nodes may take long to answer, and applications wait for the
+        // end of a hold.
+        () = end_expired(&coordinator.objects, &coordinator.view) => {}
     }
 }
 

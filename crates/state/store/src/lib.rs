@@ -16,6 +16,7 @@ mod housekeeping;
 mod hub;
 mod integrity;
 mod kv;
+mod leading;
 mod lease;
 mod lessor;
 mod linearize;
@@ -72,6 +73,7 @@ pub use error::{
 };
 pub use integrity::{FileReport, MemberFiles, MemberHash, StateHash};
 pub use kv::{EventBatch, EventKind, KeyEvent, KeyValue, has_any_prefix, prefix_end};
+pub use leading::while_leading;
 pub use lease::{Lease, LeaseStatus};
 pub use member::{Leadership, MemberId, MemberStatus, StoreMember, StoreRole};
 pub use mvcc::RESPONSE_MAX;

@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const BATCH_SIZE: u64 = 100;
 
 impl ConsulServer {
-    /// Deletes expired tokens while this server leads, until the store stops.
+    /// Deletes expired tokens while this server leads.
     pub(crate) fn expire_tokens(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.run_while_leader("delete expired tokens", || self.expire_due_tokens()).await;

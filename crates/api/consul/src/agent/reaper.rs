@@ -20,7 +20,7 @@ use crate::server::ConsulServer;
 use crate::session::{self, SessionsByNode};
 
 impl ConsulServer {
-    /// Does all this while this server leads, until the store stops.
+    /// Does all this while this server leads.
     pub(crate) fn expire_checks(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.run_while_leader("expire checks and sessions", || self.expire_due_checks()).await;

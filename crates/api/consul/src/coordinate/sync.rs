@@ -19,7 +19,7 @@ const JITTER: Duration = Duration::from_micros(500);
 const BATCH_SIZE: usize = 128;
 
 impl ConsulServer {
-    /// Stores the coordinates of cluster nodes while this server leads, until the store stops.
+    /// Stores the coordinates of cluster nodes while this server leads.
     pub(crate) fn sync_coordinates(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.run_while_leader("store network coordinates", async || {

@@ -11,7 +11,7 @@ use crate::keyspace;
 use crate::server::ConsulServer;
 
 impl ConsulServer {
-    /// Invalidates expired sessions while this server leads, until the store stops.
+    /// Invalidates expired sessions while this server leads.
     pub(crate) fn expire_sessions(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.run_while_leader("expire sessions", || self.expire_due_sessions()).await;

@@ -34,26 +34,19 @@ const BACKOFF: Schedule = Schedule::new(PAUSE, Duration::from_secs(60));
 /// The `groupPriorityMinimum` and `versionPriority` of built-in groups.
 const BUILT_IN_PRIORITIES: (i32, i32) = (18_000, 15);
 
-/// Waits until this manager leads, and all managers know the kind.
-async fn be_in_charge(objects: &Objects) {
-    let store = objects.store();
-    while store.leadership().wait_for(|now| now.is_me).await.is_err()
-        || store.protocol() < TRAFFIC_PROTOCOL
-    {
+/// Keeps both, once all managers know the kind. Runs until it is dropped.
+pub(super) async fn run(objects: Objects, stored: watch::Receiver<Option<Arc<Remotes>>>) {
+    while objects.store().protocol() < TRAFFIC_PROTOCOL {
         sleep(INTERVAL).await;
     }
+    tokio::join!(keep_local(objects.clone(), stored), keep_trust(objects));
 }
 
 /// Keeps the local APIServices. `stored` changes with any APIService.
-pub(super) async fn keep_local(
-    objects: Objects,
-    mut stored: watch::Receiver<Option<Arc<Remotes>>>,
-) {
-    let (mut registry, mut leadership) =
-        (objects.kinds().watch_registry(), objects.store().leadership());
+async fn keep_local(objects: Objects, mut stored: watch::Receiver<Option<Arc<Remotes>>>) {
+    let mut registry = objects.kinds().watch_registry();
     loop {
         sleep(PAUSE).await;
-        be_in_charge(&objects).await;
         if let Err(status) = register(&objects).boxed().await {
             tracing::debug!(error = status.message, "cannot update the local APIServices");
             sleep(INTERVAL).await;
@@ -61,7 +54,6 @@ pub(super) async fn keep_local(
             tokio::select! {
                 _ = stored.changed() => {}
                 _ = registry.changed() => {}
-                _ = leadership.changed() => {}
             }
         }
     }
@@ -114,14 +106,13 @@ fn local_services(registry: &ResourceRegistry) -> BTreeMap<String, Value> {
 }
 
 /// Keeps the CAs of the managers' client certificates, and the ConfigMap.
-pub(super) async fn keep_trust(objects: Objects) {
+async fn keep_trust(objects: Objects) {
     let records = ClusterRecords::new(objects.store().clone());
     let config_map = CONFIG_MAPS.key(Some(NAMESPACE_SYSTEM), CONFIG_MAP_EXTENSION_TRUST);
     let watch = |key: &str| objects.store().watch(WatchRequest::key(key.to_owned()));
     let (mut last_error, mut backoff) = (None, BACKOFF.start());
     loop {
         sleep(PAUSE).await;
-        be_in_charge(&objects).await;
         // Before the reads, so that no change is missed.
         let watches = (watch(CLUSTER_KEY), watch(&config_map));
         let error = publish_trust(&objects, &records).boxed().await.err();

@@ -1,12 +1,11 @@
-//! Starts the parts that take backups off the cluster: that of this node, and on a manager the
-//! schedule.
+//! Creates the parts that take backups off the cluster: this node's, and a manager's.
 
 use std::sync::Arc;
 
 use http::Response;
 use hyper::body::Incoming;
-use pontoon_backup::offsite::{BackupCoordinator, LocalBackups, run_schedule};
-use pontoon_backup::restore_cluster::{containers, finish_restores};
+use pontoon_backup::offsite::{BackupCoordinator, LocalBackups};
+use pontoon_backup::restore_cluster::containers;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::Body;
 use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
@@ -31,21 +30,15 @@ impl ClusterMember {
         })
     }
 
-    /// Starts the schedule, and returns what the node API serves.
-    pub(super) fn start_backups(&self, volumes: &Arc<LocalVolumes>) -> Arc<LocalBackups> {
-        let backups = LocalBackups::new(
+    /// What the node API serves.
+    pub(super) fn local_backups(&self, volumes: &Arc<LocalVolumes>) -> Arc<LocalBackups> {
+        LocalBackups::new(
             &self.inner.config.data_dir,
             self.inner.agent.clone(),
             Arc::clone(volumes),
             self.images().store.clone(),
             self.inner.stop.clone(),
-        );
-        if let (Some(manager), Ok(coordinator)) = (&self.inner.manager, self.backups()) {
-            let volumes = coordinator.volumes.clone();
-            self.spawn_until_stop(finish_restores(volumes, manager.store.leadership()));
-            self.spawn_until_stop(run_schedule(coordinator, manager.store.leadership()));
-        }
-        backups
+        )
     }
 
     /// Brings back the containers of a lost node, as a manager asks.

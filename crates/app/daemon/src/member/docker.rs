@@ -44,8 +44,8 @@ impl ClusterMember {
         }
     }
 
-    /// On a manager, serves stacks, builds, the registry and the shared part of the admin API until
-    /// this member stops. Does nothing from the second time on.
+    /// On a manager, serves builds, the registry and the shared part of the admin API, and runs the
+    /// leader's jobs, until this member stops. Does nothing from the second time on.
     pub(crate) fn serve_deployments(
         &self,
         server: &DockerServer,
@@ -66,7 +66,7 @@ impl ClusterMember {
             server.builder().clone(),
             context.stop.clone(),
         ));
-        self.spawn_until_stop(pontoon_stacks::run(Arc::new(StackHost {
+        self.start_leader_jobs(Arc::new(StackHost {
             objects: manager.objects,
             view: manager.view,
             address: context.membership.addresses().public,
@@ -74,7 +74,7 @@ impl ClusterMember {
             docker_socket: self.inner.config.docker_socket(),
             images,
             stop: context.stop.clone(),
-        })));
+        }));
     }
 
     /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.

@@ -37,7 +37,7 @@ struct Served {
 pub(super) async fn run(member: ClusterMember, images: Images, listener: TcpListener) {
     let (tls, stop) = (member.inner.tls.clone(), member.inner.stop.clone());
     let volumes = member.start_volumes(&images);
-    let backups = member.start_backups(&volumes);
+    let backups = member.local_backups(&volumes);
     let kube = member.inner.manager.as_ref().map(|manager| manager.kube.clone());
     let scrapers = Scrapers::new(member.inner.context.clone(), kube);
     let served = Arc::new(Served { images, volumes, backups, scrapers });

@@ -59,8 +59,7 @@ pub(super) async fn note_sightings(member: ClusterMember) {
     loop {
         let with_nat = nodes.wait_for(|all| all.iter().any(|node| node.is_behind_nat())).await;
         let Ok(all) = with_nat.map(|all| all.clone()) else { return };
-        let is_leader = manager.store.leadership().borrow().is_me;
-        let status = state.borrow().status.clone().filter(|_| is_leader);
+        let status = state.borrow().status.clone();
 
         for node in all.iter().filter(|node| node.is_behind_nat()) {
             let link = status.as_ref().and_then(|status| status.links.get(&node.name));

@@ -1,12 +1,10 @@
-//! Starts the tasks that copy volumes: those of this node, and on a manager the schedules of
-//! claims.
+//! Creates the parts that copy volumes: this node's, and a manager's.
 
 use std::sync::Arc;
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Images;
-use pontoon_manager::events::Recorder;
-use pontoon_volumes::{LocalVolumes, VolumeCoordinator, run_schedules};
+use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
 
 use super::ClusterMember;
 
@@ -37,10 +35,6 @@ impl ClusterMember {
             self.inner.stop.clone(),
         );
         self.spawn_until_stop(volumes.clone().clean_up());
-        if let (Some(manager), Ok(coordinator)) = (&self.inner.manager, self.volumes()) {
-            let recorder = Arc::new(Recorder::new(manager.objects.clone()));
-            self.spawn_until_stop(run_schedules(coordinator, recorder, manager.store.leadership()));
-        }
         volumes
     }
 }

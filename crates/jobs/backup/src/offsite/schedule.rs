@@ -11,9 +11,8 @@ use pontoon_diagnosis::backup::is_restoring;
 use pontoon_model::backups::BackupSettings;
 use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::CONFIG_MAPS;
-use pontoon_store::{Leadership, WatchRequest};
+use pontoon_store::WatchRequest;
 use pontoon_volumes::backup_access::read_settings;
-use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 
 use super::coordinator::BackupCoordinator;
@@ -26,20 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// without a pause.
 const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
 
-/// Runs until the manager stops. Without settings, it only waits for them.
-pub async fn run(coordinator: BackupCoordinator, mut leadership: watch::Receiver<Leadership>) {
-    while leadership.wait_for(|leadership| leadership.is_me).await.is_ok() {
-        coordinator.volumes.view.wait_until_synced().await;
-        tokio::select! {
-            () = follow_settings(&coordinator) => {}
-            lost = leadership.wait_for(|leadership| !leadership.is_me) => drop(lost),
-        }
-    }
-}
-
 /// Runs the schedule by the present settings. A change of them ends the running jobs, which may
-/// write to a former target.
-async fn follow_settings(coordinator: &BackupCoordinator) {
+/// write to a former target. Without settings, it only waits for them.
+pub async fn run(coordinator: &BackupCoordinator) {
     let objects = &coordinator.volumes.objects;
     let key = CONFIG_MAPS.key(Some(NAMESPACE_SYSTEM), BACKUP_SETTINGS_NAME);
     loop {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_store::Leadership;
 use pontoon_volumes::VolumeCoordinator;
 use pontoon_volumes::restore_awaited::AwaitedVolume;
 use tokio::sync::watch;
@@ -27,24 +26,9 @@ const SETTLED_INTERVAL: Duration = Duration::from_secs(2);
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(600));
 const RETRIES_AWAITED: u32 = 2;
 
-/// Runs until the manager stops. A cluster without an unfinished restore costs one read for each
-/// election: only a restore makes the plan, and that starts a new manager.
-pub async fn run(volumes: VolumeCoordinator, mut leadership: watch::Receiver<Leadership>) {
-    while leadership.wait_for(|leadership| leadership.is_me).await.is_ok() {
-        volumes.view.wait_until_synced().await;
-        let finishing = async {
-            finish(&volumes).await;
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = finishing => {}
-            lost = leadership.wait_for(|leadership| !leadership.is_me) => drop(lost),
-        }
-    }
-}
-
-/// Returns when nothing is left to do.
-async fn finish(volumes: &VolumeCoordinator) {
+/// Returns when nothing is left to do. A cluster without an unfinished restore costs one read for
+/// each election: only a restore makes the plan, and that starts a new manager.
+pub async fn run(volumes: &VolumeCoordinator) {
     let mut backoff = BACKOFF.start();
     loop {
         let (plan, mut progress) = match status::read(&volumes.objects).await {

@@ -11,7 +11,7 @@ struct Seam {
     advice: &'static str,
 }
 
-const SEAMS: [Seam; 5] = [
+const SEAMS: [Seam; 6] = [
     Seam {
         marks: &["tls.connect("],
         homes: &["state/cluster"],
@@ -32,6 +32,16 @@ const SEAMS: [Seam; 5] = [
         marks: &[r#".status == "True""#, r#".status != "True""#, r#".status == "False""#],
         homes: &["core/model"],
         advice: "use ConditionExt",
+    },
+    Seam {
+        marks: &[".is_me).await", ".is_me) =>", ".is_me ||"],
+        // The manager waits for its controllers to end, and a new cluster for its first election.
+        homes: &[
+            "state/store",
+            "control/manager/src/leader.rs",
+            "app/daemon/src/member/manager.rs",
+        ],
+        advice: "add a job to the daemon's list, or use while_leading",
     },
 ];
 
