@@ -27,7 +27,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::records::{ClusterRecord, ClusterRecords};
-use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_cluster::rpc::{RpcError, RpcReason, error_chain};
 use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_distribution::Images;
 use pontoon_files::remove_tree;
@@ -509,6 +509,7 @@ pub(crate) fn not_a_member() -> RpcError {
     RpcError::conflict(
         "this node is not in a cluster; `pontoon init` creates one, `pontoon join` joins one",
     )
+    .with_reason(RpcReason::NotInCluster)
 }
 
 /// Deletes a path with `delete`, if it exists.

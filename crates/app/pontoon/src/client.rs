@@ -11,6 +11,7 @@ use anyhow::{Context, bail};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use pontoon_cluster::rpc::RpcReason;
 use pontoon_config::socket_in;
 use pontoon_http::{Body, BoxedStream, client, full};
 use serde_json::Value;
@@ -24,7 +25,7 @@ use crate::output::spinner;
 #[derive(Debug)]
 struct ErrorResponse {
     status: StatusCode,
-    /// Kubernetes' word for the error, such as `AlreadyExists`; empty if the response has none.
+    /// An [`RpcReason`], or Kubernetes' word such as `AlreadyExists`; empty if there is none.
     reason: String,
     message: String,
 }
@@ -58,6 +59,12 @@ pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
 /// Whether an object was not changed because it has changed since it was read.
 pub(crate) fn is_conflict(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ErrorResponse>().is_some_and(|response| response.reason == "Conflict")
+}
+
+/// Whether the admin API has refused a request for this reason.
+pub(crate) fn has_reason(error: &anyhow::Error, reason: RpcReason) -> bool {
+    let name = serde_json::to_value(reason).unwrap_or_default();
+    error.downcast_ref::<ErrorResponse>().is_some_and(|response| name == response.reason)
 }
 
 /// Whether the user may not send the request.

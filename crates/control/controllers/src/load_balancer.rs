@@ -34,6 +34,7 @@ use ports::NodePorts;
 const LEFT_TO_METALLB: &str = "MetalLB is installed and assigns the address, which nodes serve if \
     it is in the setting external-ip-ranges; to get one without MetalLB, run `pontoon settings set \
     defer-to-metallb=false`";
+const REASON_METALLB: &str = "LeftToMetalLB";
 
 /// Why a Service stays pending.
 #[derive(Debug)]
@@ -77,7 +78,7 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     served.sort_by_key(|service| age(service));
     let has_metallb = METALLB.is_in_charge(cache);
     for service in served.extract_if(.., |service| has_metallb && is_unclaimed(service)) {
-        let refusal = Refusal { reason: "LeftToMetalLB", message: LEFT_TO_METALLB.to_owned() };
+        let refusal = Refusal { reason: REASON_METALLB, message: LEFT_TO_METALLB.to_owned() };
         report(&mut plan, now, cache, service, Err(refusal));
     }
     let others: Vec<&Service> = related(Relation::Exposed).collect();
@@ -171,9 +172,7 @@ fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, dec
     }
     let has_new_text = old.is_none_or(|old| old.message != message);
     let event = match &decision {
-        Err(_) if message == LEFT_TO_METALLB => {
-            has_new_text.then_some((EventType::Normal, message))
-        }
+        Err(_) if reason == REASON_METALLB => has_new_text.then_some((EventType::Normal, message)),
         Err(_) => has_new_text.then_some((EventType::Warning, message)),
         Ok((_, Grant { placement: Placement::Nodes { .. }, .. })) => {
             has_new_text.then_some((EventType::Normal, message))

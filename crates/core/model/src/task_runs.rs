@@ -11,6 +11,8 @@ pub const REASON_REJECTED: &str = "Rejected";
 pub const REASON_UNHEALTHY: &str = "Unhealthy";
 /// Why it has ended if its program could not be executed. Pods of Kubernetes have this reason, too.
 pub const REASON_NOT_STARTED: &str = "StartError";
+/// How Docker ends the error of a task whose health check has failed. No field of a task says so.
+pub const UNHEALTHY_SUFFIX: &str = ": dockerexec: unhealthy container";
 
 /// A run that has ended.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +51,7 @@ pub fn outcome(end: &ContainerStateTerminated) -> (TaskEnd, Option<String>) {
     };
     match end.reason.as_deref() {
         Some(REASON_REJECTED) => (TaskEnd::Rejected, end.message.clone()),
-        Some(REASON_UNHEALTHY) => failure(": dockerexec: unhealthy container"),
+        Some(REASON_UNHEALTHY) => failure(UNHEALTHY_SUFFIX),
         Some(REASON_NOT_STARTED) => {
             let why = end.message.as_deref().unwrap_or_default();
             (TaskEnd::Failed, Some(format!("starting container failed: {why}")))

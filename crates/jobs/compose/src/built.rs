@@ -15,8 +15,6 @@ use crate::error::{ComposeError, ComposeResult};
 use crate::service::{BuildSource, IMAGE_LABEL, NO_SOURCE, ServiceBuild, StackService};
 use crate::stack::{Stack, label_filter};
 
-/// What the API says of an image that only other nodes have.
-const LOADED_IMAGE: &str = "was loaded into the cluster";
 /// The beginning of the tag of a build.
 const TAG_PREFIX: &str = "build-";
 
@@ -46,7 +44,7 @@ async fn exists(engine: &DockerEngine, image: &str) -> bool {
             .get(&format!("/distribution/{path}"))
             .await
             .err()
-            .is_none_or(|why| why.to_string().contains(LOADED_IMAGE))
+            .is_none_or(|why| why.is_about_loaded_image())
 }
 
 impl Stack {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
 use hyper::body::Incoming;
+use pontoon_docker_types::error::LOADED_IMAGE_HEADER;
 use pontoon_http::client::{self, BodyError, ResponseConnection};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
@@ -162,12 +163,18 @@ impl DockerEngine {
         if status.is_success() {
             return Ok((response, connection));
         }
+
+        let is_loaded_image = response.headers().contains_key(LOADED_IMAGE_HEADER);
         let bytes = read(response).await?;
         let message = serde_json::from_slice::<Value>(&bytes).ok();
         let message = message.and_then(|value| Some(value["message"].as_str()?.to_owned()));
         let message = message.unwrap_or_else(|| format!("the engine answers {status}"));
         let error = ComposeError::new(message);
-        Err(if (502..=504).contains(&status.as_u16()) { error.transient() } else { error })
+        Err(match status.as_u16() {
+            502..=504 => error.transient(),
+            _ if is_loaded_image => error.about_loaded_image(),
+            _ => error,
+        })
     }
 }
 

@@ -18,6 +18,7 @@ enum ErrorKind {
     Other,
     Tasks,
     Transient,
+    LoadedImage,
 }
 
 /// A message of Docker's API without its prefix `rpc error: code = … desc = `.
@@ -47,5 +48,14 @@ impl ComposeError {
 
     pub(crate) fn is_transient(&self) -> bool {
         self.kind == ErrorKind::Transient
+    }
+
+    /// Marks the failed lookup in a registry of an image that was loaded into the cluster.
+    pub(crate) fn about_loaded_image(self) -> Self {
+        Self { kind: ErrorKind::LoadedImage, ..self }
+    }
+
+    pub(crate) fn is_about_loaded_image(&self) -> bool {
+        self.kind == ErrorKind::LoadedImage
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pontoon_docker_types::spec::LABEL_READY_PORT;
 use pontoon_model::ingress_label::LabelRoute;
+use pontoon_model::task_runs::UNHEALTHY_SUFFIX;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -247,7 +248,7 @@ impl Rollout<'_> {
         let mut what = match (crashed, port) {
             (Some(_), _) => {
                 let why = task["Status"]["Err"].as_str().unwrap_or_default();
-                match why.ends_with("unhealthy container") {
+                match why.ends_with(UNHEALTHY_SUFFIX) {
                     true => {
                         "has failed its health check; a slow start needs `start_period`".to_owned()
                     }

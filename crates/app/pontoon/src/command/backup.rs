@@ -10,6 +10,7 @@ use http::Method;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use pontoon_backup::offsite::SetupRequest;
+use pontoon_cluster::rpc::RpcReason;
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use self::access::GivenAccess;
 pub(super) use self::status::summary;
 use self::status::{retention, schedule, size};
 use crate::cli::{BackupCommand, BackupSetup, Global, OutputFormat};
-use crate::client::{DaemonClient, error_for_status, follow_progress, request};
+use crate::client::{DaemonClient, error_for_status, follow_progress, has_reason, request};
 use crate::output::{self, TextTable, age, text};
 
 const PATH: &str = "/pontoon/v1/backups";
@@ -190,7 +191,7 @@ async fn list(
     let listed =
         client.get(&format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace))).await;
     drop(spinner);
-    if listed.as_ref().is_err_and(|error| error.to_string().contains("is not in a cluster;")) {
+    if listed.as_ref().is_err_and(|error| has_reason(error, RpcReason::NotInCluster)) {
         bail!("this node is not in a cluster; {NEW_SERVER_ADVICE}");
     }
 

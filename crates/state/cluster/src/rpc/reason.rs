@@ -13,6 +13,8 @@ pub enum RpcReason {
     UnknownCa,
     /// A worker's own network cannot be deleted yet: the manager still knows a container in it.
     NetworkHasContainer,
+    /// The request needs a cluster, and the node is in none.
+    NotInCluster,
     /// A reason of a later version.
     #[serde(other)]
     Other,
