@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_codec::Codec;
-use pontoon_diagnosis::Clock;
-use pontoon_diagnosis::cause::{ContainerCause, Exit, ExitKind, PodCause};
+use pontoon_diagnosis::cause::{ContainerCause, Exit, PodCause};
 use pontoon_diagnosis::pod::PodCase;
 use pontoon_diagnosis::warnings::{Warning, Warnings};
+use pontoon_diagnosis::{Clock, Finding};
 use pontoon_http::percent::encode;
-use pontoon_model::pod_state::NODE_NOT_READY;
 use serde_json::Value;
 
 use crate::client::DaemonClient;
@@ -30,65 +29,44 @@ pub(super) fn decode(pod: &Value) -> Option<Pod> {
     Pod::from_json_value(pod).ok()
 }
 
-/// The causes of all that is not fine in a pod.
-fn causes(pod: &Pod, warnings: &Warnings) -> Vec<PodCause> {
+/// All that is not fine in a pod.
+fn findings(pod: &Pod, warnings: &Warnings) -> Vec<Finding> {
     let clock = Clock::new(Timestamp::now().as_second());
-    let findings = PodCase::new(pod, warnings, &clock).map(|case| case.findings());
-    findings.iter().flatten().filter_map(|finding| finding.cause.of_pod().cloned()).collect()
+    PodCase::new(pod, warnings, &clock).map(|case| case.findings()).unwrap_or_default()
 }
 
-/// The line for a cause. `None` if the cause passes by itself, or the pod's status says it all.
-fn line(pod: &Pod, cause: &PodCause) -> Option<String> {
-    let (reason, message) = match cause {
-        PodCause::Unschedulable { message, .. } | PodCause::Preempting { message, .. } => {
-            ("Unschedulable", message)
-        }
-        PodCause::NodeLost { node, .. } => {
-            return Some(format!("{NODE_NOT_READY}: node {node} does not respond"));
-        }
-        PodCause::Gated(message) => ("SchedulingGated", message),
-        PodCause::MountFailed(message) => ("FailedMount", message),
-        PodCause::SandboxFailed(message) => ("FailedCreatePodSandBox", message),
-        PodCause::Container(_, cause) => match cause {
-            ContainerCause::NoImage { reason, message, .. }
-            | ContainerCause::CannotStart { reason, message } => (reason.as_str(), message),
-            ContainerCause::LivenessFailed(probe) | ContainerCause::NotReady(Some(probe)) => {
-                ("Unhealthy", probe)
-            }
-            // A program that never ran has no output to point to.
-            ContainerCause::Exited { exit, is_backing_off: true, .. }
-                if exit.kind == ExitKind::NotStarted =>
-            {
-                ("CrashLoopBackOff", &exit.message)
-            }
-            ContainerCause::Exited { exit, is_backing_off: true, .. } => {
-                let (code, name) = (exit.code, pod.metadata.name.as_deref()?);
-                return Some(format!(
-                    "CrashLoopBackOff: the container exited with exit code {code}; \
-                     `pontoon logs {name} --previous` shows its output"
-                ));
-            }
-            ContainerCause::Exited { .. } | ContainerCause::NotReady(None) => return None,
-        },
-        _ => return None,
+/// The line for the first finding that is an obstacle.
+fn first_line(findings: &[Finding]) -> Option<String> {
+    findings.iter().find_map(|finding| image_line(finding).or_else(|| line(finding)))
+}
+
+fn line(Finding { cause, evidence, .. }: &Finding) -> Option<String> {
+    let line = format!("{}: {}", cause.of_pod()?.kubernetes_reason()?, cause.sentence());
+    Some(match evidence.pod.as_ref().filter(|_| evidence.previous) {
+        Some(pod) => format!("{line}; `pontoon logs {pod} --previous` shows its output"),
+        None => line,
+    })
+}
+
+/// The node's whole message about an image. The cause's sentence may lack its advice.
+fn image_line(finding: &Finding) -> Option<String> {
+    let PodCause::Container(_, ContainerCause::NoImage { reason, message, .. }) =
+        finding.cause.of_pod()?
+    else {
+        return None;
     };
+    let reason = reason.as_str();
     Some(if message.is_empty() { reason.to_owned() } else { format!("{reason}: {message}") })
-}
-
-fn first_line(pod: &Pod, causes: &[PodCause]) -> Option<String> {
-    causes.iter().find_map(|cause| line(pod, cause))
 }
 
 /// Why a pod does not run, if its status shows a problem.
 pub(super) fn reason(pod: &Pod) -> Option<String> {
-    first_line(pod, &causes(pod, &Warnings::default()))
+    first_line(&findings(pod, &Warnings::default()))
 }
 
 /// The reason, if the pod does not run because of an image.
 pub(super) fn image_error(pod: &Pod) -> Option<String> {
-    let mut causes = causes(pod, &Warnings::default());
-    causes.retain(|cause| matches!(cause, PodCause::Container(_, ContainerCause::NoImage { .. })));
-    first_line(pod, &causes)
+    findings(pod, &Warnings::default()).iter().find_map(image_line)
 }
 
 /// How a container of the pod has ended, if one ever has.
@@ -100,8 +78,8 @@ pub(super) fn any_exit(pod: &Pod) -> Option<Exit> {
 /// Why a pod does not run or is not ready, if its status or its events show a problem. The events
 /// take another request, so they are read only if the status has no answer.
 pub(super) async fn look_up_reason(client: &DaemonClient, pod: &Pod) -> Option<String> {
-    let in_status = causes(pod, &Warnings::default());
-    let reason = first_line(pod, &in_status);
+    let in_status = findings(pod, &Warnings::default());
+    let reason = first_line(&in_status);
     if reason.is_some() || in_status.is_empty() {
         return reason;
     }
@@ -118,7 +96,7 @@ fn reason_with_events(pod: &Pod, events: &Value) -> Option<String> {
     for warning in events.filter_map(|event| Warning::read(event.to_string().as_bytes(), now)) {
         warnings.add(warning);
     }
-    first_line(pod, &causes(pod, &warnings))
+    first_line(&findings(pod, &warnings))
 }
 
 /// Like [`look_up_reason`], by the pod's name. `None` if the pod has been deleted meanwhile.
@@ -196,6 +174,7 @@ pub(super) async fn explain(
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::pod_state::NODE_NOT_READY;
     use pontoon_model::task_runs::REASON_NOT_STARTED;
     use serde_json::json;
 
@@ -203,7 +182,8 @@ mod tests {
 
     fn pod(node: Option<&str>, status: Value) -> Pod {
         let metadata = json!({"name": "p", "namespace": "n", "uid": "u"});
-        let spec = json!({"nodeName": node, "containers": [{"name": "a"}, {"name": "b"}]});
+        let spec =
+            json!({"nodeName": node, "containers": [{"name": "a"}, {"name": "b", "image": "i"}]});
         decode(&json!({"metadata": metadata, "spec": spec, "status": status})).unwrap()
     }
 
@@ -226,25 +206,26 @@ mod tests {
 
     #[test]
     fn the_reason_is_the_first_problem_of_a_container_or_condition() {
-        let unpulled = waiting("ErrImagePull", "the registry does not respond");
-        assert_eq!(reason(&unpulled).unwrap(), "ErrImagePull: the registry does not respond");
+        let message = "docker.io has no image `i`; load it with `pontoon image load`";
+        let unpulled = waiting("ErrImagePull", message);
+        assert_eq!(reason(&unpulled).unwrap(), format!("ErrImagePull: {message}"));
         assert_eq!(image_error(&unpulled), reason(&unpulled));
         assert!(image_error(&waiting("ImagePullBackOff", "x")).is_some());
 
         let crashing = waiting("CrashLoopBackOff", "back-off");
-        assert!(reason(&crashing).unwrap().contains("exit code 3; `pontoon logs p --previous`"));
+        assert!(reason(&crashing).unwrap().contains("with code 3; `pontoon logs p --previous`"));
         assert_eq!(image_error(&crashing), None);
         assert_eq!(reason(&waiting("ContainerCreating", "")), None);
 
         let condition = json!({ "type": "PodScheduled", "status": "False",
-            "reason": "Unschedulable", "message": "0/1 nodes are available" });
+            "reason": "Unschedulable", "message": "0/1 nodes are available: why" });
         let unscheduled = pod(None, json!({"conditions": [condition]}));
-        assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: 0/1 nodes are available");
+        assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: No node takes the pod: why");
         assert_eq!(reason(&Pod::default()), None);
 
         let condition = json!({"type": "Ready", "status": "False", "reason": NODE_NOT_READY});
         let stranded = pod(Some("a"), json!({"phase": "Running", "conditions": [condition]}));
-        assert_eq!(reason(&stranded).unwrap(), "NodeNotReady: node a does not respond");
+        assert_eq!(reason(&stranded).unwrap(), "NodeNotReady: Node a does not respond");
     }
 
     #[test]
@@ -254,7 +235,10 @@ mod tests {
             "lastState": {"terminated": end}});
 
         let crashing = pod(Some("a"), json!({"containerStatuses": [container]}));
-        assert_eq!(reason(&crashing).unwrap(), "CrashLoopBackOff: no such file");
+        assert_eq!(
+            reason(&crashing).unwrap(),
+            "CrashLoopBackOff: Container a cannot start: no such file"
+        );
     }
 
     #[test]
@@ -277,9 +261,10 @@ mod tests {
             [event("FailedMount", 2), event("FailedCreatePodSandBox", 1), event("Scheduled", 3)];
         let last = |pod: &Pod, items: &[Value]| reason_with_events(pod, &json!({"items": items}));
 
+        let expected = "FailedMount: A volume cannot be mounted: why";
         let unreported = pod(Some("a"), json!({"phase": "Pending"}));
-        assert_eq!(last(&unreported, &items).unwrap(), "FailedMount: why");
-        assert_eq!(last(&with_sandbox("Pending", "False"), &items).unwrap(), "FailedMount: why");
+        assert_eq!(last(&unreported, &items).unwrap(), expected);
+        assert_eq!(last(&with_sandbox("Pending", "False"), &items).unwrap(), expected);
         assert_eq!(last(&with_sandbox("Pending", "True"), &items), None);
         assert_eq!(last(&with_sandbox("Succeeded", "False"), &items), None);
         assert_eq!(last(&unreported, &[event("Scheduled", 3)]), None);
@@ -289,6 +274,9 @@ mod tests {
     fn an_unready_container_has_its_reason_in_the_event_of_its_probe() {
         let events = json!({"items": [event("Unhealthy", 1)]});
         let unready = waiting("ContainerCreating", "");
-        assert_eq!(reason_with_events(&unready, &events).unwrap(), "Unhealthy: why");
+        assert_eq!(
+            reason_with_events(&unready, &events).unwrap(),
+            "Unhealthy: Container a is not ready: why"
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! The causes of pods and their containers.
 
+use pontoon_model::pod_state::NODE_NOT_READY;
 use pontoon_model::waiting_reason::WaitingReason;
 
 use crate::words::{self, because, clause, sentence};
@@ -90,6 +91,28 @@ pub enum ExitKind {
 }
 
 impl PodCause {
+    /// The word that `kubectl` shows for an obstacle. `None` if the cause passes by itself, or the
+    /// pod's phase says it all.
+    pub fn kubernetes_reason(&self) -> Option<&str> {
+        Some(match self {
+            Self::Unschedulable { .. } | Self::Preempting { .. } => "Unschedulable",
+            Self::NodeLost { .. } => NODE_NOT_READY,
+            Self::Gated(_) => "SchedulingGated",
+            Self::MountFailed(_) => "FailedMount",
+            Self::SandboxFailed(_) => "FailedCreatePodSandBox",
+            Self::Container(_, cause) => match cause {
+                ContainerCause::NoImage { reason, .. }
+                | ContainerCause::CannotStart { reason, .. } => reason.as_str(),
+                ContainerCause::LivenessFailed(_) | ContainerCause::NotReady(Some(_)) => {
+                    "Unhealthy"
+                }
+                ContainerCause::Exited { is_backing_off: true, .. } => "CrashLoopBackOff",
+                ContainerCause::Exited { .. } | ContainerCause::NotReady(None) => return None,
+            },
+            _ => return None,
+        })
+    }
+
     pub(super) fn sentence(&self, is_task: bool) -> String {
         let noun = if is_task { "task" } else { "pod" };
         match self {

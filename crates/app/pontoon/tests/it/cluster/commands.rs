@@ -160,7 +160,7 @@ fn ps_names_a_failing_probe_and_a_missing_namespace(OneNode { world, .. }: &OneN
     world.pontoon("a", &["run", "deaf", "--port", "81"]).expect_ok();
     wait_until("ps names the probe", || {
         let reasons = world.pontoon("a", &["ps"]).expect_ok().err;
-        reasons.contains("Unhealthy: Readiness probe failed").then_some(())
+        reasons.contains("Unhealthy: Container deaf is not ready: readiness probe").then_some(())
     });
     world.pontoon("a", &["service", "rm", "deaf"]).expect_ok();
     wait_until("its pod is gone", || {
