@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_units::format_span;
 use serde::{Deserialize, Serialize};
-
-use crate::describe;
 
 /// The smallest difference from the expected time that counts as a leap.
 const LEAP_MIN: SignedDuration = SignedDuration::from_hours(24);
@@ -93,7 +92,7 @@ impl History {
             return None;
         }
 
-        let (Leap { from, to, .. }, length) = (leap, describe(leap.length()));
+        let (Leap { from, to, .. }, length) = (leap, format_span(leap.length().as_secs()));
         let (direction, advice) = match leap.length().is_positive() {
             true => ("ahead", "unless the node was off for that long, "),
             false => ("back", "unless that was a correction, "),

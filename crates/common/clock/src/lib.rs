@@ -72,19 +72,6 @@ pub fn jumped() -> impl Future<Output = ()> + Send {
     JUMPS.notified()
 }
 
-/// The size of a difference between two clocks, such as `90 s` or `365 days`.
-#[must_use]
-pub fn describe(difference: SignedDuration) -> String {
-    let seconds = difference.as_secs().unsigned_abs();
-    let rounded = |unit: u64| (seconds + unit / 2) / unit;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} minutes", rounded(60)),
-        7_200..172_800 => format!("{} hours", rounded(3_600)),
-        _ => format!("{} days", rounded(86_400)),
-    }
-}
-
 /// Reads the clock, and returns the history up to now. Every caller takes a reading of its own, so
 /// that none acts on a jump before the history has it.
 fn read() -> History {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_model::object::Meta;
+use pontoon_units::format_size;
 
 /// The most characters of a text that the page shows.
 const TEXT_MAX: usize = 1_000;
@@ -55,13 +56,7 @@ pub(crate) fn because(message: &str) -> String {
 
 /// `64 MiB`, `1.5 GiB`; rounded down.
 pub(crate) fn bytes(amount: i64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    match units.into_iter().find(|(_, shift)| amount >> shift > 0) {
-        Some((unit, shift)) => {
-            format!("{} {unit}", ((i128::from(amount) * 10) >> shift) as f64 / 10.0)
-        }
-        None => format!("{amount} bytes"),
-    }
+    format_size(u64::try_from(amount).unwrap_or(0))
 }
 
 /// `8 CPU`, `0.25 CPU`.

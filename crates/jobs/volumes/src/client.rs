@@ -15,6 +15,7 @@ use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::tags;
 use pontoon_http::{Body, full};
 use pontoon_tree::CopyTotals;
+use pontoon_units::{format_progress, format_size};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -88,13 +89,12 @@ impl VolumeCoordinator {
                 TransferReport::Progress { written, missing: Some(missing) } => {
                     let percent = (written.saturating_mul(100) / missing.max(1)).min(100);
                     report(format!(
-                        "copied {} MiB of {} MiB, {percent} %",
-                        written >> 20,
-                        missing >> 20
+                        "copied {}, {percent} %",
+                        format_progress(written, Some(missing))
                     ));
                 }
                 TransferReport::Progress { written, missing: None } => {
-                    report(format!("copied {} MiB so far", written >> 20));
+                    report(format!("copied {} so far", format_size(written)));
                 }
                 TransferReport::Done(totals) => return Ok(totals),
                 TransferReport::Failed(error) => return Err(error),

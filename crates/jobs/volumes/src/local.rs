@@ -18,6 +18,7 @@ use pontoon_tree::{
     BasisTree, CopyJob, CopyTotals, FileTree, LocalSource, SourceUser, TreeSource, copy_tree,
     missing_bytes, unpack_volume,
 };
+use pontoon_units::format_size;
 use rustix::fs::syncfs;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -282,10 +283,10 @@ impl LocalVolumes {
         Err(io::Error::new(
             io::ErrorKind::StorageFull,
             format!(
-                "the copy needs {} MiB on the disk of node {}, which has {} MiB for copies",
-                needed >> 20,
+                "the copy needs {} on the disk of node {}, which has {} for copies",
+                format_size(needed),
                 self.node,
-                free >> 20
+                format_size(free)
             ),
         ))
     }

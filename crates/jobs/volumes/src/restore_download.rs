@@ -14,6 +14,7 @@ use pontoon_cluster::rpc::lines::{self, JsonLines};
 use pontoon_http::{Body, full};
 use pontoon_restic::{Client, Progress, Repository, Restore};
 use pontoon_tree::CopyTotals;
+use pontoon_units::format_progress;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
@@ -61,8 +62,7 @@ impl VolumeCoordinator {
         while let Some(line) = lines.next::<TransferReport>().await? {
             match line {
                 TransferReport::Progress { written, missing } => {
-                    let total = missing.map(|total| format!(" of {}", total >> 20));
-                    report(format!("{}{} MiB", written >> 20, total.unwrap_or_default()));
+                    report(format_progress(written, missing));
                 }
                 TransferReport::Done(_) => return Ok(()),
                 TransferReport::Failed(error) => return Err(error),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pontoon_image::headroom::Meter;
+use pontoon_units::format_size;
 
 /// What each file counts besides its content.
 pub(crate) const ENTRY_BYTES: usize = 4096;
@@ -45,9 +46,9 @@ impl DiskAllowance {
             return Ok(());
         }
 
-        let limit = self.limit >> 20;
+        let limit = format_size(self.limit);
         let advice = "list large files in .dockerignore, or raise the daemon's --build-disk";
-        let message = format!("the build needs more than its {limit} MiB of disk space; {advice}");
+        let message = format!("the build needs more than its {limit} of disk space; {advice}");
         Err(io::Error::new(io::ErrorKind::QuotaExceeded, message))
     }
 

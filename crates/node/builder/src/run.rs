@@ -14,6 +14,7 @@ use pontoon_dockerfile::{Network, Run};
 use pontoon_engine::containers::{StepContainer, StepExit};
 use pontoon_image::LayerStack;
 use pontoon_tree::{path_of, remove_mount_point};
+use pontoon_units::format_size;
 use serde_json::{Value, json};
 
 use crate::build::Build;
@@ -174,8 +175,8 @@ fn check_exit(exit: &StepExit, arguments: &[String], memory: u64) -> BuildResult
     let message = match *exit {
         StepExit { code: 0, .. } => return Ok(()),
         StepExit { is_out_of_memory: true, .. } => format!(
-            "the command ran out of memory, of which it may use {} MiB; see the daemon's --build-memory",
-            memory >> 20
+            "the command ran out of memory, of which it may use {}; see the daemon's --build-memory",
+            format_size(memory)
         ),
         // Clients look for these words.
         StepExit { code, .. } => {

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use pontoon_files::{remove_tree, sync_dir};
 use pontoon_model::replicated::{MOUNT_POINT, Note};
+use pontoon_units::format_size;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags, statvfs};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -204,8 +205,8 @@ fn allocate(image: &File, directory: &Path, bytes: u64) -> io::Result<()> {
     let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(FREE_BYTES_KEPT);
     let needed = bytes.saturating_sub(present);
     if free < needed {
-        let (free, needed) = (free >> 20, needed >> 20);
-        let message = format!("the disk has {free} MiB of free space and not {needed}");
+        let (free, needed) = (format_size(free), format_size(needed));
+        let message = format!("the disk has {free} of free space and not {needed}");
         return Err(io::Error::new(io::ErrorKind::StorageFull, message));
     }
 

@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_container::quota;
 use pontoon_files::is_safe_file_name;
 use pontoon_model::volumes::{VolumeState, capacity, must_be_removed};
+use pontoon_units::format_size;
 use tracing::{info, warn};
 
 use crate::host_mounts::remove_tree;
@@ -117,7 +118,11 @@ impl VolumeStore {
         if free >= wanted {
             return Ok(());
         }
-        Err(format!("the disk has {} MiB of free space and not {}", free >> 20, wanted >> 20))
+        Err(format!(
+            "the disk has {} of free space and not {}",
+            format_size(free),
+            format_size(wanted)
+        ))
     }
 
     /// Limits the size by a project quota.

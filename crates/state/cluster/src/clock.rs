@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use http::{Method, Response};
 use jiff::{SignedDuration, Timestamp};
 use pontoon_http::Body;
+use pontoon_units::format_span;
 
 use crate::rpc::{client, json};
 
@@ -40,7 +41,7 @@ pub fn difference(before: Timestamp, other: Timestamp, after: Timestamp) -> Sign
 #[must_use]
 pub fn describe(ahead: SignedDuration) -> String {
     let side = if ahead.is_positive() { "ahead of" } else { "behind" };
-    format!("{} {side}", pontoon_clock::describe(ahead))
+    format!("{} {side}", format_span(ahead.as_secs()))
 }
 
 #[cfg(test)]

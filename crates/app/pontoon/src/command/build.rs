@@ -8,7 +8,6 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use indicatif::HumanBytes;
 use pontoon_builder::{
     BuildEvent, BuildOrder, BuildSummary, LocalBuild, STREAM_PROTOCOL, order_build,
 };
@@ -18,6 +17,7 @@ use pontoon_deploy::BUILDS_PATH;
 use pontoon_http::{Body, BoxedStream, client, full};
 use pontoon_image::ImageReference;
 use pontoon_stacks::{BuildLines, SourceTree, build_of, read_dockerfile};
+use pontoon_units::format_progress;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
@@ -171,8 +171,7 @@ fn show(spinner: &Spinner, lines: &mut BuildLines, event: &BuildEvent) {
     let (step, amount) = match event {
         BuildEvent::Begin { step, .. } => (step, String::new()),
         BuildEvent::Transfer { step, current, total, .. } => {
-            let total = total.map(|total| format!(" of {}", HumanBytes(total))).unwrap_or_default();
-            (step, format!(": {}{total}", HumanBytes(*current)))
+            (step, format!(": {}", format_progress(*current, *total)))
         }
         BuildEvent::Output { .. } | BuildEvent::End { .. } => return,
     };

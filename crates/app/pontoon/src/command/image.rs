@@ -14,6 +14,7 @@ use hyper::body::{Frame, Incoming};
 use indicatif::ProgressBar;
 use pontoon_http::percent::encode;
 use pontoon_http::{Body, full};
+use pontoon_units::format_size;
 use serde_json::{Value, json};
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
@@ -90,7 +91,7 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
             table.row(vec![
                 text(&image["reference"]),
                 digest,
-                indicatif::HumanBytes(image["size"].as_u64().unwrap_or(0)).to_string(),
+                format_size(image["size"].as_u64().unwrap_or(0)),
                 output::age(&image["created"], now),
             ]);
         }

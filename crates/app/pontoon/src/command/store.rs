@@ -8,11 +8,12 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use http::{Method, header};
 use http_body_util::BodyExt;
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 use pontoon_backup::{CONFIRMED, Restore};
 use pontoon_daemon::dialects;
 use pontoon_http::full;
 use pontoon_machine::with_data_dir;
+use pontoon_units::format_size;
 use serde_json::{Value, json};
 
 use super::cluster::RETURN_ADVICE;
@@ -234,7 +235,7 @@ async fn verify_managers(client: &DaemonClient, output: OutputFormat) -> anyhow:
         let mut table = TextTable::new(&headings);
         for manager in managers() {
             let size = |name: &str| match manager[name].as_u64() {
-                Some(bytes) => HumanBytes(bytes).to_string(),
+                Some(bytes) => format_size(bytes),
                 None => "-".to_owned(),
             };
             let mut row = vec![text(&manager["name"]), size("logBytes"), size("snapshotBytes")];

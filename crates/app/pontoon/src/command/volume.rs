@@ -7,9 +7,9 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 use http::Method;
-use indicatif::HumanBytes;
 use pontoon_http::full;
 use pontoon_http::percent::encode;
+use pontoon_units::format_size;
 use serde_json::{Value, json};
 
 use super::image::{copy_archive, upload};
@@ -210,9 +210,7 @@ fn volumes_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
         row.extend([
             text(&volume["node"]),
             text(&volume["capacity"]),
-            volume["usedBytes"]
-                .as_u64()
-                .map_or_else(|| "-".to_owned(), |it| HumanBytes(it).to_string()),
+            volume["usedBytes"].as_u64().map_or_else(|| "-".to_owned(), format_size),
             users(volume),
             replicated::copies(volume).unwrap_or_else(|| copies.len().to_string()),
             last.map_or_else(|| "-".to_owned(), |copy| age(&copy["created"], now)),
@@ -263,7 +261,7 @@ fn expiry(copy: &Value) -> String {
 fn size(copy: &Value) -> String {
     match copy["purpose"].as_str() {
         Some("former") => "-".to_owned(),
-        _ => HumanBytes(copy["totals"]["bytes"].as_u64().unwrap_or(0)).to_string(),
+        _ => format_size(copy["totals"]["bytes"].as_u64().unwrap_or(0)),
     }
 }
 

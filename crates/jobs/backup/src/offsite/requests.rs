@@ -8,6 +8,7 @@ use std::time::Duration;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
+use pontoon_units::format_progress;
 use pontoon_volumes::backup_layout::BackupTags;
 use pontoon_volumes::backup_sets::VolumeFiles;
 use pontoon_volumes::{ClaimName, ReportStep};
@@ -159,6 +160,5 @@ fn describe(progress: Progress) -> String {
         Phase::Pruning => "removing unused data",
         Phase::Checking => "checking",
     };
-    let total = progress.total_bytes.map(|total| format!(" of {}", total >> 20));
-    format!("{verb}, {}{} MiB", progress.bytes >> 20, total.unwrap_or_default())
+    format!("{verb}, {}", format_progress(progress.bytes, progress.total_bytes))
 }

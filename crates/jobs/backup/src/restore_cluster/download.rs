@@ -17,6 +17,7 @@ use pontoon_image::ImageStore;
 use pontoon_manager::secrets_keys;
 use pontoon_restic::{Client, Restore};
 use pontoon_store::{DetachedState, PROTOCOL};
+use pontoon_units::format_size;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, write_repository};
 use pontoon_volumes::backup_layout::{
@@ -118,7 +119,7 @@ impl ChosenBackup {
         for (it, path, what) in [(&state, CLUSTER_PATH, "the state")].into_iter().chain(images) {
             let report = Arc::clone(report);
             let client = Client::new(self.request.repository.clone()).on_progress(move |step| {
-                report(format!("downloading {what}, {} MiB", step.bytes >> 20));
+                report(format!("downloading {what}, {}", format_size(step.bytes)));
             });
             let (snapshot, destination) = (it.snapshot.id.clone(), below(&files, path));
             let restore = Restore { snapshot, path: path.to_owned(), destination };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use pontoon_agent_state::ProblemKind;
+use pontoon_units::format_size;
 
 use crate::config::AgentConfig;
 use crate::node::facts::Facts;
@@ -56,7 +57,7 @@ impl Resource {
     /// An amount with its unit.
     pub(super) fn format(self, amount: u64) -> String {
         match self {
-            Self::Memory | Self::Space => format!("{} MiB", amount >> 20),
+            Self::Memory | Self::Space => format_size(amount),
             Self::Inodes => format!("{amount} inodes"),
         }
     }

@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use indicatif::HumanBytes;
 use jiff::Timestamp;
 use pontoon_model::backups::{JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE};
+use pontoon_units::format_size;
 use serde_json::Value;
 
 use crate::cli::OutputFormat;
@@ -158,7 +158,7 @@ pub(super) fn retention(keep: &Value) -> String {
 }
 
 pub(super) fn size(bytes: &Value) -> String {
-    bytes.as_u64().map_or_else(|| "-".to_owned(), |bytes| HumanBytes(bytes).to_string())
+    bytes.as_u64().map_or_else(|| "-".to_owned(), format_size)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use pontoon_files::write_private;
 use pontoon_machine::{SshDestination, SshMachine, shell_quoted};
+use pontoon_units::format_size;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::{Value, json};
 
@@ -151,7 +152,8 @@ fn install(machine: &SshMachine, binary: &Path, options: &str) -> anyhow::Result
     let binary = File::open(binary).context("open the binary")?;
     let size = binary.metadata().context("open the binary")?.len();
     let host = &machine.destination.host;
-    let _spinner = output::spinner(format!("copying {} MB to {host} and installing …", size >> 20));
+    let _spinner =
+        output::spinner(format!("copying {} to {host} and installing …", format_size(size)));
     let variables = format!("SIZE={size}; OPTIONS={}", shell_quoted(options));
     let mut command = machine.script(&[], &format!("{variables}; {INSTALL}"));
     command.stdin(binary);

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_http::Body;
 use pontoon_http::percent::encode;
+use pontoon_units::format_span;
 use serde_json::Value;
 use tokio_util::io::ReaderStream;
 
@@ -131,7 +132,7 @@ pub(super) async fn upgrade_node(
         }
     }
     let waited = CHECK_INTERVAL * CHECKS_MAX;
-    bail!("it is not ready after {} min", waited.as_secs() / 60)
+    bail!("it is not ready after {}", format_span(waited.as_secs().cast_signed()))
 }
 
 /// Extracts the reason from a node's output, without the prefix that the caller adds itself: from

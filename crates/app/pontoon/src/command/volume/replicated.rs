@@ -1,7 +1,7 @@
 //! The commands of `pontoon volume` for replicated volumes.
 
 use anyhow::ensure;
-use indicatif::HumanBytes;
+use pontoon_units::format_size;
 use serde_json::Value;
 
 use super::VolumeClaim;
@@ -37,7 +37,7 @@ pub(super) async fn verify(
         bytes == 0,
         "the copies of {claim} differ in {}; check the disks, then keep the writer's data with \
          --repair, or the mirror's with `pontoon volume move`",
-        HumanBytes(bytes)
+        format_size(bytes)
     );
     output::print_result(output, &result, &format!("the copies of {claim} are equal"))
 }
