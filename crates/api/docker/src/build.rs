@@ -65,7 +65,7 @@ fn stream(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Response
     let server = server.clone();
     upgrade(call, STREAM_PROTOCOL, move |stream| {
         Box::pin(async move {
-            if let Some(built) = serve_build(server.builder.clone(), stream, None).await {
+            if let Ok(built) = serve_build(server.builder.clone(), stream, None).await {
                 built.names.iter().for_each(|name| images::record_tag(&server, &built.id, name));
             }
         })

@@ -2,13 +2,16 @@
 //! a process of its own, with limits. No hook, filter or helper is run.
 
 mod checkout;
+mod error;
 mod process;
 mod remote;
+mod transport;
 
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+pub use error::GitError;
 pub use process::{run, run_if_git};
 
 #[derive(Clone, Default, Serialize, Deserialize)]

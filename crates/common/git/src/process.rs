@@ -1,14 +1,17 @@
 //! The process that serves one request. It reads JSON, and prints JSON.
 
 use std::io::{self, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::checkout::BYTES_MAX;
+use crate::error::GitError;
+use crate::transport::Forge;
 use crate::{Failure, GitCommit, GitRequest, remote};
 
 const ARGUMENT: &str = "--git-for-stack";
@@ -16,16 +19,16 @@ const ARGUMENT: &str = "--git-for-stack";
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-const ERROR_CHARS_MAX: usize = 1000;
 
 /// Serves a request. Dropping the future ends the process.
 ///
 /// # Errors
-/// A sentence for the user.
-pub async fn run(request: &GitRequest) -> Result<GitCommit, String> {
+/// If the repository cannot be read.
+pub async fn run(request: &GitRequest) -> Result<GitCommit, GitError> {
     let exchange = async {
         let mut command = Command::new("/proc/self/exe");
         command.arg0("pontoon").arg(ARGUMENT).kill_on_drop(true);
+        command.envs([pontoon_egress::variable_for_child()]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = command.spawn()?;
         if let Some(mut input) = child.stdin.take() {
@@ -34,10 +37,18 @@ pub async fn run(request: &GitRequest) -> Result<GitCommit, String> {
         child.wait_with_output().await
     };
 
-    let output = exchange.await.map_err(|error| format!("start a process for Git: {error}"))?;
+    let output = exchange
+        .await
+        .map_err(|error| GitError::passing(format!("start a process for Git: {error}")))?;
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
         let (status, limit) = (output.status, BYTES_MAX >> 30);
-        Err(format!("Git has ended ({status}); a commit can have up to {limit} GiB"))
+        // A shutdown may reach this process before the daemon, and is no fault of the commit.
+        if [Signal::TERM, Signal::INT].iter().any(|stop| status.signal() == Some(stop.as_raw())) {
+            return Err(GitError::passing(format!("Git was stopped ({status})")));
+        }
+
+        let message = format!("Git has ended ({status}); a commit can have up to {limit} GiB");
+        Err(GitError::lasting(message))
     })
 }
 
@@ -46,10 +57,17 @@ pub fn run_if_git() {
     if std::env::args_os().nth(1).is_none_or(|argument| argument != ARGUMENT) {
         return;
     }
-    finish(serve().map_err(|error| describe(&*error)));
+    finish(serve());
 }
 
-fn serve() -> Result<GitCommit, Failure> {
+fn serve() -> Result<GitCommit, GitError> {
+    let (request, forge) = prepare().map_err(|error| GitError::of(&*error))?;
+    let commit = remote::read(&request, forge.clone());
+    commit.map_err(|error| forge.take_failure().unwrap_or_else(|| GitError::of(&*error)))
+}
+
+/// Reads the request, and limits this process.
+fn prepare() -> Result<(GitRequest, Forge), Failure> {
     let request: GitRequest = serde_json::from_reader(io::stdin().lock())?;
     for (resource, most) in [(Resource::Data, MEMORY_BYTES_MAX), (Resource::Fsize, BYTES_MAX)] {
         setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })?;
@@ -61,32 +79,18 @@ fn serve() -> Result<GitCommit, Failure> {
     let timeout = if request.wants_files { FETCH_TIMEOUT } else { LIST_TIMEOUT };
     std::thread::spawn(move || {
         std::thread::sleep(timeout);
-        finish(Err(format!("the server has not answered completely in {} s", timeout.as_secs())));
+        let message = format!("the server has not answered completely in {} s", timeout.as_secs());
+        finish(Err(GitError::passing(message)));
     });
 
     drop(pontoon_dial::tls::provider().as_ref().clone().install_default());
-    remote::read(&request)
+    let forge = Forge::new(&request.ca)?;
+    Ok((request, forge))
 }
 
-fn finish(result: Result<GitCommit, String>) -> ! {
+fn finish(result: Result<GitCommit, GitError>) -> ! {
     let mut output = io::stdout().lock();
     drop(serde_json::to_writer(&mut output, &result));
     drop(output.flush());
     std::process::exit(0)
-}
-
-/// An error with its causes, in one line.
-fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes =
-        std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string);
-    let mut text = String::new();
-    for cause in causes {
-        if let Some(status) = cause.strip_prefix("Received HTTP status ") {
-            return format!("the server answers {status:.3}; check the URL and the credentials");
-        }
-        if !text.contains(&cause) {
-            text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
-        }
-    }
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(ERROR_CHARS_MAX).collect()
 }

@@ -1,9 +1,7 @@
 //! Asks a server for a branch.
 
-use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
 use gix::credentials::helper::Action;
 use gix::credentials::protocol::Outcome;
@@ -12,23 +10,22 @@ use gix::protocol::transport::client::blocking_io::http;
 use gix::remote::Direction;
 use gix::remote::fetch::{Shallow, Tags};
 use gix::sec::identity::Credentials;
-use pontoon_dial::tls::{Trust, client_config};
+use pontoon_egress::Reach;
 
+use crate::transport::Forge;
 use crate::{Failure, GitCommit, GitRequest, checkout};
 
 /// A fetch writes a reference, whose log needs a name.
 const CONFIG: [&str; 2] = ["user.name=pontoon", "user.email=pontoon@localhost"];
 
-pub(crate) fn read(request: &GitRequest) -> Result<GitCommit, Failure> {
+pub(crate) fn read(request: &GitRequest, forge: Forge) -> Result<GitCommit, Failure> {
     if !["https://", "http://"].iter().any(|scheme| request.url.starts_with(scheme)) {
         return Err("the URL must begin with https:// or http://".into());
     }
     if request.login.is_some() && request.url.starts_with("http://") {
         return Err("credentials are sent only to a URL with https://".into());
     }
-
-    let host = reqwest::Url::parse(&request.url)?.host_str().unwrap_or_default().to_owned();
-    host.trim_matches(['[', ']']).parse().map_or(Ok(()), check_address)?;
+    Reach::OtherMachines.check_url(&request.url)?;
 
     let options = gix::open::Options::isolated().config_overrides(CONFIG);
     let (path, kind) = (request.directory.join("git"), gix::create::Kind::Bare);
@@ -42,8 +39,12 @@ pub(crate) fn read(request: &GitRequest) -> Result<GitCommit, Failure> {
     let remote = repository.remote_at(request.url.as_str())?.with_fetch_tags(Tags::None);
     let remote =
         remote.with_refspecs([format!("+{name}:refs/wanted").as_str()], Direction::Fetch)?;
-    let connection = remote.connect(Direction::Fetch)?;
-    let connection = connection.with_transport_options(Box::new(transport_options(&request.ca)?));
+    let (url, version) = remote.sanitized_url_and_version(Direction::Fetch)?;
+    let traces_packets = false;
+    let transport = http::Transport::new_http(forge, url, version, traces_packets);
+    let connection = remote.to_connection_with_transport(transport);
+    // Without any options, `gix` would read those for its own client from the configuration.
+    let connection = connection.with_transport_options(Box::new(()));
     let connection = connection.with_credentials(|action| credentials(request, action));
 
     let fetch = connection.prepare_fetch(Discard, Default::default())?;
@@ -63,50 +64,6 @@ pub(crate) fn read(request: &GitRequest) -> Result<GitCommit, Failure> {
     Ok(GitCommit { id: id.to_string(), submodules })
 }
 
-/// Refuses what only this machine reaches, such as its cloud's metadata.
-fn check_address(address: IpAddr) -> Result<(), Failure> {
-    let address = address.to_canonical();
-    let is_link_local = match address {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    };
-    match address.is_loopback() || address.is_unspecified() || is_link_local {
-        true => Err(format!(
-            "{address} is a loopback or link-local address; use one that all managers reach"
-        )
-        .into()),
-        false => Ok(()),
-    }
-}
-
-struct OutsideNames;
-
-impl reqwest::dns::Resolve for OutsideNames {
-    fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
-        Box::pin(async move {
-            let addresses = pontoon_dial::resolver::addresses(name.as_str()).await?;
-            addresses.iter().copied().try_for_each(check_address)?;
-            // reqwest replaces port 0 by that of the URL.
-            let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, 0));
-            Ok(Box::new(addresses) as reqwest::dns::Addrs)
-        })
-    }
-}
-
-fn transport_options(ca: &[u8]) -> Result<http::Options, Failure> {
-    let tls = client_config(Trust::system_and(&[ca.to_vec()])?)?;
-    let backend = http::reqwest::Options {
-        configure_client: Some(Box::new(move |client| {
-            Ok(client
-                .tls_backend_preconfigured(tls.clone())
-                .dns_resolver(Arc::new(OutsideNames))
-                .timeout(None))
-        })),
-        ..Default::default()
-    };
-    Ok(http::Options { backend: Some(Arc::new(Mutex::new(backend))), ..Default::default() })
-}
-
 /// The request's login. A server that a redirect has led to gets none.
 fn credentials(request: &GitRequest, action: Action) -> gix::Result<Option<Outcome>> {
     let Action::Get(context) = action else { return Ok(None) };
@@ -123,18 +80,4 @@ fn credentials(request: &GitRequest, action: Action) -> gix::Result<Option<Outco
     let credentials =
         Credentials::UsernamePassword { username, password, oauth_refresh_token: None };
     Ok(Some(Outcome { credentials, next: context.into() }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_addresses_of_other_machines_are_asked() {
-        for address in ["127.0.0.2", "0.0.0.0", "169.254.1.1", "::1", "::ffff:127.0.0.1", "fe80::1"]
-        {
-            assert!(check_address(address.parse().unwrap()).is_err(), "{address}");
-        }
-        assert!(check_address("10.0.0.1".parse().unwrap()).is_ok());
-    }
 }

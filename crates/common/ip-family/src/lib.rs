@@ -4,6 +4,8 @@
 //! 32 bits. So there is nothing more to allocate, to store or to send, and code that is written for
 //! IPv4 addresses serves both families through a [`Stack`].
 
+pub mod metadata;
+
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;

@@ -1,35 +1,14 @@
 //! Connections for Consul's checks and for Kubernetes' probes and lifecycle hooks, whose addresses
 //! come from users. So the sockets belong to the user `nobody`, and callers refuse the addresses
-//! for which [`is_refused`] is true.
+//! for which [`crate::is_refused`] is true.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, fchown};
 
 use pontoon_dial::tls::Trust;
 use pontoon_http::BoxedStream;
 use tokio::net::{TcpSocket, TcpStream};
-
-/// The metadata services of cloud providers that have no link-local address. The crate `network`
-/// closes them to pods, in its `nft/forward.rs`.
-const METADATA: &[IpAddr] = &[
-    // Azure.
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    // Alibaba Cloud.
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    // Oracle Cloud.
-    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-    // AWS.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    // Google Cloud.
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
-    // Oracle Cloud.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)),
-    // Linode.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1)),
-    // Scaleway.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)),
-];
 
 /// The user `nobody`.
 const NOBODY: u32 = 65_534;
@@ -68,50 +47,9 @@ pub async fn start_tls(
     Ok(Box::new(pontoon_dial::tls::connect(stream, host, trust, protocols).await?))
 }
 
-/// Whether probes of this address are forbidden: it is link-local, or a cloud provider's metadata
-/// service.
-#[must_use]
-pub fn is_refused(ip: IpAddr) -> bool {
-    let ip = ip.to_canonical();
-    let is_link_local = match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        // NAT64 embeds IPv4 addresses.
-        IpAddr::V6(ip) => match ip.segments() {
-            [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
-                let ip = Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
-                return is_refused(IpAddr::V4(ip));
-            }
-            _ => ip.is_unicast_link_local(),
-        },
-    };
-    is_link_local || METADATA.contains(&ip)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn link_local_and_metadata_addresses_are_refused() {
-        for refused in [
-            "169.254.169.254",
-            "::ffff:169.254.169.254",
-            "64:ff9b::a9fe:a9fe",
-            "fe80::1",
-            "fd00:ec2::254",
-            "fd20:ce::254",
-            "168.63.129.16",
-            "100.100.100.200",
-            "192.0.0.192",
-        ] {
-            assert!(is_refused(refused.parse().unwrap()), "{refused}");
-        }
-        // The last one is 192.0.2.1 behind NAT64.
-        for allowed in ["127.0.0.1", "10.0.0.1", "::1", "fd00::1", "192.0.2.1", "64:ff9b::c000:201"]
-        {
-            assert!(!is_refused(allowed.parse().unwrap()), "{allowed}");
-        }
-    }
 
     #[tokio::test]
     async fn the_socket_belongs_to_nobody() {

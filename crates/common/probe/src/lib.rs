@@ -6,5 +6,6 @@ pub mod grpc;
 pub mod http;
 mod threshold;
 
-pub use connect::{connect, is_refused, start_tls};
+pub use connect::{connect, start_tls};
+pub use pontoon_ip_family::metadata::is_link_local_or_metadata as is_refused;
 pub use threshold::ThresholdCounter;

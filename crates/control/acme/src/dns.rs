@@ -18,7 +18,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::config::DnsConfig;
 use crate::failure::Failure;
-use crate::transport;
 pub use key::TsigKey;
 
 const PORT: u16 = 53;
@@ -177,7 +176,8 @@ impl<'a> DnsUpdater<'a> {
         let (host, port) = host_and_port(&self.config.server)?;
         let bytes = message.to_vec().map_err(|error| error.to_string())?;
         let length = u16::try_from(bytes.len()).map_err(|error| error.to_string())?;
-        let mut stream = transport::connect(&host, port).await?;
+        let stream = pontoon_egress::connect_directly(&host, port).await;
+        let mut stream = stream.map_err(|error| error.to_string())?;
         let exchange = async {
             stream.write_all(&[&length.to_be_bytes(), &bytes[..]].concat()).await?;
             let mut reply = vec![0; usize::from(stream.read_u16().await?)];

@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::header::{HOST, RETRY_AFTER};
@@ -11,18 +11,16 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
-use jiff::Timestamp;
 use pontoon_dial::tls::Trust;
+use pontoon_egress::{Route, retry_after};
 use pontoon_http::BoxedStream;
 use pontoon_http::client::{ClientError, Pool, PoolSettings};
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::failure::Failure;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A request must not be repeated, since its nonce is good only once. So a connection is not used
@@ -33,8 +31,6 @@ const POOL: PoolSettings = PoolSettings {
     idle_time: Duration::from_secs(1),
     is_idempotent: false,
 };
-/// The longest `Retry-After` that is honoured. Let's Encrypt's limits are about a week.
-const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// A response. The library shows only parts of it.
 #[derive(Clone, Default)]
@@ -103,7 +99,7 @@ impl Transport {
         let Ok(body) = body.collect().await;
         let request = Request::from_parts(head, body.to_bytes());
 
-        let connect = Box::pin(self.connect_tls(authority));
+        let connect = Box::pin(self.connect_tls(&url));
         let response = self.pool.fetch(authority, connect, &request, BODY_BYTES_MAX).await;
         let response = response.map_err(|error| match error {
             ClientError::Body(error) => format!("read the answer: {error}"),
@@ -111,13 +107,13 @@ impl Transport {
         })?;
 
         let (head, body) = response.into_parts();
-        let retry_after = retry_after(&head.headers, Timestamp::now());
+        let retry_after = retry_after(&head.headers, SystemTime::now());
         Ok(Answer { status: head.status, headers: head.headers, body, retry_after })
     }
 
-    async fn connect_tls(&self, authority: &Authority) -> io::Result<BoxedStream> {
-        let (host, port) = (authority.host(), authority.port_u16().unwrap_or(443));
-        let stream = connect(host, port).await.map_err(io::Error::other)?;
+    async fn connect_tls(&self, url: &Uri) -> io::Result<BoxedStream> {
+        let host = url.host().unwrap_or_default();
+        let stream = Route::of(url).connect(url).await?;
         match pontoon_dial::tls::connect(stream, host, self.trust.clone(), &[]).await {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) if pontoon_dial::tls::is_unknown_ca(&error) => {
@@ -148,60 +144,8 @@ impl HttpClient for Transport {
     }
 }
 
-/// Connects to the first address of a host that answers.
-pub(crate) async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
-    let name = host.trim_start_matches('[').trim_end_matches(']');
-    let addresses = pontoon_dial::resolver::addresses(name).await;
-    let mut failure = String::new();
-    for address in addresses.map_err(|error| format!("look up {name}: {error}"))? {
-        let why = match timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await {
-            Ok(Ok(stream)) => {
-                // Only for speed.
-                drop(stream.set_nodelay(true));
-                return Ok(stream);
-            }
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()),
-        };
-        // IPv4 comes first, and says more than an IPv6 address without a route.
-        if failure.is_empty() {
-            failure = format!("connect to {address} port {port}: {why}");
-        }
-    }
-    Err(failure)
-}
-
 /// Whether this is a directory over whose `newNonce` the library would panic.
 fn has_bad_nonce_url(body: &[u8]) -> bool {
     let directory: Value = serde_json::from_slice(body).unwrap_or_default();
     directory["newNonce"].as_str().is_some_and(|url| url.parse::<Uri>().is_err())
-}
-
-/// The header `Retry-After`, which has seconds or a date.
-fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
-    let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let pause = value.parse().ok().map(Duration::from_secs).or_else(|| {
-        let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(value).ok()?;
-        Some(Duration::try_from(time.duration_since(now)).unwrap_or_default())
-    })?;
-    Some(pause.min(RETRY_AFTER_MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_has_seconds_or_a_date_and_a_limit() {
-        let now = "2027-01-01T00:00:00Z".parse().unwrap();
-        let seconds = |value: &'static str| {
-            let headers = HeaderMap::from_iter([(RETRY_AFTER, HeaderValue::from_static(value))]);
-            retry_after(&headers, now).map(|pause| pause.as_secs())
-        };
-        assert_eq!(seconds("120"), Some(120));
-        assert_eq!(seconds("Fri, 01 Jan 2027 01:00:00 GMT"), Some(3600));
-        assert_eq!(seconds("Thu, 31 Dec 2026 01:00:00 GMT"), Some(0));
-        assert_eq!(seconds("18446744073709551615"), Some(RETRY_AFTER_MAX.as_secs()));
-        assert_eq!(seconds("soon"), None);
-    }
 }

@@ -11,11 +11,9 @@ use http::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Request, Uri};
 use pontoon_admission::{Endpoint, ServicePort};
 use pontoon_apiserver::Objects;
-use pontoon_dial::resolver;
 use pontoon_dial::tls::{self, Trust};
 use pontoon_http::client::{BodyError, ClientError, Pool, PoolSettings};
 use pontoon_http::{BoxedStream, NodeProxy};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -167,7 +165,7 @@ impl Client {
         let trust = Trust::of_bundle(&server.ca_bundle).await?;
         let stream = match server.pod {
             Some(pod) => timeout(patience, self.nodes.connect_pod(pod)).await??,
-            None => connect_host(&server.host, server.port).await?,
+            None => pontoon_egress::connect_directly(&server.host, server.port).await?,
         };
         Ok(Box::new(tls::connect(stream, &server.host, trust, &[b"http/1.1"]).await?))
     }
@@ -201,23 +199,4 @@ fn prepare(
         ca_bundle: Arc::clone(&endpoint.ca_bundle),
     };
     Ok((server, request))
-}
-
-async fn connect_host(host: &str, port: u16) -> io::Result<BoxedStream> {
-    let addresses = resolver::addresses(host).await;
-    let addresses =
-        addresses.map_err(|error| io::Error::other(format!("look up {host}: {error}")))?;
-    let mut last_error = io::Error::other(format!("{host} has no address"));
-    for (i, ip) in addresses.iter().enumerate() {
-        let patience = if i + 1 == addresses.len() { Duration::MAX } else { NEXT_ADDRESS_AFTER };
-        match timeout(patience, TcpStream::connect(SocketAddr::new(*ip, port))).await {
-            Ok(Ok(stream)) => {
-                stream.set_nodelay(true)?;
-                return Ok(Box::new(stream));
-            }
-            Ok(Err(error)) => last_error = error,
-            Err(elapsed) => last_error = elapsed.into(),
-        }
-    }
-    Err(last_error)
 }

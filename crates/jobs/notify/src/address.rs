@@ -5,10 +5,26 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use pontoon_cache::Cache;
+use pontoon_egress::Route;
+use pontoon_ip_family::metadata::is_link_local_or_metadata;
 use pontoon_manager::view::View;
 use pontoon_model::settings::ipv6_prefix;
 
 use crate::channel::Channel;
+
+/// The way to a server that speaks HTTP. Behind a proxy, the leader may be unable to look names up.
+/// It still has to for a namespace's channel, which could else enter the cluster through the proxy.
+pub(crate) async fn route(view: &View, channel: &Channel) -> Result<Route, String> {
+    let route = Route::of(&channel.url);
+    if !matches!(route, Route::Proxy(_)) {
+        return of(view, channel).await.map(Route::Addresses);
+    }
+
+    if channel.namespace.is_some() || channel.host().parse::<IpAddr>().is_ok() {
+        of(view, channel).await?;
+    }
+    Ok(route)
+}
 
 /// The addresses to try, in their order.
 pub(crate) async fn of(view: &View, channel: &Channel) -> Result<Vec<IpAddr>, String> {
@@ -38,12 +54,8 @@ fn service_in(host: &str) -> Option<(&str, &str)> {
 
 /// The leader sends from its own machine, which no NetworkPolicy holds back.
 fn refusal(cache: &Cache, address: IpAddr, is_of_namespace: bool) -> Option<&'static str> {
-    let is_link_local = match address {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    };
-    if is_link_local || address.is_unspecified() || address.is_multicast() {
-        return Some("is a link-local, multicast or unspecified address");
+    if is_link_local_or_metadata(address) || address.is_unspecified() || address.is_multicast() {
+        return Some("is a link-local, metadata, multicast or unspecified address");
     }
 
     let ipv6 = ipv6_prefix(cache.setting_annotations()).map(|it| IpNet::V6(it.all()));
@@ -75,6 +87,7 @@ mod tests {
             (pod.broadcast().to_string(), [true, false]),
             (service.broadcast().to_string(), [true, false]),
             ("169.254.0.1".to_owned(), [false, false]),
+            ("100.100.100.200".to_owned(), [false, false]),
             ("0.0.0.0".to_owned(), [false, false]),
         ] {
             let found =

@@ -1,20 +1,19 @@
 //! Delivers one message. No error has the URL's path or the token, which are credentials.
 
-use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Method, Request, Response};
 use jiff::Timestamp;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_dial::tls::{self, Trust};
-use pontoon_http::{Body, BoxedStream, client, full};
+use pontoon_egress::{Route, retry_after, status_may_pass};
+use pontoon_http::{Body, client, full};
 use pontoon_manager::view::View;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::channel::{Channel, ChannelType};
@@ -32,11 +31,13 @@ pub(crate) struct SendError {
     pub message: String,
     /// How long the service has asked to wait.
     pub wait: Option<Duration>,
+    /// Whether the service would refuse the same message again, as after a 404.
+    pub is_final: bool,
 }
 
 impl From<String> for SendError {
     fn from(message: String) -> Self {
-        Self { message, wait: None }
+        Self { message, wait: None, is_final: false }
     }
 }
 
@@ -55,11 +56,13 @@ pub(crate) fn send<'a>(
     message: &'a Message,
 ) -> BoxFuture<'a, Result<(), SendError>> {
     let sending = async move {
-        let addresses = address::of(view, channel).await?;
-        match channel.kind {
-            ChannelType::Email => Ok(mail::send(channel, &addresses, message).await?),
-            _ => post(channel, &addresses, message).await,
+        if channel.kind != ChannelType::Email {
+            let route = address::route(view, channel).await?;
+            return post(channel, &route, message).await;
         }
+
+        let addresses = address::of(view, channel).await?;
+        Ok(mail::send(channel, &addresses, message).await?)
     };
     Box::pin(async move {
         let late = || format!("{} does not answer within {} s", channel.host(), TIMEOUT.as_secs());
@@ -67,27 +70,9 @@ pub(crate) fn send<'a>(
     })
 }
 
-/// Connects to the first address that answers.
-pub(crate) async fn connect(
-    host: &str,
-    addresses: &[IpAddr],
-    port: u16,
-) -> Result<TcpStream, String> {
-    let mut why = "it has no address".to_owned();
-    for address in addresses {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(SocketAddr::new(*address, port))).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => why = error.kind().to_string(),
-            Err(_) => "no answer".clone_into(&mut why),
-        }
-    }
-    Err(format!("connect to {host} at port {port}: {why}"))
-}
-
-async fn post(channel: &Channel, addresses: &[IpAddr], message: &Message) -> Result<(), SendError> {
+async fn post(channel: &Channel, route: &Route, message: &Message) -> Result<(), SendError> {
     let (host, has_tls) = (channel.host(), channel.url.scheme_str() == Some("https"));
-    let port = channel.url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
-    let mut stream: BoxedStream = Box::new(connect(host, addresses, port).await?);
+    let mut stream = route.connect(&channel.url).await.map_err(|error| error.to_string())?;
     if has_tls {
         let secured = async {
             tls::connect(stream, host, Trust::of_bundle(channel.ca.as_bytes()).await?, &[]).await
@@ -95,7 +80,9 @@ async fn post(channel: &Channel, addresses: &[IpAddr], message: &Message) -> Res
         stream = Box::new(secured.await.map_err(|error| format!("TLS with {host}: {error}"))?);
     }
 
-    let request = request(channel, message).map_err(|_| "the URL is not valid".to_owned())?;
+    let request =
+        request(channel, message).and_then(|request| route.prepare(&channel.url, request));
+    let request = request.map_err(|_| "the URL is not valid".to_owned())?;
     let (response, _connection) =
         client::send(stream, request).await.map_err(|error| format!("send to {host}: {error}"))?;
     if response.status().is_success() {
@@ -131,10 +118,9 @@ fn request(channel: &Channel, message: &Message) -> http::Result<Request<Body>> 
 fn refusal(channel: &Channel, response: &Response<&[u8]>) -> SendError {
     // Discord and Telegram name the time in the body.
     let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    let in_header =
-        response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
     let seconds = json["retry_after"].as_f64().or(json["parameters"]["retry_after"].as_f64());
-    let wait = seconds.or(in_header).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let in_body = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let wait = in_body.or_else(|| retry_after(response.headers(), SystemTime::now()));
 
     // A namespace's user must not read other servers through the leader, and a page may repeat the URL.
     let text = String::from_utf8_lossy(response.body());
@@ -149,11 +135,14 @@ fn refusal(channel: &Channel, response: &Response<&[u8]>) -> SendError {
     let quote = if is_quoted { format!(": {}", cut_at(&said, QUOTE_MAX)) } else { String::new() };
 
     let message = format!("{} answers {}{quote}", channel.host(), response.status());
-    SendError { message, wait: wait.map(|wait| wait.min(WAIT_MAX)) }
+    let is_final = wait.is_none() && !status_may_pass(response.status());
+    SendError { message, wait: wait.map(|wait| wait.min(WAIT_MAX)), is_final }
 }
 
 #[cfg(test)]
 mod tests {
+    use http::header::RETRY_AFTER;
+
     use super::*;
     use crate::channel::tests::parse;
 

@@ -1,8 +1,10 @@
 //! Follows a stack's branch. A new commit is built on the leader, and then becomes the stack's
 //! version, as if a client had deployed it. Until then nothing that runs is touched.
 
+mod setback;
+
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -20,6 +22,7 @@ use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::watch;
 
+use self::setback::Setback;
 use crate::keeper::{Keeper, NAMESPACE, patch_status};
 use crate::log::{BuildLines, save_changes};
 use crate::source::{Source, SourceBuilder, SourceTree};
@@ -67,15 +70,24 @@ pub(crate) async fn run(keeper: &Keeper) {
 
 async fn follow(keeper: &Keeper, git: &GitSource) {
     let interval = Duration::from_secs(git.poll_seconds.unwrap_or(POLL_SECONDS_DEFAULT).into());
-    let mut backoff = BACKOFF.start();
+    let poll = if interval.is_zero() { Duration::MAX } else { interval };
+    let (mut backoff, mut failing_since) = (BACKOFF.start(), None);
     loop {
         let stack = keeper.retry(|| keeper.newest()).await;
-        let pause = match check(keeper, git, &stack).await {
-            true => {
-                backoff = BACKOFF.start();
-                if interval.is_zero() { Duration::MAX } else { interval }
+        let began = failing_since.unwrap_or_else(Instant::now);
+        let pause = match check(keeper, git, &stack, began).await {
+            Ok(()) => {
+                (backoff, failing_since) = (BACKOFF.start(), None);
+                poll
             }
-            false => backoff.next_delay(),
+            Err(setback) => {
+                let error = &setback.message;
+                tracing::info!(stack = %keeper.name, %error, "cannot follow a branch");
+
+                failing_since = setback.retry_in.and(Some(began));
+                tokio::time::sleep(setback.least_wait()).await;
+                setback.pause(backoff.next_delay(), poll).saturating_sub(setback.least_wait())
+            }
         };
 
         // Variables may be what a failed build has lacked.
@@ -99,8 +111,13 @@ fn attempt(git: &GitSource, commit: &str, failed_with: Option<&StackVersion>) ->
     Digest::of(key.to_string().as_bytes()).short()
 }
 
-/// Deploys the newest commit, unless it has had its attempt. Returns whether the repository answers.
-async fn check(keeper: &Keeper, git: &GitSource, stack: &Stack) -> bool {
+/// Deploys the newest commit, unless it has had its attempt. Attempts have failed since `began`.
+async fn check(
+    keeper: &Keeper,
+    git: &GitSource,
+    stack: &Stack,
+    began: Instant,
+) -> Result<(), Setback> {
     let known = stack.status.git.clone().unwrap_or_default();
     let status = watch::Sender::new(GitStatus { request: git.request.clone(), ..known.clone() });
     let save = |status: GitStatus| {
@@ -112,24 +129,28 @@ async fn check(keeper: &Keeper, git: &GitSource, stack: &Stack) -> bool {
         never = save_changes(&status, save) => match never {},
     };
     let mut status = status.borrow().clone();
-    (status.is_building, status.fetch_error) = (false, result.clone().err().unwrap_or_default());
-    if status.fetch_error.is_empty() != known.fetch_error.is_empty() {
-        status.since = Some(Timestamp::now());
+    let has_saved_progress = status.is_building;
+    if let Err(setback) = &result {
+        status = setback.record(&known, status, began.elapsed());
+    } else {
+        (status.is_building, status.fetch_error) = (false, String::new());
+        if !known.fetch_error.is_empty() {
+            status.since = Some(Timestamp::now());
+        }
     }
-    // Also a failed fetch may have saved that it builds.
-    if status != known || result.is_err() {
+
+    if status != known || has_saved_progress {
         keeper.retry(|| save(status.clone())).await;
     }
-    result.is_ok()
+    result
 }
 
-/// The error says why the repository cannot be read.
 async fn update(
     keeper: &Keeper,
     git: &GitSource,
     stack: &Stack,
     status: &watch::Sender<GitStatus>,
-) -> Result<(), String> {
+) -> Result<(), Setback> {
     let earlier = &stack.spec.version;
     let (newest, _) = {
         let _turn = keeper.polls.acquire().await;
@@ -140,20 +161,39 @@ async fn update(
         return Ok(());
     }
 
-    let (request, since) = (git.request.clone(), Some(Timestamp::now()));
-    status.send_replace(GitStatus {
-        request,
-        commit: newest.id,
-        is_building: true,
-        since,
-        ..GitStatus::default()
+    // After a setback, the log and the problem stay until the commit has had its attempt.
+    let unfinished = stack.status.git.clone().filter(|known| {
+        known.attempt.is_empty() && known.commit == newest.id && known.request == git.request
     });
+    let (request, since) = (git.request.clone(), Some(Timestamp::now()));
+    let fresh = GitStatus { request, commit: newest.id, since, ..GitStatus::default() };
+    status.send_replace(GitStatus { is_building: true, ..unfinished.unwrap_or(fresh) });
+
+    let failure = match deploy(keeper, git, earlier, status).await {
+        Err(setback) if setback.retry_in.is_some() => return Err(setback),
+        result => result.err().map(|setback| setback.message),
+    };
+    status.send_if_modified(|status| {
+        status.attempt = attempt(git, &status.commit, failure.is_some().then_some(earlier));
+        (status.build_error, status.since) = (failure.unwrap_or_default(), Some(Timestamp::now()));
+        false
+    });
+    Ok(())
+}
+
+/// Fetches the newest commit, builds it, and makes it the stack's version.
+async fn deploy(
+    keeper: &Keeper,
+    git: &GitSource,
+    earlier: &StackVersion,
+    status: &watch::Sender<GitStatus>,
+) -> Result<(), Setback> {
     let _turn = keeper.builds.acquire().await;
     let (GitCommit { id: commit, submodules }, directory) = fetch(keeper, git, true).await?;
     status.send_modify(|status| status.commit.clone_from(&commit));
 
     let (builder, scope) = (keeper.host.builder.clone(), format!("stack {}", keeper.name));
-    let mut builder = OwnBuilder { builder, scope, status };
+    let mut builder = OwnBuilder { builder, scope, status, retry_in: None };
     builder.note(&format!("fetched commit {commit}"));
     submodules
         .iter()
@@ -162,18 +202,12 @@ async fn update(
     let built = build(keeper, git, earlier, &directory, &mut builder).await;
     let result = match built {
         Ok(version) => {
-            let version = StackVersion { commit: commit.clone(), ..version };
+            let version = StackVersion { commit, ..version };
             keeper.retry(|| publish(keeper, git, &version)).await
         }
         Err(why) => Err(why),
     };
-    status.send_if_modified(|status| {
-        status.attempt = attempt(git, &commit, result.is_err().then_some(earlier));
-        (status.build_error, status.since) =
-            (result.err().unwrap_or_default(), Some(Timestamp::now()));
-        false
-    });
-    Ok(())
+    result.map_err(|message| Setback { message, retry_in: builder.retry_in, is_of_build: true })
 }
 
 /// A directory that is deleted off the runtime's threads.
@@ -193,30 +227,34 @@ async fn fetch(
     keeper: &Keeper,
     git: &GitSource,
     wants_files: bool,
-) -> Result<(GitCommit, Checkout), String> {
+) -> Result<(GitCommit, Checkout), Setback> {
     let mut data = match git.secret_name.as_str() {
         "" => Default::default(),
         name => {
             let secret = keeper.objects().get_as::<Secret>(NAMESPACE, name).await;
-            secret.map_err(|status| status.message)?.data.unwrap_or_default()
+            secret.map_err(Setback::of_secret)?.data.unwrap_or_default()
         }
     };
     let mut text =
         |key| data.remove(key).map(|value| String::from_utf8_lossy(&value.0).trim().to_owned());
     let username = text(KEY_USERNAME).unwrap_or_else(|| USERNAME_DEFAULT.to_owned());
 
-    let directory = keeper.host.images.images().store.scratch().map_err(|why| why.to_string())?;
+    let directory = keeper.host.images.images().store.scratch();
+    let directory = directory.map_err(|why| Setback::own(why.to_string()))?;
     let request = GitRequest {
         url: git.url.clone(),
         branch: git.branch.clone(),
         login: text(KEY_PASSWORD).map(|password| (username, password)),
         ca: text(KEY_CA).unwrap_or_default().into_bytes(),
-        directory: directory.path().canonicalize().map_err(|why| why.to_string())?,
+        directory: directory.path().canonicalize().map_err(|why| Setback::own(why.to_string()))?,
         wants_files,
     };
     let checkout = Checkout(Some(directory), request.work_tree());
-    let commit =
-        pontoon_git::run(&request).await.map_err(|why| format!("read {}: {why}", git.url))?;
+    let commit = pontoon_git::run(&request).await.map_err(|error| Setback {
+        message: format!("read {}: {error}", git.url),
+        retry_in: error.retry_in,
+        is_of_build: false,
+    })?;
     Ok((commit, checkout))
 }
 
@@ -279,6 +317,8 @@ struct OwnBuilder<'o> {
     builder: Builder,
     scope: String,
     status: &'o watch::Sender<GitStatus>,
+    /// That of the last build, if it has failed at a registry that is busy or down.
+    retry_in: Option<Duration>,
 }
 
 impl SourceBuilder for OwnBuilder<'_> {
@@ -305,7 +345,8 @@ impl SourceBuilder for OwnBuilder<'_> {
             runtime.block_on(order_build(Box::new(client), &build, &mut report))
         });
         Box::pin(async move {
-            let (built, _) = tokio::join!(ordering, serving);
+            let (built, served) = tokio::join!(ordering, serving);
+            self.retry_in = served.err().and_then(|error| error.retry_in);
             built.map_err(|why| why.to_string())?.map_err(|why| why.to_string())
         })
     }

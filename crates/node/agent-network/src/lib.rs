@@ -8,6 +8,7 @@
 mod bridges;
 mod config;
 mod docker_networks;
+mod egress;
 mod external_access;
 mod firewall;
 mod firewalld;

@@ -231,6 +231,8 @@ impl ServiceUpdater {
         resync: bool,
         shutdown: &CancellationToken,
     ) -> Result<(), PodNetworkError> {
+        crate::egress::exempt_cluster(&self.config, assignments);
+
         // First the table that another program may have removed: connections fail without it.
         if resync && let Some(table) = applied.table.clone() {
             self.sync_table(table, applied, resync).await?;

@@ -1,10 +1,11 @@
 //! Why a build has failed.
 
+use std::time::Duration;
 use std::{fmt, io};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pontoon_docker_types::error::DockerError;
+use pontoon_docker_types::error::{DockerError, ErrorReason};
 use pontoon_dockerfile::DockerfileError;
 use pontoon_image::ImageError;
 
@@ -18,11 +19,13 @@ pub struct BuildError {
     pub line: Option<usize>,
     /// The exit code, if a command has failed.
     pub exit_code: Option<i64>,
+    /// If a registry is busy or down: the least wait before another attempt.
+    pub retry_in: Option<Duration>,
 }
 
 impl BuildError {
     pub fn new(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), line: None, exit_code: None }
+        Self { message: message.to_string(), line: None, exit_code: None, retry_in: None }
     }
 
     #[must_use]
@@ -62,7 +65,11 @@ impl From<ImageError> for BuildError {
 
 impl From<DockerError> for BuildError {
     fn from(error: DockerError) -> Self {
-        Self::new(error)
+        let retry_in = match error.reason {
+            Some(ErrorReason::RegistryUnavailable(wait)) => Some(wait),
+            _ => None,
+        };
+        Self { retry_in, ..Self::new(error) }
     }
 }
 

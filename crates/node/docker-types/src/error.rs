@@ -1,5 +1,7 @@
 //! Errors, with the status codes and messages that Docker's clients match.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use http::StatusCode;
 use pontoon_image::ImageError;
@@ -31,6 +33,8 @@ pub enum ErrorReason {
     NetworkHasContainer,
     /// Another container has published the port.
     PortAllocated,
+    /// A registry is busy or down. A pull may succeed later, but not before this time is over.
+    RegistryUnavailable(Duration),
     VolumeNameTooShort,
 }
 
@@ -87,6 +91,10 @@ impl From<ImageError> for DockerError {
         let status = match &error {
             ImageError::NotFound(name) => {
                 return Self::not_found(format!("No such image: {name}"));
+            }
+            ImageError::Registry { retry_seconds: Some(seconds), .. } => {
+                let wait = Duration::from_secs(u64::from(*seconds));
+                return Self::internal(&error).because(ErrorReason::RegistryUnavailable(wait));
             }
             ImageError::NotInRegistry { .. }
             | ImageError::NoCopy(_)

@@ -136,6 +136,9 @@ pub enum ImageError {
         reference: ImageReference,
         /// The registry's or the network's error.
         reason: String,
+        /// If the failure may pass by itself: the least wait before another attempt.
+        /// A `Duration` would make every result of this crate larger.
+        retry_seconds: Option<u16>,
     },
     /// The registry did not accept an image, or could not be reached.
     #[error("cannot push `{reference}`: {reason}")]

@@ -108,9 +108,9 @@ impl<'f> SourceFailures<'f> {
                 self.of_mirrors.push(format!("; from the mirror {}: {error}", source.host));
             }
             error if error.is_refusal() => self.refusal = Some(error),
-            ImageError::Registry { reference, reason } => {
+            ImageError::Registry { reference, reason, retry_seconds } => {
                 let reason = format!("{reason}{}", self.of_mirrors.concat());
-                return Err(ImageError::Registry { reference, reason });
+                return Err(ImageError::Registry { reference, reason, retry_seconds });
             }
             error => return Err(error),
         }

@@ -196,6 +196,7 @@ impl Client {
 
         let mut command = Command::new("/proc/self/exe");
         command.arg0(child::NAME).env("RAYON_NUM_THREADS", LIBRARY_THREADS);
+        command.envs([pontoon_egress::variable_for_child()]);
         command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
         Ok((ours, Some(command.spawn()?)))
     }

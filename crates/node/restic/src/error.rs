@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct Error {
     pub reason: Reason,
     pub message: String,
+    /// The target's `Retry-After`, for the retries within a job.
+    #[serde(skip)]
+    pub(crate) wait: Duration,
 }
 
 /// What kind of failure an [`Error`] is.
@@ -51,7 +55,7 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
+        Self { reason, message: message.into(), wait: Duration::ZERO }
     }
 
     pub(crate) fn damaged(what: impl Display) -> Self {

@@ -73,10 +73,10 @@ impl Store {
             let used = if is_stall { self.settings.stall_time() } else { Duration::ZERO };
             let (since, used) = *first_failure.get_or_insert((Instant::now(), used));
             let left = self.settings.patience.saturating_sub(since.elapsed() + used);
-            if left.is_zero() {
+            if left <= error.wait {
                 return Err(error);
             }
-            self.halt.sleep(backoff.next_delay().min(left))?;
+            self.halt.sleep(backoff.next_delay().clamp(error.wait, left))?;
         }
     }
 

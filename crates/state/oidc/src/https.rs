@@ -1,22 +1,18 @@
-//! Requests to the issuer: each on a new connection, without a proxy, and without redirects.
+//! Requests to the issuer: each on a new connection, and without redirects.
 
 use std::io;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, select_ok};
 use http::header::{ACCEPT, HOST, USER_AGENT};
 use http::{StatusCode, Uri, request};
-use pontoon_dial::resolver;
 use pontoon_dial::tls::{self, Trust};
+use pontoon_egress::Route;
 use pontoon_http::{client, full};
 use serde_json::Value;
-use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// How long the issuer has for one request.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// How long one of the issuer's addresses is tried before the next one is, too.
-const NEXT_ADDRESS_PAUSE: Duration = Duration::from_millis(250);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Parses a URL that begins with `https://`.
@@ -60,7 +56,7 @@ async fn exchange(
     let trust = Trust::of_bundle(ca.as_bytes()).await;
     let trust = trust.map_err(|error| io::Error::other(format!("oidc-ca: {error}")))?;
     let host = uri.host().unwrap_or_default();
-    let stream = connect(host, uri.port_u16().unwrap_or(443)).await?;
+    let stream = Route::of(uri).connect(uri).await?;
     let stream = tls::connect(stream, host, trust, &[b"http/1.1"]).await?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let request = request
@@ -73,20 +69,4 @@ async fn exchange(
     let response = client::fetch(Box::new(stream), request, RESPONSE_BYTES_MAX).await;
     let response = response.map_err(io::Error::other)?;
     Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
-}
-
-/// Connects to the first of a host's addresses that responds.
-async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let found = resolver::addresses(host.trim_matches(['[', ']'])).await;
-    let mut attempts: Vec<BoxFuture<'static, io::Result<TcpStream>>> = Vec::new();
-    for (address, earlier) in found.map_err(io::Error::other)?.into_iter().zip(0..) {
-        attempts.push(Box::pin(async move {
-            sleep(NEXT_ADDRESS_PAUSE * earlier).await;
-            TcpStream::connect((address, port)).await
-        }));
-    }
-    if attempts.is_empty() {
-        return Err(io::Error::other(format!("{host} has no address")));
-    }
-    Ok(select_ok(attempts).await?.0)
 }

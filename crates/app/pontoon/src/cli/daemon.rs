@@ -100,6 +100,10 @@ pub(crate) struct DaemonOptions {
     /// Ignore the labels of Pod Security on namespaces; set it on all managers
     #[arg(long, env = "PONTOON_NO_POD_SECURITY", hide_env_values = true)]
     pub no_pod_security: bool,
+    /// Reach the ACME server, the OIDC issuer and notification channels without the proxy that the
+    /// environment names; set it on all managers
+    #[arg(long, env = "PONTOON_BYPASS_PROXY", hide_env_values = true)]
+    pub bypass_proxy: bool,
     #[command(flatten)]
     pub forwarding: ForwardingOptions,
     /// Seconds that pods have to stop when this server shuts down, before they are killed

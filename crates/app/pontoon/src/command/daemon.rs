@@ -47,6 +47,10 @@ async fn run_with(
     // `pontoon up` is mostly started by hand.
     let format = options.log_format.unwrap_or_else(|| logging::default_format(on_ready.is_some()));
     logging::start(format, !matches!(options.audit.audit_level, AuditLevelName::None));
+    if options.bypass_proxy {
+        pontoon_egress::bypass_proxy_for_routes();
+    }
+
     let config = config(global, options)?;
     let stop = CancellationToken::new();
     let mut signals = tokio::task::JoinSet::new();

@@ -50,7 +50,7 @@ fn denied(reference: ImageReference) -> ImageError {
 
 /// The error if the registry cannot be reached.
 fn unreachable(reference: ImageReference) -> ImageError {
-    ImageError::Registry { reference, reason: "no route".to_owned() }
+    ImageError::Registry { reference, reason: "no route".to_owned(), retry_seconds: None }
 }
 
 /// The name of the image that the node has.

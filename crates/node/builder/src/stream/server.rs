@@ -44,7 +44,7 @@ pub fn serve_build(
     builder: Builder,
     stream: BoxedStream,
     guest: Option<BuildGuest>,
-) -> BoxFuture<'static, Option<BuildSummary>> {
+) -> BoxFuture<'static, BuildResult<BuildSummary>> {
     Box::pin(async move {
         let (mut sink, mut frames) = framed(stream).split();
         let ((outgoing, mut to_send), (received, incoming)) =
@@ -66,7 +66,7 @@ pub fn serve_build(
         tokio::select! {
             biased;
             (built, ()) = futures::future::join(client.run(), writing) => built,
-            () = reading => None,
+            () = reading => Err(BuildError::new("the client has disconnected")),
         }
     })
 }
@@ -83,11 +83,11 @@ fn unexpected() -> BuildError {
 }
 
 impl StreamClient {
-    async fn run(self) -> Option<BuildSummary> {
+    async fn run(self) -> BuildResult<BuildSummary> {
         let Ok(Ok(FromClient::Order(order, directories))) =
             tokio::time::timeout(ORDER_TIMEOUT, self.next()).await
         else {
-            return None;
+            return Err(unexpected());
         };
 
         let (reporter, mut events) = Reporter::channel();
@@ -100,7 +100,7 @@ impl StreamClient {
 
         let (result, ()) = tokio::join!(building, forwarding);
         self.send(FromBuilder::Result(result.clone().map_err(|error| error.to_string()))).await;
-        result.ok()
+        result
     }
 
     fn scope(&self) -> &str {

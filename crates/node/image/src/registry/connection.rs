@@ -1,12 +1,12 @@
 //! Connects to a registry: finds out whether it speaks TLS, where that is left open.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use pontoon_dial::tls::Trust;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use pontoon_egress::{Reach, client_builder};
 use reqwest::header::WWW_AUTHENTICATE;
-use reqwest::{Response, StatusCode, Url};
+use reqwest::redirect::Policy;
+use reqwest::{ClientBuilder, Response, StatusCode, Url};
 
 use super::RegistryConfig;
 use super::failure::{RegistryFailure, Result};
@@ -84,28 +84,16 @@ impl Connection {
     }
 }
 
-/// Looks up the names of registries.
-struct RegistryNames;
-
-impl Resolve for RegistryNames {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let addresses = pontoon_dial::resolver::addresses(name.as_str()).await?;
-            // reqwest replaces port 0 by that of the URL.
-            let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, 0));
-            Ok(Box::new(addresses) as Addrs)
-        })
-    }
-}
-
 /// An HTTP client that trusts the system's authorities, and looks up names as the one of registries.
+/// It follows redirects to any address, so it is for use behind the packet filter of containers.
 ///
 /// # Errors
 /// If the authorities cannot be read.
 pub async fn web_client() -> std::io::Result<reqwest::Client> {
-    let client =
-        http_client(&RegistryConfig::default(), Transport::Verified, Some(READ_TIMEOUT)).await;
-    client.map_err(|failure| std::io::Error::other(format!("{failure:?}")))
+    let builder = configure(&RegistryConfig::default(), Transport::Verified).await;
+    let builder = builder.map_err(|failure| std::io::Error::other(format!("{failure:?}")))?;
+    let builder = builder.read_timeout(READ_TIMEOUT).redirect(Policy::default());
+    builder.build().map_err(std::io::Error::other)
 }
 
 /// An HTTP client for a transport. A registry that is not verified may redirect downloads to any
@@ -115,6 +103,14 @@ pub(super) async fn http_client(
     transport: Transport,
     read_timeout: Option<Duration>,
 ) -> Result<reqwest::Client> {
+    let mut builder = configure(config, transport).await?;
+    if let Some(timeout) = read_timeout {
+        builder = builder.read_timeout(timeout);
+    }
+    builder.build().map_err(|error| RegistryFailure::from_request_error(&error))
+}
+
+async fn configure(config: &RegistryConfig, transport: Transport) -> Result<ClientBuilder> {
     let invalid = |why: &dyn std::fmt::Display| RegistryFailure::Permanent(format!("TLS: {why}"));
     let trust = match transport {
         Transport::Verified => {
@@ -124,15 +120,7 @@ pub(super) async fn http_client(
         }
         Transport::Unverified | Transport::Plain => Trust::Any,
     };
-    let mut builder = reqwest::Client::builder()
-        .tls_backend_preconfigured(
-            pontoon_dial::tls::client_config(trust).map_err(|why| invalid(&why))?,
-        )
-        .connect_timeout(CONNECT_TIMEOUT)
-        .dns_resolver(RegistryNames)
-        .user_agent(concat!("pontoon/", env!("CARGO_PKG_VERSION")));
-    if let Some(timeout) = read_timeout {
-        builder = builder.read_timeout(timeout);
-    }
-    builder.build().map_err(|error| RegistryFailure::from_request_error(&error))
+    let tls = pontoon_dial::tls::client_config(trust).map_err(|why| invalid(&why))?;
+    let builder = client_builder(Reach::AnyServer).tls_backend_preconfigured(tls);
+    Ok(builder.connect_timeout(CONNECT_TIMEOUT))
 }

@@ -31,8 +31,8 @@ pub(super) enum RegistryFailure {
     NotFound,
     /// Access denied.
     Denied(String),
-    /// The registry could not be reached.
-    Unreachable(String),
+    /// The registry could not be reached. A refused connection may pass, and a bad certificate not.
+    Unreachable { reason: String, may_pass: bool },
     /// A temporary failure or rate limit, with the registry's `Retry-After` if there is one.
     Temporary { reason: String, retry_after: Option<Duration> },
     /// A permanent failure.
@@ -68,7 +68,7 @@ impl RegistryFailure {
     /// too.
     pub(super) fn backoff_if_reached_before(&self, attempts: u32) -> Option<Duration> {
         match self {
-            Self::Unreachable(_) => exponential_backoff(attempts),
+            Self::Unreachable { .. } => exponential_backoff(attempts),
             _ => self.backoff(attempts),
         }
     }
@@ -85,7 +85,10 @@ impl RegistryFailure {
             Self::Temporary { reason, retry_after } => {
                 Self::Temporary { reason: format!("{context}: {reason}"), retry_after }
             }
-            Self::Unreachable(reason) | Self::Permanent(reason) => {
+            Self::Unreachable { reason, may_pass: true } => {
+                Self::Temporary { reason: format!("{context}: {reason}"), retry_after: None }
+            }
+            Self::Unreachable { reason, .. } | Self::Permanent(reason) => {
                 Self::Permanent(format!("{context}: {reason}"))
             }
             Self::NotFound | Self::Denied(_) => self,
@@ -105,13 +108,23 @@ impl RegistryFailure {
             }
             source = cause.source();
         }
+
+        let may_pass = pontoon_egress::error_may_pass(error);
         if error.is_connect() || error.is_timeout() {
-            return Self::Unreachable(reason);
-        }
-        if error.is_builder() {
-            Self::Permanent(reason)
-        } else {
+            Self::Unreachable { reason, may_pass }
+        } else if may_pass {
             Self::Temporary { reason, retry_after: None }
+        } else {
+            Self::Permanent(reason)
+        }
+    }
+
+    /// If the failure may pass by itself: the least wait before another pull.
+    fn retry_in(&self) -> Option<Duration> {
+        match self {
+            Self::Temporary { retry_after, .. } => Some(retry_after.unwrap_or_default()),
+            Self::Unreachable { may_pass: true, .. } => Some(Duration::ZERO),
+            _ => None,
         }
     }
 
@@ -124,7 +137,7 @@ impl RegistryFailure {
         let registry = source.host;
         let reason = match self {
             Self::NotFound => format!("{registry} does not know the repository"),
-            Self::Unreachable(reason) if advice(&reason, registry).is_none() => {
+            Self::Unreachable { reason, .. } if advice(&reason, registry).is_none() => {
                 format!("{registry} cannot be reached: {reason}")
             }
             other => match other.explain(reference, source) {
@@ -143,6 +156,8 @@ impl RegistryFailure {
     ) -> ImageError {
         let reference = reference.clone();
         let registry = source.host.to_owned();
+        let retry_seconds =
+            self.retry_in().map(|wait| u16::try_from(wait.as_secs()).unwrap_or(u16::MAX));
         let reason = match self {
             Self::NotFound => return ImageError::NotInRegistry { reference, registry },
             Self::Denied(reason) => {
@@ -156,7 +171,7 @@ impl RegistryFailure {
                 };
                 return ImageError::Denied { reference, reason: format!("{reason} ({attempt})") };
             }
-            Self::Unreachable(reason) => match advice(&reason, &registry) {
+            Self::Unreachable { reason, .. } => match advice(&reason, &registry) {
                 Some(advice) => format!("{reason}; {advice}"),
                 None => format!(
                     "{registry} cannot be reached: {reason}; to do without it, load the image with `pontoon image load`"
@@ -167,7 +182,7 @@ impl RegistryFailure {
             }
             Self::Temporary { reason, retry_after: None } | Self::Permanent(reason) => reason,
         };
-        ImageError::Registry { reference, reason }
+        ImageError::Registry { reference, reason, retry_seconds }
     }
 }
 
@@ -189,6 +204,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_broken_download_still_says_whether_it_may_pass() {
+        for may_pass in [false, true] {
+            let failure = RegistryFailure::Unreachable { reason: String::new(), may_pass };
+            assert_eq!(failure.in_context("half of a layer").retry_in().is_some(), may_pass);
+        }
+    }
+
+    #[test]
     fn retry_after_is_respected_up_to_a_limit() {
         let second = Duration::from_secs(1);
         let temporary =
@@ -198,7 +221,7 @@ mod tests {
         assert_eq!(temporary(None).backoff(MAX_ATTEMPTS), None);
         assert_eq!(temporary(Some(7 * second)).backoff(1), Some(7 * second));
         assert_eq!(temporary(Some(MAX_BACKOFF + second)).backoff(1), None);
-        let unreachable = RegistryFailure::Unreachable(String::new());
+        let unreachable = RegistryFailure::Unreachable { reason: String::new(), may_pass: true };
         assert_eq!(
             unreachable.backoff(1),
             None,

@@ -37,7 +37,7 @@ pub async fn check_login(
         RegistryFailure::NotFound => {
             LoginError::Failed { registry, reason: "it has no registry's API".to_owned() }
         }
-        RegistryFailure::Unreachable(reason) => {
+        RegistryFailure::Unreachable { reason, .. } => {
             let advice = advice(&reason, &registry).map(|advice| format!("; {advice}"));
             LoginError::Failed { registry, reason: reason + &advice.unwrap_or_default() }
         }

@@ -1,10 +1,11 @@
 //! Reads the responses of registries: bodies up to a limit, and errors.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
-use reqwest::header::{HeaderMap, RETRY_AFTER};
-use reqwest::{RequestBuilder, Response, StatusCode};
+use pontoon_egress::{REDIRECTS_MAX, Reach, follow_redirect, retry_after, status_may_pass};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use reqwest::{Method, Request, RequestBuilder, Response, StatusCode};
 use serde::Deserialize;
 
 use super::failure::{RegistryFailure, Result};
@@ -14,8 +15,40 @@ const MAX_ERROR_BODY: u64 = 64 << 10;
 /// The most characters of a non-JSON error body that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
+/// Sends a request, whose URL a registry may have chosen, as that of its token server.
 pub(super) async fn send(request: RequestBuilder) -> Result<Response> {
-    request.send().await.map_err(|error| RegistryFailure::from_request_error(&error))
+    let (client, request) = request.build_split();
+    let mut request = request.map_err(|error| RegistryFailure::from_request_error(&error))?;
+    for _ in 0..=REDIRECTS_MAX {
+        let checked = Reach::AnyServer.check_url(request.url().as_str());
+        checked.map_err(|forbidden| RegistryFailure::Permanent(forbidden.to_string()))?;
+
+        // The upload of a layer is a stream, which cannot be sent again.
+        let copy = request.try_clone();
+        let response = client.execute(request).await;
+        let response = response.map_err(|error| RegistryFailure::from_request_error(&error))?;
+        match copy.and_then(|copy| redirected(copy, &response)) {
+            Some(next) => request = next,
+            None => return Ok(response),
+        }
+    }
+    Err(RegistryFailure::Permanent("it redirects too often".to_owned()))
+}
+
+/// The next request, if the response is a redirect.
+fn redirected(mut request: Request, response: &Response) -> Option<Request> {
+    let status = response.status();
+    let url = follow_redirect(response.url(), status, response.headers(), request.headers_mut())?;
+    *request.url_mut() = url;
+
+    let method = request.method().as_str();
+    if matches!((status.as_u16(), method), (301..=303, "POST") | (303, "PUT")) {
+        *request.method_mut() = Method::GET;
+        *request.body_mut() = None;
+        request.headers_mut().remove(CONTENT_LENGTH);
+        request.headers_mut().remove(CONTENT_TYPE);
+    }
+    Some(request)
 }
 
 /// Reads a response's body up to a limit.
@@ -40,7 +73,7 @@ pub(super) async fn check_status(response: Response) -> Result<Response> {
     if status.is_success() {
         return Ok(response);
     }
-    let retry_after = parse_retry_after(response.headers());
+    let retry_after = retry_after(response.headers(), SystemTime::now());
     let (code, reason) =
         error_message(status, &body(response, MAX_ERROR_BODY).await.unwrap_or_default());
     Err(match (status, code.as_str()) {
@@ -50,9 +83,7 @@ pub(super) async fn check_status(response: Response) -> Result<Response> {
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) | (_, "UNAUTHORIZED" | "DENIED") => {
             RegistryFailure::Denied(reason)
         }
-        (StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT, _)
-        | (_, "TOOMANYREQUESTS") => RegistryFailure::Temporary { reason, retry_after },
-        (status, _) if status.is_server_error() => {
+        (status, code) if status_may_pass(status) || code == "TOOMANYREQUESTS" => {
             RegistryFailure::Temporary { reason, retry_after }
         }
         _ => RegistryFailure::Permanent(reason),
@@ -81,14 +112,4 @@ fn error_message(status: StatusCode, body: &[u8]) -> (String, String) {
     };
     let reason = format!("it answered {status}: {} {}", error.code, error.message);
     (error.code, reason.trim_end().to_owned())
-}
-
-/// Parses `Retry-After`: seconds or a date.
-fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    if let Ok(seconds) = text.parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let date = httpdate::parse_http_date(text).ok()?;
-    Some(date.duration_since(SystemTime::now()).unwrap_or_default())
 }

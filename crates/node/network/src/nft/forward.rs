@@ -8,8 +8,9 @@ use super::rule::{KEY, PacketEnd, RuleVerdict, RuleWriter, SetRef};
 use crate::bridges::GROUP;
 use crate::{HostForwarding, Result};
 use ipnet::{IpNet, Ipv4Net};
+use pontoon_ip_family::metadata::METADATA;
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::sync::{Arc, Mutex};
 
 pub(super) const HOOK: Hook = Hook {
@@ -23,28 +24,6 @@ const LEAVING: Hook =
     Hook { chain: "postrouting", number: libc::NF_INET_POST_ROUTING, priority: 300, ..HOOK };
 /// The lowest VNI of additional networks.
 const FIRST_SEGMENT: u32 = 4096;
-/// The metadata services of clouds, which often have a server's credentials. The crate `probe`
-/// refuses the same addresses, in its `connect.rs`.
-const METADATA: [IpAddr; 9] = [
-    // Many clouds.
-    IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
-    // Azure.
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    // Alibaba Cloud.
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    // Oracle Cloud.
-    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-    // AWS.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    // Google Cloud.
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
-    // Oracle Cloud.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)),
-    // Linode.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1)),
-    // Scaleway.
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)),
-];
 /// The prefix of pods on a node where only bridges have IPv6. No packet has it (RFC 6666).
 const NO_PODS: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0);
 /// Some clouds, such as Azure, have their DNS server at the same address.

@@ -1,24 +1,33 @@
 //! Why a request to an S3 server has failed, and what the user can do about it; pure.
 
+use std::time::Duration;
+
 use crate::error::{Reason, shortened};
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Failure {
     #[error("{0}")]
     Connection(String),
+    #[error("the address is that of a cloud's metadata service")]
+    Forbidden,
     #[error("no data has moved for {0} s")]
     Stalled(u64),
     #[error("the server answers {status} {code}{}", detail(.message))]
-    Refused { status: u16, code: String, message: String, region: Option<String> },
+    Refused { status: u16, code: String, message: String, region: Option<String>, wait: Duration },
 }
 
 impl Failure {
     /// Keeps only a part of the body: the rest may repeat the request with its session token.
-    pub(super) fn refused(status: u16, region: Option<&str>, body: &str) -> Self {
+    pub(super) fn refused(status: u16, region: Option<&str>, wait: Duration, body: &str) -> Self {
         let text = |name: &str| shortened(element(body, name).unwrap_or("").trim_end_matches('.'));
         let region = region.or(element(body, "Region")).filter(|region| is_region(region));
         let region = region.map(str::to_owned);
-        Self::Refused { status, code: text("Code"), message: text("Message"), region }
+        Self::Refused { status, code: text("Code"), message: text("Message"), region, wait }
+    }
+
+    /// How long the server has asked to wait.
+    pub(super) fn wait(&self) -> Duration {
+        if let Self::Refused { wait, .. } = self { *wait } else { Duration::ZERO }
     }
 
     /// Whether the bucket exists, and has answered with one of these statuses.
@@ -40,6 +49,7 @@ impl Failure {
             Self::Connection(_) => {
                 return (Reason::Unreachable, "check the address, the network and the server");
             }
+            Self::Forbidden => return (Reason::Invalid, "name an S3 server"),
             Self::Stalled(_) => return (Reason::Stalled, "check the network and the server"),
             Self::Refused { status, code, message, .. } => (*status, code.as_str(), message),
         };

@@ -84,7 +84,8 @@ impl S3 {
             Err(failure) if failure.is_status(expected) => Ok(None),
             Err(failure) => {
                 let ((reason, advice), target) = (failure.diagnose(), &self.repository.target);
-                Err(Error::new(reason, format!("{action} {target}: {failure}; {advice}")))
+                let message = format!("{action} {target}: {failure}; {advice}");
+                Err(Error { reason, message, wait: failure.wait() })
             }
         }
     }

@@ -5,10 +5,9 @@
 
 use std::convert::Infallible;
 use std::error::Error as _;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,7 +18,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use pontoon_dial::tls::{Trust, client_config};
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use pontoon_egress::{Reach, client_builder, is_forbidden, retry_after};
 use reqwest::{Body, Response};
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -53,12 +52,9 @@ impl Transport {
         let trust = if https { Trust::system_and(&files) } else { Trust::from_pem(b"") };
         let trust = trust.map_err(|why| invalid(why.to_string()))?;
 
-        let client = reqwest::Client::builder()
+        let client = client_builder(Reach::AnyServer)
             .tls_backend_preconfigured(client_config(trust).map_err(Error::crashed)?)
             .connect_timeout(CONNECT_TIME_MAX.min(stall / 2))
-            .redirect(reqwest::redirect::Policy::none())
-            .dns_resolver(Names)
-            .user_agent(concat!("pontoon/", env!("CARGO_PKG_VERSION")))
             .build();
         Ok(Self {
             client: client.map_err(Error::crashed)?,
@@ -86,7 +82,9 @@ impl Transport {
         if !status.is_success() {
             let region = response.headers().get("x-amz-bucket-region");
             let region = region.and_then(|region| region.to_str().ok());
-            return Err(Failure::refused(status.as_u16(), region, &String::from_utf8_lossy(&body)));
+            let wait = retry_after(response.headers(), SystemTime::now()).unwrap_or_default();
+            let body = String::from_utf8_lossy(&body);
+            return Err(Failure::refused(status.as_u16(), region, wait, &body));
         }
         if is_listing {
             check_listing(&String::from_utf8_lossy(&body))?;
@@ -101,13 +99,16 @@ impl Transport {
     /// Sends a request, and waits for the head of the response.
     async fn send(&self, request: HttpRequest) -> std::result::Result<Response, Failure> {
         let (mut head, body) = request.into_parts();
+        let url = head.uri.to_string();
+        Reach::AnyServer.check_url(&url).map_err(|_| Failure::Forbidden)?;
+
         let content = body.collect().await.map_err(|why| Failure::Connection(why.to_string()))?;
         let content = content.to_bytes();
         let buffered = content.len().min(BUFFERED_BYTES) / SLOWEST_BYTES_PER_SECOND;
         let allowed = self.stall_time + Duration::from_secs(buffered as u64);
 
         let moved = Arc::new(Mutex::new(Instant::now()));
-        let mut request = self.client.request(head.method, head.uri.to_string());
+        let mut request = self.client.request(head.method, url);
         if !content.is_empty() {
             head.headers.insert(CONTENT_LENGTH, content.len().into());
             request = request.body(self.paced(content, Arc::clone(&moved)));
@@ -144,6 +145,10 @@ impl Transport {
 
 /// The innermost cause, which is the one that says something.
 fn broken(error: reqwest::Error) -> Failure {
+    if is_forbidden(&error) {
+        return Failure::Forbidden;
+    }
+
     let error = error.without_url();
     let innermost = std::iter::successors(error.source(), |&cause| cause.source()).last();
     let text = innermost.map_or_else(|| error.to_string(), ToString::to_string);
@@ -173,18 +178,5 @@ impl HttpService for Transport {
 impl HttpConnector for Transport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
-    }
-}
-
-/// Looks up names without the C library, whose resolver does not work in a static binary.
-struct Names;
-
-impl Resolve for Names {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let addresses = pontoon_dial::resolver::addresses(name.as_str()).await?;
-            // reqwest replaces port 0 by that of the URL.
-            Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
-        })
     }
 }

@@ -22,6 +22,11 @@ const SEAMS: [Seam; 6] = [
         homes: &["common/http", "node/proxy"],
         advice: "use the client of pontoon-http",
     },
+    Seam {
+        marks: &["reqwest::Client::builder(", "reqwest::Client::new(", ".get(RETRY_AFTER)"],
+        homes: &["common/egress"],
+        advice: "use pontoon-egress",
+    },
     Seam { marks: &["openat2("], homes: &["common/tree"], advice: "use pontoon-tree" },
     Seam {
         marks: &[r#""Succeeded" |"#, r#"| "Succeeded""#, r#"== "Succeeded""#],
