@@ -22,6 +22,7 @@ mod docker_run;
 mod doctor;
 mod dual_stack;
 mod durability;
+mod egress;
 mod encryption;
 mod etcd;
 mod examples;

@@ -2,7 +2,7 @@
 
 mod cert_manager;
 mod gate;
-mod servers;
+pub(super) mod servers;
 
 use std::net::IpAddr;
 

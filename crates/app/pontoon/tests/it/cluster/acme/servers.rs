@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::harness::require;
 use crate::world::{World, run, wait_until};
 
-pub(super) const PEBBLE_PORT: u16 = 14000;
+pub(in crate::cluster) const PEBBLE_PORT: u16 = 14000;
 const MANAGEMENT_PORT: u16 = 15000;
 pub(super) const DNS_PORT: u16 = 8053;
 const DNS_MANAGEMENT_PORT: u16 = 8055;
@@ -19,7 +19,7 @@ const DNS_MANAGEMENT_PORT: u16 = 8055;
 pub(super) const SECRET: &str = "c2VjcmV0LW9mLXRoZS10ZXN0LXdpdGgtMzMtYnl0ZXMu";
 
 /// Servers with their files. They are killed when this is dropped.
-pub(super) struct Servers {
+pub(in crate::cluster) struct Servers {
     pub address: Ipv4Addr,
     dir: tempfile::TempDir,
     processes: Vec<Child>,
@@ -27,7 +27,7 @@ pub(super) struct Servers {
 
 impl Servers {
     /// No servers yet, but their certificate `server.pem` with the key `server.key`.
-    pub(super) fn beside(world: &World, machine: &str) -> Self {
+    pub(in crate::cluster) fn beside(world: &World, machine: &str) -> Self {
         let [a, b, c, _] = world.address(machine).octets();
         let address = Ipv4Addr::new(a, b, c, 1);
         let servers = Self { address, dir: tempfile::tempdir().unwrap(), processes: Vec::new() };
@@ -37,12 +37,12 @@ impl Servers {
         servers
     }
 
-    pub(super) fn path(&self, file: &str) -> String {
+    pub(in crate::cluster) fn path(&self, file: &str) -> String {
         self.dir.path().join(file).to_str().unwrap().to_owned()
     }
 
     /// Writes a file, and returns its path.
-    pub(super) fn write(&self, file: &str, content: &str) -> String {
+    pub(in crate::cluster) fn write(&self, file: &str, content: &str) -> String {
         fs::write(self.path(file), content).unwrap();
         self.path(file)
     }
@@ -67,7 +67,7 @@ impl Servers {
     }
 
     /// Starts pebble with these further settings, and saves its root as `root.pem`.
-    pub(super) fn start_pebble(&mut self, mut settings: Value) {
+    pub(in crate::cluster) fn start_pebble(&mut self, mut settings: Value) {
         settings["listenAddress"] = json!(self.at(PEBBLE_PORT));
         settings["managementListenAddress"] = json!(self.at(MANAGEMENT_PORT));
         settings["certificate"] = json!(self.path("server.pem"));
@@ -89,14 +89,14 @@ impl Servers {
     }
 
     /// Starts a DNS server in which names have no address until [`Servers::set_address`].
-    pub(super) fn start_test_dns(&mut self) {
+    pub(in crate::cluster) fn start_test_dns(&mut self) {
         let mut command = Command::new(require("pebble-challtestsrv"));
         command.args(["-dns01", &self.at(DNS_PORT), "-management", &self.at(DNS_MANAGEMENT_PORT)]);
         command.args(["-defaultIPv4=", "-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="]);
         self.spawn(command, &[DNS_PORT, DNS_MANAGEMENT_PORT]);
     }
 
-    pub(super) fn set_address(&self, host: &str, address: Ipv4Addr) {
+    pub(in crate::cluster) fn set_address(&self, host: &str, address: Ipv4Addr) {
         let body = json!({"host": host, "addresses": [address.to_string()]}).to_string();
         curl(&["--data", &body, &format!("http://{}/add-a", self.at(DNS_MANAGEMENT_PORT))])
             .unwrap();
@@ -147,7 +147,7 @@ impl Drop for Servers {
 }
 
 /// The output of a request that succeeds, or else curl's message.
-pub(super) fn curl(args: &[&str]) -> Result<String, String> {
+pub(in crate::cluster) fn curl(args: &[&str]) -> Result<String, String> {
     let mut command = Command::new(require("curl"));
     command.args(["--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", "10"]);
     command.args(args);
