@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use http::{Method, Response};
-use pontoon_backup::offsite::{StatusSummary, summarize};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::caller::Turn;
 use crate::daemon::Daemon;
-use crate::member::{Manager, Member};
+use crate::member::Manager;
 use crate::volumes::stream_progress;
 
 /// The volumes to back up. An empty list selects everything.
@@ -80,13 +78,4 @@ pub(crate) fn back_up(
         drop(tenant);
         result
     }))
-}
-
-/// Adds the state of the backups to a manager's status, and returns their problem, or that of a
-/// replicated volume.
-pub(crate) fn add_summary(member: &Member, status: &mut Value) -> Option<String> {
-    let cache = member.manager().ok()?.view.read();
-    let StatusSummary { backups, problem } = summarize(&cache);
-    status["backups"] = backups;
-    pontoon_diagnosis::claim::replication_problem(&cache).or(problem)
 }

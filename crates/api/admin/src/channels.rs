@@ -76,6 +76,8 @@ async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
             "namespace": namespace, "name": name, "invalid": Result::as_ref(&channel).err(),
             "type": valid.map(|it: &Channel| it.kind), "target": valid.map(Channel::target),
             "logs": valid.is_some_and(|it| it.sends_logs),
+            "deployments": valid.is_some_and(|channel| channel.sends_deployments),
+            "refused": valid.zip(outbox).and_then(|(channel, outbox)| channel.describe_refusals(&outbox.refused)),
             "lastSent": outbox.and_then(|it| it.last_sent), "failure": outbox.and_then(|it| it.failure.as_ref()),
         });
         value.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));

@@ -9,6 +9,7 @@ use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterRanges, DaemonConfig};
+use pontoon_diagnosis::node::Conditions;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_volumes::ReportStep;
 use serde::Deserialize;
@@ -68,8 +69,7 @@ pub struct NodeStatus {
     pub membership: Option<Membership>,
     /// `None` unless the member runs.
     pub member: Option<Member>,
-    pub problems: Vec<String>,
-    pub warnings: Vec<String>,
+    pub conditions: Conditions,
 }
 
 /// The options of `pontoon join`.

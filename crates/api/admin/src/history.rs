@@ -1,18 +1,24 @@
 //! The history of problems and changes, on managers. A user gets what they could see on the page.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
+use pontoon_index::problem::{Change, Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
-use pontoon_model::resource::SECRETS;
-use pontoon_notify::incident::Incident;
-use pontoon_notify::problem::{Change, Subject};
+use pontoon_model::resource::{SECRETS, STACKS};
+use pontoon_model::settings::HISTORY_RETENTION;
+use pontoon_notify::incident::{Incident, Incidents};
 use pontoon_notify::records::Records;
 use pontoon_store::Read;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::caller::Caller;
+use crate::member::Manager;
+use crate::status::NOT_INDEXED;
 
 /// Which records a request asks for.
 struct Selection<'q> {
@@ -38,6 +44,17 @@ impl<'q> Selection<'q> {
             && self.may_see(subject, needs, at)
     }
 
+    /// Removes what the user may not see, and what only the leader needs.
+    fn redact(&self, problem: &mut Problem) {
+        problem.changes.retain(|change| self.may_see(&change.subject, &change.needs, change.at));
+        problem.changes.iter_mut().for_each(|change| change.needs.clear());
+        problem
+            .deployment
+            .take_if(|_| !self.caller.may("list", STACKS, &problem.subject.namespace));
+        problem.needs.clear();
+        problem.is_sampled = false;
+    }
+
     fn may_see(&self, subject: &Subject, needs: &[String], at: Timestamp) -> bool {
         let named = |plural: &String| resource::ALL.iter().copied().find(|it| it.plural == plural);
         let mut resources = needs.iter().map(named).chain([subject.resource()]);
@@ -48,35 +65,88 @@ impl<'q> Selection<'q> {
 
 /// The open problems, and those that have ended since a time. The newest is the first.
 pub(crate) async fn problems(caller: Caller<'_>, query: &UrlQuery) -> Result<Value, RpcError> {
-    let (selection, records) = (Selection::of(caller, query)?, Records::new(&caller.manager.store));
-    let (all, silences) = (
-        records.incidents(caller.manager.best_read()).await?,
-        records.silences(Read::Local).await?,
-    );
+    let manager = caller.manager;
+    let selection = Selection::of(caller, query)?;
+    let records = Records::new(&manager.store);
+    let stored = records.incidents(manager.best_read()).await?;
+    let silences = records.silences(Read::Local).await?;
+    let present = manager.index.problems().await;
 
-    let selected = all.values().rev().filter(|it| {
-        (it.is_open() || selection.since.is_some_and(|since| it.ended >= Some(since)))
-            && selection.has(&it.problem.subject, &it.problem.needs, it.opened)
+    let outdated = manager.quorum.problem().map(|why| format!("this list may be outdated: {why}"));
+    let is_recorded = outdated.is_none() && is_history_written(manager);
+    let warning = outdated.or((present.is_none() && !is_recorded).then(|| NOT_INDEXED.to_owned()));
+
+    let now = Timestamp::now();
+    let mut all = merge(&stored, present.as_deref(), is_recorded, now);
+    all.retain(|Listed { incident, .. }| {
+        (incident.is_open() || selection.since.is_some_and(|since| incident.ended >= Some(since)))
+            && selection.has(&incident.problem.subject, &incident.problem.needs, incident.opened)
     });
-    let has_cluster_channels = caller.may("update", SECRETS, NAMESPACE_SYSTEM);
-    let describe = |incident: &std::sync::Arc<Incident>| {
-        let (mut shown, now) = (Incident::clone(incident), Timestamp::now());
-        shown.problem.changes.retain(|it| selection.may_see(&it.subject, &it.needs, it.at));
-        shown.problem.changes.iter_mut().for_each(|change| change.needs.clear());
-        (shown.problem.needs, shown.problem.is_sampled) = (Vec::new(), false);
 
-        let applying = silences.iter().filter(|it| it.is_of_cluster || !has_cluster_channels);
-        let covering =
-            applying.filter(|it| shown.is_open() && it.covers(&shown.problem.subject, now));
-        let mut value = json!(shown);
-        covering
-            .map(|it| it.until)
-            .max()
-            .into_iter()
-            .for_each(|end| value["silencedUntil"] = json!(end));
-        value
-    };
-    Ok(json!({ "problems": Vec::from_iter(selected.map(describe)) }))
+    let has_cluster_channels = caller.may("update", SECRETS, NAMESPACE_SYSTEM);
+    for Listed { incident, silenced_until, .. } in &mut all {
+        let applying =
+            silences.iter().filter(|silence| silence.is_of_cluster || !has_cluster_channels);
+        let covering = applying
+            .filter(|silence| incident.is_open() && silence.covers(&incident.problem.subject, now));
+        *silenced_until = covering.map(|silence| silence.until).max();
+        selection.redact(&mut incident.problem);
+    }
+    Ok(json!({ "problems": all, "warning": warning }))
+}
+
+/// Whether a new problem soon gets its incident, given a quorum.
+fn is_history_written(manager: &Manager) -> bool {
+    let store = manager.store.status();
+    let has_history = manager.view.read().setting(HISTORY_RETENTION) > 0;
+    has_history && store.failed.is_none() && !store.writes_refused
+}
+
+/// An entry of the list of problems.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Listed {
+    #[serde(flatten)]
+    incident: Incident,
+    /// Whether the problem is gone, and its all-clear waits for it to stay away.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_recovering: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silenced_until: Option<Timestamp>,
+}
+
+/// The stored incidents in the light of the `present` problems. Unless the leader records those,
+/// each that lacks an incident is listed with the id 0.
+pub(crate) fn merge(
+    stored: &Incidents,
+    present: Option<&[Problem]>,
+    is_recorded: bool,
+    now: Timestamp,
+) -> Vec<Listed> {
+    let all = present.into_iter().flatten();
+    let mut new =
+        BTreeMap::from_iter(all.map(|problem| ((&problem.subject, problem.topic), problem)));
+
+    let mut listed = Vec::new();
+    for incident in stored.values() {
+        let Problem { subject, topic, is_sampled, .. } = &incident.problem;
+        let is_absent = incident.is_open() && new.remove(&(subject, *topic)).is_none();
+        // The leader may know more of these than another manager.
+        let is_known = present.is_some() && !is_sampled && !subject.is_cluster();
+        listed.push(Listed {
+            incident: Incident::clone(incident),
+            is_recovering: is_absent && is_known,
+            silenced_until: None,
+        });
+    }
+
+    for problem in new.into_values().filter(|_| !is_recorded) {
+        let problem = Problem { since: problem.since.or(Some(now)), ..problem.clone() };
+        let incident = Incident { problem, opened: now, ..Incident::default() };
+        listed.push(Listed { incident, is_recovering: false, silenced_until: None });
+    }
+    listed.reverse();
+    listed
 }
 
 /// The changes since a time. The newest is the first.
@@ -87,4 +157,26 @@ pub(crate) async fn changes(caller: Caller<'_>, query: &UrlQuery) -> Result<Valu
 
     let selected = all.into_iter().rev().filter(|it| selection.has(&it.subject, &it.needs, it.at));
     Ok(json!({ "changes": Vec::from_iter(selected.map(|it| Change { needs: Vec::new(), ..it })) }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_corrects_the_stored_incidents() {
+        let problem = |node| Problem { subject: Subject::node(node), ..Problem::default() };
+        let incident =
+            |id, node| (id, Incident { id, problem: problem(node), ..Incident::default() }.into());
+        let stored = Incidents::from([incident(1, "mended"), incident(2, "broken")]);
+        let list = |present: Option<&[Problem]>, is_recorded| {
+            let all = merge(&stored, present, is_recorded, Timestamp::UNIX_EPOCH);
+            Vec::from_iter(all.iter().map(|listed| (listed.incident.id, listed.is_recovering)))
+        };
+
+        let present = [problem("broken"), problem("new")];
+        assert_eq!(list(Some(&present), true), [(2, false), (1, true)]);
+        assert_eq!(list(Some(&present), false), [(0, false), (2, false), (1, true)]);
+        assert_eq!(list(None, true), [(2, false), (1, false)]);
+    }
 }

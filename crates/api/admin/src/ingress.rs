@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::ingress::{self, HostSummary};
 use pontoon_controllers::label_routes::with_unread_traefik_labels;
-use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::cause::HostCause;
-use pontoon_diagnosis::host::{Expiry, expiry, idle_backends};
+use pontoon_diagnosis::host::idle_backends;
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
@@ -48,23 +46,11 @@ fn hosts_with_problems(cache: &Cache) -> Vec<HostSummary> {
     hosts
 }
 
-/// Adds the number of certificates to the status, with the one that expires first. Returns a
-/// warning if a certificate is overdue for renewal.
-pub(crate) fn add_certificates(manager: &Manager, status: &mut Value) -> Option<String> {
+/// Adds the number of certificates to the status, with the one that expires first.
+pub(crate) fn add_certificates(manager: &Manager, status: &mut Value) {
     let all = ingress::certificates(&manager.view.read());
-    let first = all.iter().min_by_key(|certificate| certificate.not_after)?;
+    let Some(first) = all.iter().min_by_key(|certificate| certificate.not_after) else { return };
     let self_signed = all.iter().filter(|certificate| certificate.self_signed).count();
     status["certificates"] =
         json!({"count": all.len(), "selfSigned": self_signed, "firstToExpire": first});
-
-    let clock = Clock::new(Timestamp::now().as_second());
-    let ending =
-        all.iter().filter_map(|certificate| Some((certificate, expiry(certificate, &clock)?)));
-    let (overdue, expiry) = ending.min_by_key(|(certificate, _)| certificate.not_after)?;
-    let verb = if expiry == Expiry::Expired { "expired" } else { "expires" };
-    Some(format!(
-        "the certificate in the Secret {} {verb} on {}; see `pontoon ingress ls`",
-        overdue.secret,
-        overdue.not_after.strftime("%F")
-    ))
 }

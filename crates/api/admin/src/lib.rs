@@ -21,6 +21,8 @@ mod listeners;
 mod logs;
 mod member;
 mod nodes;
+#[cfg(test)]
+mod reader_tests;
 mod restore;
 mod routes;
 mod shared;
@@ -31,7 +33,7 @@ mod users;
 mod volumes;
 
 pub use daemon::{Daemon, JoinOutcome, JoinParameters, NodeStatus};
-pub use member::{ClockFault, Manager, Member, RunningMember};
+pub use member::{Manager, Member, RunningMember};
 pub use nodes::{remove_node, set_role};
 pub use routes::handle;
 pub use shared::share;

@@ -15,8 +15,10 @@ use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ExtendedCommand, Requester};
 use pontoon_http::Body;
+use pontoon_index::SharedIndex;
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
@@ -49,18 +51,8 @@ pub trait RunningMember: Send + Sync {
     /// newest membership, since the node may have learned of a new CA meanwhile.
     fn refresh_kubeconfig(&self) -> BoxFuture<'_, Membership>;
 
-    /// On a manager, the warnings about nodes that are outside of the cluster by accident.
-    fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>>;
-
-    /// Compares this node's clock with those of other nodes.
-    fn compare_clocks(&self) -> BoxFuture<'_, Option<ClockFault>>;
-}
-
-/// A difference between this node's clock and those of other nodes.
-pub struct ClockFault {
-    pub message: String,
-    /// Whether the difference is so large that no manager may accept this node.
-    pub is_locked_out: bool,
+    /// On a manager, the nodes that are outside of the cluster by accident.
+    fn outsiders(&self) -> BoxFuture<'_, Conditions>;
 }
 
 /// The parts that only a manager has.
@@ -70,6 +62,7 @@ pub struct Manager {
     pub dialer: NodeDialer,
     pub objects: Objects,
     pub view: Arc<View>,
+    pub index: Arc<SharedIndex>,
     pub quorum: Quorum,
     pub kube: KubeApi,
     pub removal: NodeRemoval,
@@ -86,23 +79,17 @@ impl Member {
     }
 
     /// The encryption of Secrets. Fails on a worker.
-    pub(crate) fn encryption(&self) -> Result<Encryption<'_>, RpcError> {
+    pub fn encryption(&self) -> Result<Encryption<'_>, RpcError> {
         let Manager { objects, records, quorum, secrets_keys: keys, .. } = self.manager()?;
         let (client, node_id) = (&self.context.client, self.membership.node_id);
         Ok(Encryption { objects, records, quorum, keys, client, node_id })
     }
 
-    /// Lets the dialects add fields to the output of a command. Returns their warnings.
-    pub(crate) async fn extend_output(
-        &self,
-        command: ExtendedCommand,
-        output: &mut Value,
-    ) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// Lets the dialects add fields to the output of a command.
+    pub(crate) async fn extend_output(&self, command: ExtendedCommand, output: &mut Value) {
         for dialect in self.dialects.iter() {
-            warnings.extend(dialect.extend_output(&self.context, command, output).await);
+            dialect.extend_output(&self.context, command, output).await;
         }
-        warnings
     }
 
     /// Passes a request to its dialect. Fails on a worker, and without a quorum.

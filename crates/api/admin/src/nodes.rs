@@ -51,7 +51,8 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let warning = match quorum_problem {
         Some(problem) => Some(format!("this list may be outdated: {problem}")),
         None => {
-            let warnings = member.running.outsider_warnings().await;
+            let outsiders = member.running.outsiders().await;
+            let warnings = Vec::from_iter(outsiders.iter().map(|(_, message)| message));
             (!warnings.is_empty()).then(|| warnings.join("; "))
         }
     };
@@ -111,19 +112,6 @@ fn readiness(object: Option<&Node>) -> (&'static str, bool) {
 fn pressure(node: &Node) -> Vec<&'static str> {
     let ailments = pontoon_diagnosis::node::ailments(node).map(|(ailment, _)| ailment);
     ailments.filter(|ailment| ailment.is_pressure()).map(Ailment::condition).collect()
-}
-
-/// On a manager, a warning that names the other nodes with pressure or a stalled store.
-pub(crate) fn pressure_warning(member: &Member, own_name: &str) -> Option<String> {
-    let view = member.manager().ok()?.view.read();
-    let warning = |node: &Arc<Node>| {
-        let name = node.metadata.name.as_ref().filter(|name| *name != own_name)?;
-        let mut pressure = pressure(node);
-        pressure.extend(node.has_stalled_store().then_some("a stalled store"));
-        (!pressure.is_empty()).then(|| format!("node {name} has {}", pressure.join(" and ")))
-    };
-    let warnings: Vec<String> = view.list::<Node>(None).filter_map(warning).collect();
-    (!warnings.is_empty()).then(|| warnings.join(", "))
 }
 
 /// How many pods are on a node, and how many of them a drain would evict.

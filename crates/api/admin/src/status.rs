@@ -1,27 +1,29 @@
 //! The status of a node and its cluster, for `pontoon status`.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
-use pontoon_cluster::identity::certificate::split_pem;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
+use pontoon_diagnosis::State;
+use pontoon_diagnosis::cause::{Reach, Topic};
+use pontoon_diagnosis::node::Conditions;
+use pontoon_diagnosis::words::clause;
 use pontoon_dialect::ExtendedCommand;
-use pontoon_manager::view::View;
-use pontoon_model::stack::Stack;
+use pontoon_index::problem::{Problem, Subject};
 use pontoon_proxy::ProxyPaths;
-use pontoon_store::MemberStatus;
 use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, NodeStatus};
-use crate::member::ClockFault;
-use crate::{backups, ingress, nodes};
+use crate::ingress;
+use crate::member::Member;
 
-const STACK_WARNINGS_MAX: usize = 5;
-const FULL_LOG: &str = "the replicated log cannot grow: its disk is full, or too many files are open; \
-                        until that is fixed, writes are refused";
+/// How many of the cluster's problems a line spells out.
+const PROBLEMS_SHOWN: usize = 5;
+pub(crate) const NOT_INDEXED: &str = "this manager has not diagnosed the cluster yet; ask again";
 
 /// The status of this node and, on a manager, of the cluster.
 pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
@@ -34,31 +36,28 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         "shutdownGracePeriodSeconds": config.shutdown_grace_period.as_secs(),
         "auditLog": config.audit.path,
     });
-    let NodeStatus { membership, member, mut problems, mut warnings } = daemon.status().await;
-    let leap = pontoon_clock::warning();
-    status["clock"] = json!(leap);
-    warnings.extend(leap);
+    let NodeStatus { membership, member, conditions } = daemon.status().await;
     if let Some(membership) = &membership {
         add_membership(&mut status, membership, config);
     }
-    let Some(member) = member else {
-        status["problem"] = one_line(&problems);
-        if membership.is_none() {
-            status["warning"] = one_line(&warnings);
+
+    let mut problems = Some(Vec::new());
+    if let Some(member) = member {
+        add_member(&mut status, &member).await?;
+        if let Ok(manager) = member.manager() {
+            problems = manager.index.problems().await;
         }
-        return Ok(status);
-    };
-    let (clock, outsiders) =
-        tokio::join!(member.running.compare_clocks(), member.running.outsider_warnings());
-    if let Some(ClockFault { message, is_locked_out }) = clock {
-        status["clock"] = json!(message);
-        // First, because a wrong clock causes other problems.
-        if is_locked_out { &mut problems } else { &mut warnings }.insert(0, message);
     }
+    add_diagnosis(&mut status, &conditions, problems);
+    Ok(status)
+}
+
+async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError> {
     let readiness = member.running.readiness();
     status["ready"] = json!(readiness.ready);
     status["waitsFor"] = json!(readiness.waits_for);
     status["tunnel"] = json!(member.running.tunnel());
+
     if let Ok(manager) = member.manager() {
         let store = manager.store.status();
         let leader = store.leadership.leader.and_then(|id| {
@@ -67,76 +66,75 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         status["leader"] = json!(leader.unwrap_or_else(|| "none".to_owned()));
         status["revision"] = json!(store.revision);
         status["lastSnapshot"] = manager.snapshots.describe_last();
-        warnings.extend(manager.snapshots.warning());
         status["clusterProtocol"] = json!(manager.store.protocol());
         status["secretsEncrypted"] = json!(member.encryption()?.is_enabled().await);
-        warnings.extend(manager.store.members().iter().filter_map(reverted_log_warning));
-        let quota_notice = quota_notice(store.keys_bytes, store.quota_bytes);
-        if store.is_over_quota() { &mut problems } else { &mut warnings }.extend(quota_notice);
-        problems.extend(store.failed.or_else(|| store.writes_refused.then(|| FULL_LOG.to_owned())));
-        problems.extend(store.snapshot_waits.map(|shortage| shortage.to_string()));
-        problems.extend(manager.quorum.problem_with_advice());
-        problems.extend(member.encryption()?.problem().await);
-        warnings.extend(manager.quorum.warning());
-        warnings.extend(nodes::pressure_warning(&member, &config.node_name));
-        warnings.extend(rotation_warning(&member.membership));
-        warnings.extend(outsiders);
-        warnings.extend(stack_warnings(&manager.view));
-        warnings.extend(ingress::add_certificates(manager, &mut status));
+        status["backups"] = pontoon_backup::offsite::summarize(&manager.view.read());
+        ingress::add_certificates(manager, status);
     }
-    warnings.extend(member.extend_output(ExtendedCommand::Status, &mut status).await);
-    warnings.extend(pontoon_audit::problem());
-    status["warning"] = one_line(&warnings);
-    add_reachability(&mut status, &member.context.gossip.members().borrow());
-    problems.extend(backups::add_summary(&member, &mut status));
-    status["problem"] = one_line(&problems);
-    Ok(status)
+
+    member.extend_output(ExtendedCommand::Status, status).await;
+    add_reachability(status, &member.context.gossip.members().borrow());
+    Ok(())
 }
 
-/// The first stacks whose newest version does not run.
-fn stack_warnings(view: &View) -> Vec<String> {
-    let cache = view.read();
-    let findings =
-        cache.list::<Stack>(None).flat_map(|stack| pontoon_diagnosis::stack::findings(stack));
-    findings.take(STACK_WARNINGS_MAX).map(|finding| finding.cause.sentence()).collect()
+/// Adds the node's conditions, and the cluster's problems; `None` if the index is not ready.
+///
+/// `problem` fails the command and stops an upgrade. So it has only the failures of this node, and
+/// data without its backups or copies. All else is a `warning`.
+pub(crate) fn add_diagnosis(
+    status: &mut Value,
+    conditions: &Conditions,
+    problems: Option<Vec<Problem>>,
+) {
+    let messages = |state: State| {
+        let selected = conditions.iter().filter(|(ailment, _)| ailment.state() == state);
+        Vec::from_iter(selected.map(|(_, message)| message.to_owned()))
+    };
+    let mut failures = messages(State::Failing);
+    let mut warnings = messages(State::Warning);
+    warnings.extend(problems.is_none().then(|| NOT_INDEXED.to_owned()));
+
+    let own = Subject::node(status["node"].as_str().unwrap_or_default());
+    let is_said = |problem: &Problem| {
+        let mut said = conditions.iter().filter(|(ailment, _)| ailment.reach() != Reach::Advice);
+        (problem.subject == own || problem.subject.is_cluster())
+            && said.any(|(ailment, _)| ailment.topic() == problem.topic)
+    };
+    let others = problems.into_iter().flatten().filter(|problem| !is_said(problem));
+    let (of_backups, others): (Vec<_>, Vec<_>) = others.partition(|problem| problem.is_of_backups);
+    let (of_replicas, others) =
+        others.into_iter().partition(|problem| problem.topic == Topic::Copies);
+    warnings.extend(summarize(others));
+    failures.extend(summarize(of_replicas));
+
+    // `pontoon upgrade` takes this off the end of `problem`: the restart itself can fail a backup.
+    let of_backups = summarize(of_backups);
+    if let Some(backups) = status.get_mut("backups") {
+        backups["problem"] = json!(of_backups);
+    }
+    failures.extend(of_backups);
+
+    let clock = conditions.iter().find(|(ailment, _)| ailment.topic() == Topic::Clock);
+    status["clock"] = json!(clock.map(|(_, message)| message));
+    status["problem"] = json!(one_line(&failures));
+    status["warning"] = json!(one_line(&warnings));
 }
 
-/// The messages in one line; null if there are none.
-fn one_line(messages: &[String]) -> Value {
-    json!((!messages.is_empty()).then(|| messages.join("; ")))
+/// The worst problems, those of nodes first, and the number of the others.
+fn summarize(mut problems: Vec<Problem>) -> Option<String> {
+    problems.sort_by_key(|problem| (!problem.subject.is_node(), Reverse(problem.severity)));
+    let shown = problems.iter().take(PROBLEMS_SHOWN);
+    let mut parts = Vec::from_iter(
+        shown.map(|problem| format!("{}: {}", problem.subject, clause(&problem.cause))),
+    );
+
+    let hidden = problems.len() - parts.len();
+    parts.extend((hidden > 0).then(|| format!("{hidden} more in `pontoon problems`")));
+    one_line(&parts)
 }
 
-/// The warning during a rotation of the certificate authority, which an administrator must finish.
-/// Until then a node trusts two CAs.
-fn rotation_warning(membership: &Membership) -> Option<String> {
-    let has_former_ca = split_pem(&membership.credentials.ca_pem).count() > 1;
-    let warning = "the cluster's former certificate authority is still accepted: `pontoon ca status` shows who needs it, \
-                 `pontoon ca rotate --finish` ends it";
-    has_former_ca.then(|| warning.to_owned())
-}
-
-/// What to say about a store that has used 80% of its quota, or all of it.
-fn quota_notice(used: u64, quota: Option<u64>) -> Option<String> {
-    let quota = quota.filter(|quota| used >= quota - quota / 5)?;
-    let consequence =
-        if used >= quota { "refuses new data" } else { "will refuse new data at 100%" };
-    Some(format!(
-        "the store uses {}% of its quota of {} MiB, and {consequence}: delete what is no longer \
-         needed, or run `pontoon settings set store-quota=SIZE`",
-        used * 100 / quota.max(1),
-        quota >> 20
-    ))
-}
-
-/// The warning about a manager whose disk lost acknowledged log entries.
-fn reverted_log_warning(member: &MemberStatus) -> Option<String> {
-    let first_lost = member.reverted?;
-    Some(format!(
-        "{0} lost log entries that it had acknowledged, from {first_lost} on, and received them again: its disk does not keep \
-         synced data, or an old copy of its data directory was restored; check the disk of {0}, because with two such \
-         managers acknowledged writes can be lost",
-        member.member.name
-    ))
+fn one_line(messages: &[String]) -> Option<String> {
+    (!messages.is_empty()).then(|| messages.join("; "))
 }
 
 /// Adds the node's membership and ports to the status.

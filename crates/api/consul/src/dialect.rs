@@ -27,6 +27,8 @@ use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::listen;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{CONSUL_DNS_PORT, CONSUL_PORT, ConsulOptions};
+use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{
     CatalogApi, Dialect, DialectContext, ExtendedCommand, Requester, RetryingListener,
 };
@@ -160,11 +162,11 @@ impl Dialect for ConsulDialect {
         context: &'a DialectContext,
         command: ExtendedCommand,
         output: &'a mut Value,
-    ) -> BoxFuture<'a, Vec<String>> {
+    ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if command == ExtendedCommand::Members {
                 output["consul"] = json!({ "build": VERSION, "datacenter": DATACENTER });
-                return Vec::new();
+                return;
             }
             if let Some(manager) = &context.manager {
                 let policy = acl::stored_default_policy(&manager.store).await;
@@ -174,8 +176,19 @@ impl Dialect for ConsulDialect {
             output["consul"] =
                 json!(self.http.address().map(|address| format!("http://{address}")));
             output["consulDns"] = json!(self.dns.listener.address());
-            self.warnings(context).await
         })
+    }
+
+    fn conditions(&self) -> Conditions {
+        let mut conditions = Conditions::default();
+        conditions.add(Ailment::ApiUnavailable, self.http.problem());
+        conditions.add(Ailment::ApiUnavailable, self.dns.listener.problem());
+        conditions.add(Ailment::DefinitionsInvalid, self.definitions_problem.borrow().clone());
+        conditions
+    }
+
+    fn exposure<'a>(&'a self, context: &'a DialectContext) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move { exposure_warning(self.http.address()?, context).await })
     }
 }
 
@@ -216,17 +229,6 @@ impl ConsulDialect {
             definitions_record,
             definitions_problem: watch::Sender::new(None),
         })
-    }
-
-    /// The warnings for `pontoon status`.
-    async fn warnings(&self, context: &DialectContext) -> Vec<String> {
-        let exposure = match self.http.address() {
-            Some(address) => exposure_warning(address, context).await,
-            None => None,
-        };
-        let definitions = self.definitions_problem.borrow().clone();
-        let warnings = [self.http.problem(), self.dns.listener.problem(), exposure, definitions];
-        warnings.into_iter().flatten().collect()
     }
 
     /// Registers the services that are defined in the node's files, even if the API is disabled.

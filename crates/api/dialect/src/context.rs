@@ -12,6 +12,7 @@ use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::tls::Tls;
 use pontoon_gossip::Gossip;
+use pontoon_index::SharedIndex;
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::UsageSource;
@@ -51,6 +52,7 @@ pub struct ManagerContext {
     pub store: Store,
     pub objects: Objects,
     pub view: Arc<View>,
+    pub index: Arc<SharedIndex>,
     pub kube: Arc<dyn KubernetesApi>,
     /// The newest records of all nodes.
     pub node_records: watch::Receiver<Arc<Vec<NodeRecord>>>,

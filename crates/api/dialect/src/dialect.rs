@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_discovery::dns::DnsDomain;
 use pontoon_http::Body;
 use pontoon_store::DeleteRange;
@@ -68,14 +69,24 @@ pub trait Dialect: Send + Sync {
         Box::pin(async move { Err(no_such_request(&request)) })
     }
 
-    /// Adds fields to the output of a command. Returns warnings for the user.
+    /// Adds fields to the output of a command.
     fn extend_output<'a>(
         &'a self,
         _context: &'a DialectContext,
         _command: ExtendedCommand,
         _output: &'a mut Value,
-    ) -> BoxFuture<'a, Vec<String>> {
-        Box::pin(async { Vec::new() })
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// What is wrong with the dialect on this node. The daemon asks every few seconds.
+    fn conditions(&self) -> Conditions {
+        Conditions::default()
+    }
+
+    /// What others can do through a port that the node's options have opened to them.
+    fn exposure<'a>(&'a self, _context: &'a DialectContext) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
     }
 }
 

@@ -130,10 +130,8 @@ impl Dialect for EtcdDialect {
         context: &'a DialectContext,
         command: ExtendedCommand,
         output: &'a mut Value,
-    ) -> BoxFuture<'a, Vec<String>> {
-        let mut warnings = Vec::new();
+    ) -> BoxFuture<'a, ()> {
         if let (ExtendedCommand::Status, Some(manager)) = (command, &context.manager) {
-            warnings.extend(self.port.as_ref().and_then(|(listen, _)| listen.exposure_warning()));
             output["etcd"] = json!(self.url);
             if self.url.is_some() {
                 let (managers, members) = (manager.store.members(), context.gossip.members());
@@ -141,7 +139,12 @@ impl Dialect for EtcdDialect {
                 output["etcdEndpoints"] = json!(urls);
             }
         }
-        Box::pin(async { warnings })
+        Box::pin(async {})
+    }
+
+    fn exposure<'a>(&'a self, _context: &'a DialectContext) -> BoxFuture<'a, Option<String>> {
+        let exposure = self.port.as_ref().and_then(|(listen, _)| listen.exposure_warning());
+        Box::pin(async { exposure })
     }
 }
 

@@ -14,6 +14,7 @@ use futures::{FutureExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
 use pontoon_cache::ClusterSettings;
+use pontoon_index::{Reports, SharedIndex};
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::{History, PodUsage, Subject, Usage, UsageSource};
 use pontoon_model::object::Object;
@@ -122,7 +123,7 @@ fn resident_megabytes() -> f64 {
     own_numbers("statm", 1..2) * 4_096.0 / 1e6
 }
 
-impl Source for MadeUp {
+impl pontoon_index::Source for MadeUp {
     fn view(&self) -> &View {
         &self.view
     }
@@ -135,12 +136,18 @@ impl Source for MadeUp {
         stream::pending().boxed()
     }
 
-    fn managers(&self) -> Managers {
-        Managers::default()
-    }
-
     fn usage(&self) -> &dyn UsageSource {
         self
+    }
+
+    fn reports(&self) -> BoxFuture<'_, Reports> {
+        ready(Reports::default()).boxed()
+    }
+}
+
+impl Source for MadeUp {
+    fn managers(&self) -> Managers {
+        Managers::default()
     }
 
     fn copies(&self) -> BoxFuture<'_, Vec<CopyOfVolume>> {
@@ -182,7 +189,8 @@ async fn main() -> std::io::Result<()> {
     let view = View::new(ClusterSettings::default());
     let cluster = Arc::new(MadeUp { view, revision: AtomicUsize::new(1) });
     cluster.fill();
-    let live = Arc::new(Live::new(cluster.clone(), CancellationToken::new()));
+    let index = SharedIndex::new(cluster.clone(), CancellationToken::new());
+    let live = Arc::new(Live::new(index, cluster.clone(), CancellationToken::new()));
     let (received, mut tabs) = (Arc::new(AtomicUsize::new(0)), 0_usize);
     let mut out = std::io::stdout();
     writeln!(out, "tabs  last one's first rows  CPU of the process  its memory  stream of a tab")?;

@@ -19,6 +19,8 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain, json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls, allow_stalled_reader};
 use pontoon_config::{DaemonConfig, PAGE_PORT};
+use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{
     CatalogApi, Dialect, DialectContext, ExtendedCommand, Requester, RetryingListener,
     no_such_request,
@@ -35,7 +37,7 @@ use crate::server::{PageConnection, PageServer};
 use crate::sessions::Sessions;
 use backend::ManagerBackend;
 use commands::PageCommands;
-use source::{ManagerSource, PageProblems};
+use source::ManagerSource;
 
 const ADVICE: &str = "Use --ui-port for another port (0 disables it)";
 
@@ -121,14 +123,8 @@ impl Dialect for PageDialect {
         };
         let commands = Arc::new(PageCommands { sessions, backend: Arc::new(backend) });
         let source = Arc::new(ManagerSource { context: context.clone(), manager: manager.clone() });
-        let live = Arc::new(Live::new(source, stop.clone()));
-        let endpoints = endpoints::all(context, Arc::clone(&live), &commands);
-        let problems = PageProblems {
-            live,
-            store: manager.store.clone(),
-            node: context.membership.node.clone(),
-        };
-        context.spawn_until_stop(pontoon_notify::run(manager.clone(), Arc::new(problems)));
+        let live = Arc::new(Live::new(Arc::clone(&manager.index), source, stop.clone()));
+        let endpoints = endpoints::all(context, live, &commands);
 
         let (sessions, backend) = (Arc::clone(&commands.sessions), Arc::clone(&commands.backend));
         let (cluster, oidc) =
@@ -189,11 +185,17 @@ impl Dialect for PageDialect {
         _context: &'a DialectContext,
         command: ExtendedCommand,
         output: &'a mut Value,
-    ) -> BoxFuture<'a, Vec<String>> {
+    ) -> BoxFuture<'a, ()> {
         if command == ExtendedCommand::Status {
             output["page"] = self.served_at().map(|own| format!("https://{own}/ui/")).into();
         }
-        Box::pin(async { self.problem().into_iter().collect() })
+        Box::pin(async {})
+    }
+
+    fn conditions(&self) -> Conditions {
+        let mut conditions = Conditions::default();
+        conditions.add(Ailment::ApiUnavailable, self.problem());
+        conditions
     }
 }
 

@@ -1,28 +1,15 @@
 //! `/ui/live` and `/ui/history`: the rows that a tab shows, and the graphs.
 //!
-//! `lists` computes rows from the view, with the findings of [`pontoon_diagnosis`]. `index` keeps
-//! all rows current in `tables`, and `feed` runs it. `window` selects the rows of a query for a
-//! user, `tab` finds what differs from those that were sent, and `stream` paces the lines. The rows
-//! of custom objects are computed only when a tab shows them, by `kinds`. The leader's history reads
-//! the same rows through `observer`.
+//! The rows are those of the manager's [index](pontoon_index). `window` selects the rows of a query
+//! for a user, `tab` finds what differs from those that were sent, and `stream` paces the lines.
+//! `kinds`, `zones` and `fit` compute their rows only when a tab shows them.
 
-mod backups;
-mod demand;
-mod feed;
-mod fields;
+mod fit;
 mod history;
-mod host_errors;
 mod hub;
-mod index;
 mod kinds;
-mod lists;
-mod losses;
-mod observer;
 mod order;
-mod outdated;
 mod query;
-mod relations;
-mod row;
 mod samples;
 mod shared_snapshot;
 mod sight;
@@ -30,11 +17,10 @@ mod source;
 mod stream;
 mod summary;
 mod tab;
-mod tables;
 #[cfg(test)]
 mod tests;
 mod window;
-mod words;
+mod zones;
 
 use std::io;
 use std::sync::Arc;
@@ -47,8 +33,8 @@ use http::{Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use pontoon_http::Body;
+use pontoon_index::SharedIndex;
 use pontoon_model::status::Status;
-use pontoon_notify::problem::Observer;
 use tokio_util::sync::CancellationToken;
 
 use crate::endpoint::{Action, Endpoint, PageUser};
@@ -61,7 +47,7 @@ pub use source::{CopyOfVolume, Manager, Managers, Source};
 const LIVE: &str = "/ui/live";
 const HISTORY: &str = "/ui/history";
 
-/// The endpoint. It costs nothing while no tab is open and nobody observes it.
+/// The endpoint. It costs nothing while no tab is open.
 pub struct Live {
     hub: Arc<Hub>,
 }
@@ -69,13 +55,8 @@ pub struct Live {
 impl Live {
     /// `stop` ends all streams.
     #[must_use]
-    pub fn new(source: Arc<dyn Source>, stop: CancellationToken) -> Self {
-        Self { hub: Arc::new(Hub::new(source, stop)) }
-    }
-
-    /// Keeps the rows current for the leader's history.
-    pub(crate) fn observe(&self, reads_counters: bool) -> Box<dyn Observer> {
-        Box::new(observer::RowObserver::new(self.hub.observe(reads_counters)))
+    pub fn new(index: Arc<SharedIndex>, source: Arc<dyn Source>, stop: CancellationToken) -> Self {
+        Self { hub: Arc::new(Hub::new(index, source, stop)) }
     }
 
     fn stream(&self, user: PageUser, body: &[u8]) -> Result<Response<Body>, Status> {
@@ -93,7 +74,7 @@ impl Live {
     }
 
     async fn history(&self, user: PageUser, query: &str) -> Result<Response<Body>, Status> {
-        let source = &self.hub.source;
+        let source = self.hub.index.source();
         let subject = history::subject(&source.view().read(), &*user.permissions, query)?;
         let history = source.usage().history(subject).await.map_err(Status::service_unavailable)?;
         Ok(respond::json(serde_json::to_vec(&history).expect("numbers become JSON")))

@@ -10,6 +10,9 @@ use pontoon_cluster::listen;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterRanges, DaemonConfig};
+use pontoon_diagnosis::State;
+use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_volumes::ReportStep;
 use serde_json::Value;
@@ -17,6 +20,7 @@ use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::lifecycle::{FailedMembership, Joined, Lifecycle};
+use crate::member::conditions::of_daemon;
 use crate::{dialects, unix_socket};
 
 /// Serves the socket until `stop` is cancelled.
@@ -120,24 +124,24 @@ impl Daemon for AdminBackend {
 
 async fn status(lifecycle: &Lifecycle) -> NodeStatus {
     if let Some(member) = lifecycle.member().await {
-        let mut problems = member.agent().problems();
-        problems.extend(member.problem());
-        return NodeStatus {
-            membership: Some(member.membership()),
-            member: Some(member.for_admin()),
-            problems,
-            warnings: member.agent().warnings(),
-        };
+        let conditions = member.check_conditions().await;
+        let membership = Some(member.membership());
+        return NodeStatus { membership, member: Some(member.for_admin()), conditions };
     }
-    if let Some(FailedMembership { membership, problem }) = lifecycle.failed_membership() {
-        let (membership, problems) = (Some(membership), vec![problem]);
-        return NodeStatus { membership, problems, ..NodeStatus::default() };
+
+    let (membership, problem, agent) = match lifecycle.failed_membership() {
+        Some(FailedMembership { membership, problem }) => (Some(membership), Some(problem), None),
+        None => (None, lifecycle.removal_reason(), lifecycle.running_agent().await),
+    };
+    let mut conditions = Conditions::default();
+    conditions.add(Ailment::NotInCluster, problem);
+    // Without a cluster, no failure of the agent fails the status: the node runs no pods.
+    for (ailment, message) in of_daemon(agent.as_ref()).iter() {
+        if ailment.state() != State::Failing {
+            conditions.add(ailment, [message.to_owned()]);
+        }
     }
-    NodeStatus {
-        problems: lifecycle.removal_reason().into_iter().collect(),
-        warnings: lifecycle.running_agent().await.map(|agent| agent.warnings()).unwrap_or_default(),
-        ..NodeStatus::default()
-    }
+    NodeStatus { membership, member: None, conditions }
 }
 
 async fn join(

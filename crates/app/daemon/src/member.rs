@@ -5,12 +5,15 @@
 mod access;
 mod admin;
 pub(crate) mod advertise;
+mod alarm;
 mod backups;
 mod clocks;
+pub(crate) mod conditions;
 mod confirm_access;
 pub(crate) mod docker;
 mod follow;
 mod gossip;
+mod index_source;
 mod leader_jobs;
 mod listeners;
 mod lockout;
@@ -27,6 +30,7 @@ mod ready;
 mod renew;
 pub(crate) mod run_agent;
 mod scrapers;
+mod store_conditions;
 mod store_threads;
 mod trust;
 mod tunnel;
@@ -53,6 +57,7 @@ use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_cluster::tls::Tls;
 use pontoon_config::DaemonConfig;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, LeaveRequests};
 use pontoon_discovery::dns::DnsDomain;
 use pontoon_distribution::records::ImageRecords;
@@ -112,13 +117,16 @@ struct MemberInner {
     tasks: TaskTracker,
 }
 
-/// What keeps this node from working in the cluster, for `pontoon status`.
+/// What the checks of this node's conditions remember.
 #[derive(Default)]
 struct MemberProblems {
     /// Why the node has no usable address.
     address: Mutex<Option<String>>,
     /// Why the node's certificate is out of date. A corrected clock ends only this problem.
     dates: Mutex<Option<String>>,
+    /// The result of the last costly checks.
+    surveyed: watch::Sender<Conditions>,
+    clocks: watch::Sender<clocks::Rota>,
 }
 
 /// What a member needs from the daemon that starts it.
@@ -189,7 +197,7 @@ impl ClusterMember {
             NodeRole::Worker => None,
             _ => Some(Manager::start(config, &context, &dialects, nodes.clone(), bootstrap).await?),
         };
-        context.manager = manager.as_ref().map(Manager::context);
+        context.manager = manager.as_ref().map(|manager| manager.context(&membership.node, stop));
         let peers = Peers::new(&membership.node, &tls, gossip.members(), nodes);
         let images = images.with_peers(peers);
         let own = manager.as_ref().map(|manager| (&manager.report_handler, &manager.quorum));
@@ -256,10 +264,13 @@ impl ClusterMember {
         inner.tasks.spawn(node_api::run(self.clone(), images, node_api).boxed());
         inner.tasks.spawn(advertise::join_gossip(self.clone()).boxed());
         self.spawn_until_stop(self.follow_shared_images());
+        self.spawn_until_stop(self.clone().report_conditions());
         self.spawn_until_stop(usage::report(self.clone()));
         self.spawn_until_stop(tunnel::send_offers(self.clone()));
         if let Some(manager) = &inner.manager {
             inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());
+            self.spawn_until_stop(self.clone().survey_regularly());
+            self.spawn_until_stop(alarm::run(self.clone()));
             let leader_contact = manager.assignment_source.leader_contact.clone();
             inner.tasks.spawn(partition::run(self.clone(), leader_contact).boxed());
         }

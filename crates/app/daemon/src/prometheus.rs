@@ -28,6 +28,7 @@ impl Dialect for Prometheus {
         });
         let Some(manager) = &context.manager else { return };
         let (store, view) = (manager.store.clone(), manager.view.clone());
+        let index = Arc::clone(&manager.index);
         context.spawn_until_stop(async move {
             let _manager = register(Endpoint::Manager, "manager", move |out| {
                 store.write_metrics(out);
@@ -38,6 +39,9 @@ impl Dialect for Prometheus {
             let _backups = register(Endpoint::Objects, "backups", move |out| {
                 pontoon_backup::offsite::write_metrics(&objects, out);
                 pontoon_volumes::write_metrics(&objects, out);
+            });
+            let _problems = register(Endpoint::Objects, "problems", move |out| {
+                pontoon_index::write_metrics(&index, out);
             });
             let _objects =
                 register(Endpoint::Objects, "objects", move |out| object_state::write(&view, out));

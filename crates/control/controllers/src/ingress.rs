@@ -34,8 +34,8 @@ pub use certificates::{
 };
 pub use problems::closed_route_on;
 pub use served::{
-    changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
-    secrets_of, serving_nodes,
+    changes_classes, changes_node_labels, has_same_routes, is_port_served, is_secret_used,
+    is_served, may_serve, secrets_of, serving_nodes,
 };
 pub(crate) use served::{expected_nodes, owner_of, port_problem, port_problems, proxy_problem};
 pub use summary::{

@@ -3,6 +3,7 @@
 //! A cause keeps the messages of other components as they were written. Its sentence may shorten a
 //! message that it knows, but no rule depends on that.
 
+mod ailment;
 mod app;
 mod backup;
 mod fit;
@@ -14,16 +15,17 @@ mod verdict;
 use serde::{Serialize, Serializer};
 
 use crate::words::{because, clause, cut};
+pub use ailment::{Ailment, Reach};
 pub use app::AppCause;
 pub use backup::{BackupCause, Saved};
 pub use fit::{Lack, Misfit};
 pub use host::{BackendMistake, HostCause};
-pub use node::{Ailment, NodeCause};
+pub use node::NodeCause;
 pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
 pub use verdict::Topic;
 
 /// Why an object is not fine. As JSON it is its sentence.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum Cause {
     Pod(PodCause),
     /// The same of a Swarm service's task, which has Swarm's words.
@@ -34,6 +36,8 @@ pub enum Cause {
     Claim(ClaimCause),
     Backup(BackupCause),
     Host(HostCause),
+    /// The cause of the channel with this name.
+    Channel(String, ChannelCause),
     /// Why one node does not take a pending pod.
     Fit(Misfit),
     Custom(CustomCause),
@@ -57,6 +61,7 @@ impl Cause {
             Self::Claim(cause) => cause.sentence(),
             Self::Backup(cause) => cause.sentence(),
             Self::Host(cause) => cause.sentence(),
+            Self::Channel(_, cause) => cause.sentence(),
             Self::Fit(cause) => cause.sentence(),
             Self::Custom(cause) => cause.sentence(),
             Self::NetworkInUse => "The network is deleted when its last member has left".to_owned(),
@@ -80,7 +85,7 @@ impl Serialize for Cause {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum ServiceCause {
     /// Its load balancer gets no address, for this reason.
     NoAddress(String),
@@ -125,7 +130,7 @@ impl NearMiss {
 }
 
 /// The texts are messages of the volume controller or of the node, and may be empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum ClaimCause {
     Lost(String),
     AwaitsConsumer,
@@ -153,6 +158,25 @@ impl ClaimCause {
             Self::Unreplicated(why) => {
                 format!("The volume's copies need attention{}", because(why))
             }
+        }
+    }
+}
+
+/// Why a channel does not hear of problems.
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
+pub enum ChannelCause {
+    Invalid(String),
+    NotDelivering(String),
+    /// The addresses, each with the answer of the mail server.
+    Refused(String),
+}
+
+impl ChannelCause {
+    fn sentence(&self) -> String {
+        match self {
+            Self::Invalid(why) => format!("The channel is invalid: {why}"),
+            Self::NotDelivering(why) => format!("Messages do not arrive: {why}"),
+            Self::Refused(addresses) => format!("The mail server refuses {addresses}"),
         }
     }
 }

@@ -64,25 +64,6 @@ fn unbound(claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {
     Some(Finding::new(state, Show::Events, Cause::Claim(cause)).since(since))
 }
 
-/// The first problem of a replicated volume, with the number of the others.
-pub fn replication_problem(cache: &Cache) -> Option<String> {
-    let mut problems = cache.list::<PersistentVolumeClaim>(None).filter_map(|claim| {
-        let volume = cache.get::<PersistentVolume>(None, volumes::volume_name(claim)?)?;
-        let Cause::Claim(ClaimCause::Unreplicated(why)) = of_copies(cache, claim, volume)?.cause
-        else {
-            return None;
-        };
-        let (namespace, name) = (claim.metadata.namespace.as_ref()?, claim.metadata.name.as_ref()?);
-        Some(format!("the volume {namespace}/{name}: {why}"))
-    });
-
-    let first = problems.next()?;
-    Some(match problems.count() {
-        0 => first,
-        others => format!("{first}; `pontoon volume ls -A` has {others} more"),
-    })
-}
-
 fn of_copies(
     cache: &Cache,
     claim: &PersistentVolumeClaim,

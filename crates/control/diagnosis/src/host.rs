@@ -10,6 +10,7 @@ use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{ENDPOINTS, SECRETS};
 use pontoon_routes::ingress::ServicePort;
+use pontoon_routes::table::{HTTP_PORT, HTTPS_PORT};
 
 use crate::cause::{BackendMistake, Cause, HostCause};
 use crate::clock::Clock;
@@ -42,6 +43,7 @@ pub fn unserved() -> Finding {
 
 /// The findings of one host of a served Ingress. `secret` should have the host's certificate.
 pub fn findings(
+    cache: &Cache,
     ingress: &Meta,
     host: &HostSummary,
     secret: Option<&str>,
@@ -53,6 +55,7 @@ pub fn findings(
     };
     let is_down =
         !host.routes.is_empty() && host.routes.iter().all(|route| route.endpoints == Some(0));
+    let port = if secret.is_some() { HTTPS_PORT } else { HTTP_PORT };
     let mut findings = Vec::new();
 
     let problems = ingress_problem::read(&ingress.annotations);
@@ -63,6 +66,11 @@ pub fn findings(
         }
         findings.push(match kind {
             ProblemKind::AllRoutesClosed => written(State::Failing).remark("closed"),
+            ProblemKind::NodeUnavailable | ProblemKind::NoNode
+                if !ingress::is_port_served(cache, port) =>
+            {
+                written(State::Failing)
+            }
             _ => written(State::Warning),
         });
     }
@@ -144,6 +152,21 @@ pub fn expiry(certificate: &CertificateSummary, clock: &Clock) -> Option<Expiry>
     } else {
         clock.has_passed(Some(end), -quarter).then_some(Expiry::Overdue)
     }
+}
+
+/// Names the first certificate that is overdue for renewal.
+pub fn overdue_certificate(cache: &Cache, clock: &Clock) -> Option<String> {
+    let all = ingress::certificates(cache);
+    let ending =
+        all.iter().filter_map(|certificate| Some((certificate, expiry(certificate, clock)?)));
+    let (overdue, expiry) = ending.min_by_key(|(certificate, _)| certificate.not_after)?;
+
+    let verb = if expiry == Expiry::Expired { "expired" } else { "expires" };
+    Some(format!(
+        "the certificate in the Secret {} {verb} on {}; see `pontoon ingress ls`",
+        overdue.secret,
+        overdue.not_after.strftime("%F")
+    ))
 }
 
 fn of_certificate(certificate: &CertificateSummary, clock: &Clock) -> Option<Finding> {

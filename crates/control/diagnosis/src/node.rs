@@ -1,28 +1,71 @@
 //! Why a node is not fine.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::node_state::NodeExt;
 
-use crate::cause::{Ailment, Cause, NodeCause};
+use crate::cause::{Ailment, Cause, NodeCause, Reach};
 use crate::clock::{Clock, LONG_SECONDS};
 use crate::finding::{Finding, Show, State};
-use crate::words::{quote, seconds};
+use crate::words::{cut, quote, seconds, text};
 
-pub fn findings(node: &Node, clock: &Clock) -> Vec<Finding> {
-    let warnings = ailments(node).map(|(ailment, condition)| {
-        let cause = Cause::Node(NodeCause::Ailing(ailment, quote(&condition.message)));
-        Finding::new(State::Warning, Show::Events, cause)
-            .since(seconds(&condition.last_transition_time))
-    });
-    not_ready(node, clock).into_iter().chain(warnings).collect()
+/// What a node finds wrong with itself or the cluster at one moment, with a message for each ailment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Conditions(BTreeMap<Ailment, String>);
+
+impl Conditions {
+    /// Adds the ailment unless there is no message. Several messages are joined.
+    pub fn add(&mut self, ailment: Ailment, messages: impl IntoIterator<Item = String>) {
+        for message in messages {
+            let known = self.0.entry(ailment).or_default();
+            if !known.is_empty() {
+                known.push_str("; ");
+            }
+            known.push_str(&message);
+        }
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        for (ailment, message) in other.0 {
+            self.add(ailment, [message]);
+        }
+    }
+
+    pub fn get(&self, ailment: Ailment) -> Option<&str> {
+        self.0.get(&ailment).map(String::as_str)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (Ailment, &str)> {
+        self.0.iter().map(|(ailment, message)| (*ailment, message.as_str()))
+    }
+
+    /// The findings of the ailments with this reach.
+    pub fn findings(&self, reach: Reach) -> Vec<Finding> {
+        let selected = self.iter().filter(|(ailment, _)| ailment.reach() == reach);
+        selected.map(|(ailment, message)| of_ailment(ailment, message)).collect()
+    }
 }
 
-/// The node's conditions that are a warning now.
+pub fn findings(node: &Node, clock: &Clock) -> Vec<Finding> {
+    let ailing = ailments(node).map(|(ailment, condition)| {
+        let since = seconds(&condition.last_transition_time);
+        of_ailment(ailment, text(&condition.message)).since(since)
+    });
+    not_ready(node, clock).into_iter().chain(ailing).collect()
+}
+
+pub fn of_ailment(ailment: Ailment, message: &str) -> Finding {
+    let cause = Cause::Node(NodeCause::Ailing(ailment, cut(message)));
+    Finding::new(ailment.state(), Show::Events, cause)
+}
+
+/// The ailments among the conditions of a Node.
 pub fn ailments(node: &Node) -> impl Iterator<Item = (Ailment, &NodeCondition)> {
     node.conditions().iter().filter(|condition| condition.is_true()).filter_map(|condition| {
-        let ailment = Ailment::ALL.into_iter().find(|ailment| condition.is(ailment.condition()))?;
-        Some((ailment, condition))
+        let ailment = Ailment::ALL.iter().find(|ailment| condition.is(ailment.condition()))?;
+        matches!(ailment.reach(), Reach::Agent | Reach::Daemon).then_some((*ailment, condition))
     })
 }
 

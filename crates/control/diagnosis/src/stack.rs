@@ -10,21 +10,19 @@ use crate::finding::{Finding, Show, State};
 /// These are warnings: the apps of the stack have their own findings if they do not work.
 pub fn findings(stack: &Stack) -> Vec<Finding> {
     let (name, status) = (stack.metadata.name.clone().unwrap_or_default(), &stack.status);
-    let finding = |what: String, why: &str, since: Option<Timestamp>| {
-        let why = why.lines().next().unwrap_or_default().trim_end_matches(", after printing:");
-        let cause = AppCause::NotDeployed { stack: name.clone(), what, why: why.to_owned() };
+    let warning = |cause: AppCause, since: Option<Timestamp>| {
         let finding = Finding::new(State::Warning, Show::Events, Cause::App(cause));
         finding.remark("not deployed").since(since.map(Timestamp::as_second)).read_from(STACKS)
+    };
+    let finding = |what: String, why: &str, since: Option<Timestamp>| {
+        let why = why.lines().next().unwrap_or_default().trim_end_matches(", after printing:");
+        warning(AppCause::NotDeployed { stack: name.clone(), what, why: why.to_owned() }, since)
     };
 
     let mut all = Vec::new();
     if let Some(git) = &status.git {
-        if !git.fetch_error.is_empty() {
-            all.push(finding(
-                "The repository cannot be read".to_owned(),
-                &git.fetch_error,
-                git.since,
-            ));
+        if let Some(why) = git.fetch_error.lines().next() {
+            all.push(warning(AppCause::RepositoryUnreadable(why.to_owned()), git.since));
         } else if !git.build_error.is_empty() {
             let what = format!("Commit {:.12} was not deployed", git.commit);
             all.push(finding(what, &git.build_error, git.since));

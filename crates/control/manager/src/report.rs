@@ -433,8 +433,10 @@ impl ReportHandler {
         let body = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": { "name": node }, "status": status,
         });
+        // A full store must not refuse a new condition, and the node's heartbeat with it.
         let updated = self
             .objects
+            .with_reserve()
             .update(resource::NODES, None, node, body, WrittenPart::Status, &options)
             .await?;
         self.view.apply_written(updated);

@@ -69,6 +69,12 @@ pub const FINALIZER_TASK_HISTORY: &str = "pontoon.io/task-history";
 pub const FIREWALL_BLOCKS_PODS: &str = "FirewallBlocksPods";
 /// The condition of a manager whose copy of the store does not follow the leader's.
 pub const CONDITION_STORE_STALLED: &str = "StoreStalled";
+/// The condition of a node that gives its pods no IPv6, in a cluster with dual stack.
+pub const CONDITION_IPV6_UNAVAILABLE: &str = "IPv6Unavailable";
+/// The condition of a node whose DNS server does not run.
+pub const CONDITION_NAMES_UNAVAILABLE: &str = "NamesUnavailable";
+/// The condition of a node on which programs of the host or pods have ports of Services.
+pub const CONDITION_PUBLISHED_PORTS_IN_USE: &str = "PublishedPortsInUse";
 /// How often a node was lost lately, and when last. The node lifecycle controller writes it.
 pub const ANNOTATION_OUTAGES: &str = "pontoon.io/outages";
 

@@ -42,6 +42,12 @@ impl PontoonSpec for DeploymentSpec {
     const PLURAL: &'static str = "stackdeployments";
 }
 
+/// The name of a stack's [`StackDeployment`].
+#[must_use]
+pub fn deployment_name(stack: &str, number: u32) -> String {
+    format!("{stack}-{number}")
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -25,4 +25,4 @@ pub use requests::PREFIX;
 pub use schedule::run as run_schedule;
 pub use setup::SetupRequest;
 pub use staging::remove_cache;
-pub use status::{StatusSummary, summarize};
+pub use status::summarize;

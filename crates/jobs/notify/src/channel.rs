@@ -16,6 +16,8 @@ use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::seconds;
 use serde::{Deserialize, Serialize};
 
+use crate::outbox::{Audience, Refusals};
+
 pub const SECRET_PREFIX: &str = "pontoon-notify-";
 /// The most channels of a namespace.
 pub const CHANNELS_MAX: usize = 10;
@@ -41,12 +43,11 @@ impl ChannelType {
     /// The keys that it needs, and its others besides `type` and `ca.crt`.
     fn keys(self) -> (&'static [&'static str], &'static [&'static str]) {
         match self {
-            Self::Webhook | Self::Ntfy | Self::Alertmanager => {
-                (&["url"], &["user", "token", "logs"])
-            }
-            Self::Email => (&["url", "to"], &["from", "user", "token", "logs"]),
-            Self::Slack | Self::Discord => (&["url"], &["logs"]),
-            Self::Telegram => (&["to", "token"], &["url", "logs"]),
+            Self::Webhook | Self::Ntfy => (&["url"], &["user", "token", "logs", "deployments"]),
+            Self::Alertmanager => (&["url"], &["user", "token", "logs"]),
+            Self::Email => (&["url", "to"], &["from", "user", "token", "logs", "deployments"]),
+            Self::Slack | Self::Discord => (&["url"], &["logs", "deployments"]),
+            Self::Telegram => (&["to", "token"], &["url", "logs", "deployments"]),
             Self::Heartbeat => (&["url"], &["user", "token", "every"]),
         }
     }
@@ -70,6 +71,8 @@ pub struct Channel {
     pub(crate) ca: String,
     /// Whether messages have the last lines of a container's log.
     pub sends_logs: bool,
+    /// Whether it hears of each deployment that has succeeded.
+    pub sends_deployments: bool,
     /// The time between two heartbeats.
     pub(crate) every: Duration,
 }
@@ -110,6 +113,7 @@ impl Channel {
             namespace: (namespace != NAMESPACE_SYSTEM).then(|| namespace.to_owned()),
             url: url.parse().map_err(|_| "`url` is not a URL, such as https://example.com/path")?,
             sends_logs: text("logs") == "true",
+            sends_deployments: text("deployments") == "true",
             every: Duration::from_secs(
                 every.ok_or("`every` must be from 5s to 1d")?.unsigned_abs(),
             ),
@@ -119,9 +123,12 @@ impl Channel {
             token,
             ca,
         };
-        match ["", "true", "false"].contains(&text("logs")) {
-            true => channel.check().map(|()| channel),
-            false => Err("`logs` must be true or false".to_owned()),
+        match ["logs", "deployments"]
+            .into_iter()
+            .find(|key| !["", "true", "false"].contains(&text(key)))
+        {
+            None => channel.check().map(|()| channel),
+            Some(key) => Err(format!("`{key}` must be true or false")),
         }
     }
 
@@ -190,6 +197,23 @@ impl Channel {
             address.map(|it| Mailbox::new(Some("Pontoon".to_owned()), it)).ok_or_else(String::new)
         };
         Ok((if self.from.is_empty() { default()? } else { parse(&self.from)? }, to))
+    }
+
+    /// The refused addresses that are still among the recipients, each with the server's answer.
+    #[must_use]
+    pub fn describe_refusals(&self, refused: &Refusals) -> Option<String> {
+        let (_, recipients) = self.mailboxes().ok()?;
+        let all = Vec::from_iter(recipients.iter().filter_map(|recipient| {
+            let answer = refused.get(&recipient.email.to_string())?;
+            Some(format!("{} ({answer})", recipient.email))
+        }));
+        (!all.is_empty()).then(|| all.join(", "))
+    }
+
+    /// `secret` is the name of the channel's Secret.
+    pub(crate) fn audience<'c>(&'c self, secret: &'c str) -> Audience<'c> {
+        let pairs_ids = matches!(self.kind, ChannelType::Webhook | ChannelType::Alertmanager);
+        Audience { namespace: self.namespace.as_deref(), secret, pairs_ids }
     }
 
     /// Where it leads, without what may be secret.

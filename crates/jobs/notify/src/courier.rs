@@ -8,46 +8,45 @@ use std::time::Duration;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_backoff::Schedule;
+use pontoon_cache::Key;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_dialect::ManagerContext;
+use pontoon_diagnosis::words::text;
+use pontoon_index::deployment::Deployment;
+use pontoon_index::problem::Problem;
 use pontoon_logs::LogQuery;
 use pontoon_logs::cluster::Found;
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::Stack;
 use pontoon_store::Read;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::channel::{Channel, ChannelType};
+use crate::formats::ALERT_REFRESH;
+use crate::host::NotifyHost;
 use crate::incident::{Incident, Incidents};
 use crate::leader;
 use crate::message::{Entry, Message};
-use crate::outbox::{Audience, Failure, Outbox};
-use crate::problem::{Problem, ProblemSource};
+use crate::outbox::{Audience, Outbox, Refusals};
 use crate::records::{Records, Versioned};
+use crate::retry::Retry;
 use crate::send::{SendError, send};
 
-/// The least time between two messages. Telegram takes 20 a minute for a group.
-const SPACING: Duration = Duration::from_secs(3);
-const BACKOFF: Schedule = Schedule::new(SPACING, Duration::from_secs(300));
-/// How often silences are read again.
+/// How often silences and stacks are read again.
 const RECHECK: Duration = Duration::from_secs(5);
-/// How often Alertmanager gets the open alerts again.
-const REFRESH: Duration = Duration::from_secs(60);
 /// How many problems of a message get their logs, how many lines, and how long that may take.
 const LOGS_MAX: usize = 3;
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Courier {
-    pub manager: ManagerContext,
-    pub source: Arc<dyn ProblemSource>,
+    pub manager: NotifyHost,
     pub incidents: watch::Receiver<Arc<Incidents>>,
     /// The uid and the name of the channel's Secret.
     pub uid: String,
     pub secret: String,
     pub channel: Channel,
-    pub report: watch::Sender<Option<Failure>>,
 }
 
 impl Courier {
@@ -66,9 +65,7 @@ impl Courier {
     }
 
     fn audience(&self) -> Audience<'_> {
-        let pairs_ids =
-            matches!(self.channel.kind, ChannelType::Webhook | ChannelType::Alertmanager);
-        Audience { namespace: self.channel.namespace.as_deref(), secret: &self.secret, pairs_ids }
+        self.channel.audience(&self.secret)
     }
 
     async fn load(&self, records: &Records) -> Result<(Outbox, Versioned<Outbox>), RpcError> {
@@ -77,30 +74,32 @@ impl Courier {
             0 => Outbox::new(&self.uid, &self.incidents.borrow()),
             _ => stored.value.clone(),
         };
-        self.report.send_replace(outbox.failure.clone());
         Ok((outbox, stored))
     }
 
     async fn deliver(&mut self, records: &Records) -> Result<Infallible, RpcError> {
         let (mut outbox, mut stored) = self.load(records).await?;
-        let (mut backoff, mut next_refresh) = (BACKOFF.start(), Instant::now());
+        let (mut retry, mut next_refresh) = (Retry::default(), Instant::now());
         loop {
             let (all, now) = (self.incidents.borrow_and_update().clone(), Timestamp::now());
             let silences = records.silences(Read::Local).await?;
             let mut batch = outbox.next_batch(&all, self.audience(), &silences, now);
-            let is_alertmanager = self.channel.kind == ChannelType::Alertmanager;
-            if batch.is_empty() && is_alertmanager && Instant::now() >= next_refresh {
-                batch = outbox.firing(&all, self.audience(), &silences, now);
-                next_refresh = Instant::now() + REFRESH;
+            let alerts = match self.channel.kind {
+                ChannelType::Alertmanager => outbox.firing(&all, self.audience(), &silences, now),
+                _ => Vec::new(),
+            };
+            if batch.is_empty() && Instant::now() >= next_refresh {
+                batch.clone_from(&alerts);
+                next_refresh = Instant::now() + ALERT_REFRESH;
             }
-            if batch.is_empty() {
-                // Nothing is tried again, so nothing would end the failure.
-                if !is_alertmanager
-                    || outbox.firing(&all, self.audience(), &silences, now).is_empty()
-                {
-                    outbox.failure = None;
-                    self.report.send_replace(None);
-                }
+
+            let live = outbox.next_live(self.stacks()).filter(|_| batch.is_empty());
+            let is_idle = batch.is_empty() && live.is_none();
+            // Nothing is tried again, so nothing would end the failure.
+            outbox.failure.take_if(|_| is_idle && alerts.is_empty());
+
+            let news = outbox.fingerprint(&all, live.as_deref());
+            if is_idle || !retry.allows(&news) {
                 records.save_outbox(&outbox, &mut stored).await?;
                 drop(timeout(RECHECK, self.incidents.changed()).await);
                 continue;
@@ -110,18 +109,34 @@ impl Courier {
             if records.outbox(&self.uid).await?.revision != stored.revision {
                 return Err(RpcError::conflict("another manager has sent a message"));
             }
-            let message = self.compose(&batch, &all).await;
-            let result = send(&self.manager.view, &self.channel, &message).await;
-            let pause = match &result {
-                Ok(()) => SPACING,
-                Err(error) => backoff.next_delay().max(error.wait.unwrap_or(SPACING)),
+            let message = match &live {
+                Some(stack) => self.announce(stack).await,
+                None => self.compose(&batch, &all).await,
             };
-            result.iter().for_each(|()| backoff.reset());
+            let result = send(&self.manager.view, &self.channel, &message).await;
+            let pause = retry.note(&news, result.as_ref().err());
 
+            if let (Some(stack), Ok(_)) = (&live, &result) {
+                outbox.record_live(stack);
+            }
             self.note(&mut outbox, &batch, result);
             records.save_outbox(&outbox, &mut stored).await?;
             sleep(pause).await;
         }
+    }
+
+    /// The stacks whose deployments the channel asks for; `None` if it asks for none.
+    fn stacks(&self) -> Option<Vec<Arc<Stack>>> {
+        let namespace = self.channel.namespace.as_deref();
+        let list = || self.manager.view.read().list::<Stack>(namespace).cloned().collect();
+        self.channel.sends_deployments.then(list)
+    }
+
+    async fn announce(&self, stack: &Stack) -> Message {
+        let page = self.manager.page_url().await;
+        let key = Key::new(STACKS, stack.metadata.namespace.as_deref(), text(&stack.metadata.name));
+        let deployment = Deployment::of(&self.manager.view.read(), &key, stack.status.current);
+        Message::live(stack, deployment.unwrap_or_default(), &self.uid, page.as_deref())
     }
 
     /// Sends heartbeats while the managers have a quorum. Only a change of the result is stored.
@@ -140,9 +155,17 @@ impl Courier {
         }
     }
 
-    fn note(&self, outbox: &mut Outbox, batch: &[Arc<Incident>], result: Result<(), SendError>) {
+    fn note(
+        &self,
+        outbox: &mut Outbox,
+        batch: &[Arc<Incident>],
+        result: Result<Refusals, SendError>,
+    ) {
         match result {
-            Ok(()) => outbox.record_delivery(batch, Timestamp::now()),
+            Ok(refused) => {
+                outbox.record_delivery(batch, Timestamp::now());
+                outbox.refused = refused;
+            }
             Err(SendError { message, .. }) => {
                 if outbox.failure.is_none() {
                     tracing::warn!(channel = self.secret, error = message, "cannot send a message");
@@ -150,11 +173,10 @@ impl Courier {
                 outbox.record_failure(message, Timestamp::now());
             }
         }
-        self.report.send_replace(outbox.failure.clone());
     }
 
     async fn compose(&self, batch: &[Arc<Incident>], all: &Incidents) -> Message {
-        let page = self.source.page_url().await;
+        let page = self.manager.page_url().await;
         let entry =
             |incident: &Arc<Incident>| Entry::of(incident, all, self.audience(), page.as_deref());
         let mut entries = Vec::from_iter(batch.iter().map(entry));

@@ -5,12 +5,14 @@
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
+use pontoon_index::problem::Severity;
 use serde_json::{Value, json};
 
 use crate::channel::{Channel, ChannelType};
 use crate::message::{Entry, Message, MessageStatus};
-use crate::problem::Severity;
 
 /// The services' limits on a text. That of ntfy is in bytes, the others in UTF-16 units.
 const SLACK_MAX: usize = 3_000;
@@ -19,6 +21,8 @@ const TELEGRAM_MAX: usize = 4_096;
 const NTFY_MAX: usize = 3_000;
 /// Discord's flag for a message without previews of its links.
 const SUPPRESS_EMBEDS: u32 = 1 << 2;
+/// How often Alertmanager gets the open alerts again.
+pub(crate) const ALERT_REFRESH: Duration = Duration::from_secs(60);
 /// Alertmanager ends an alert that is not sent again within this time.
 pub(crate) const ALERT_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 

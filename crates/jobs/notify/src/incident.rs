@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_index::problem::Problem;
 use serde::{Deserialize, Serialize};
-
-use crate::problem::Problem;
 
 pub type Incidents = BTreeMap<u64, Arc<Incident>>;
 
@@ -41,6 +40,8 @@ pub enum Outcome {
     Deleted,
     /// The warning has become a failure, which is a new incident.
     Worsened,
+    /// Another cause has taken its place, which is a new incident.
+    Superseded,
 }
 
 impl Incident {

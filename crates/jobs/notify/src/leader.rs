@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_backoff::{Backoff, Schedule};
-use pontoon_cache::{CachedObject, Key};
+use pontoon_cache::CachedObject;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::cause::Topic;
-use pontoon_diagnosis::words::cut;
-use pontoon_dialect::ManagerContext;
-use pontoon_model::resource::SECRETS;
+use pontoon_index::problem::{Change, Problem, Subject};
+use pontoon_index::{Need, Observer};
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_store::Read;
 use tokio::sync::watch;
@@ -23,9 +21,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::channel::StoredChannel;
 use crate::courier::Courier;
+use crate::host::NotifyHost;
 use crate::incident::{Incidents, Outcome};
-use crate::outbox::Failure;
-use crate::problem::{Change, Observer, Problem, ProblemSource, Subject};
 use crate::records::{Records, Versioned};
 use crate::retention;
 use crate::silence::Silence;
@@ -43,30 +40,14 @@ const DRIFT: SignedDuration = SignedDuration::from_mins(1);
 const ENDED_MAX: usize = 2_000;
 /// Even without a history, a channel that is down has this long to hear of an incident.
 const DELIVERY_SECONDS: i64 = 86_400;
-/// A channel that fails for this long is a problem itself.
-const CHANNEL_PATIENCE: SignedDuration = SignedDuration::from_mins(5);
 
-/// Keeps the history and sends the notifications while this manager leads, until the future is
-/// dropped.
-pub fn run(manager: ManagerContext, source: Arc<dyn ProblemSource>) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        manager.view.wait_until_synced().await;
-        let mut leadership = manager.store.leadership();
-        while let Ok(term) = leadership.wait_for(|now| now.is_me).await.map(|now| now.term) {
-            tokio::select! {
-                () = lead(&manager, &source) => {}
-                _ = leadership.wait_for(|now| !now.is_me || now.term != term).map(drop) => {}
-            }
-        }
-    })
-}
-
-/// After any failure it starts again from what is stored. Never returns.
-async fn lead(manager: &ManagerContext, source: &Arc<dyn ProblemSource>) {
+/// Keeps the history and sends the notifications, for one term. After any failure it starts again
+/// from what is stored. Never returns.
+pub async fn run(manager: &NotifyHost) {
     let mut backoff = BACKOFF.start();
     loop {
         let began = Instant::now();
-        let Err(error) = async { Leader::load(manager, source).await?.run().await }.await;
+        let Err(error) = async { Leader::load(manager).await?.run().await }.await;
         tracing::warn!(error = error.message, "cannot record the cluster's problems");
         pause(&mut backoff, began).await;
     }
@@ -83,13 +64,11 @@ pub(crate) async fn pause(backoff: &mut Backoff, began: Instant) {
 /// A channel, and its courier unless it is invalid.
 struct Running {
     stored: StoredChannel,
-    failure: watch::Receiver<Option<Failure>>,
     _task: Option<AbortOnDropHandle<()>>,
 }
 
 struct Leader<'m> {
-    manager: &'m ManagerContext,
-    source: &'m Arc<dyn ProblemSource>,
+    manager: &'m NotifyHost,
     records: Records,
     head: Versioned<u64>,
     tracker: Tracker,
@@ -99,8 +78,7 @@ struct Leader<'m> {
     secrets: Vec<Arc<CachedObject>>,
     /// By the uids of their Secrets.
     channels: BTreeMap<String, Running>,
-    /// With whether it reads the nodes' counters.
-    observer: Option<(bool, Box<dyn Observer>)>,
+    observer: Option<Observer>,
     /// `None` until the diagnosis is complete.
     problems: Option<Vec<Problem>>,
     /// The changes of the last hour, and the time of the last stored one of each identity.
@@ -113,10 +91,7 @@ fn identity(change: &Change) -> (String, String) {
 }
 
 impl<'m> Leader<'m> {
-    async fn load(
-        manager: &'m ManagerContext,
-        source: &'m Arc<dyn ProblemSource>,
-    ) -> Result<Self, RpcError> {
+    async fn load(manager: &'m NotifyHost) -> Result<Self, RpcError> {
         let (records, now) = (Records::new(&manager.store), Timestamp::now());
         let head = records.head().await?;
         let incidents = records.incidents(Read::Linearizable).await?;
@@ -132,7 +107,6 @@ impl<'m> Leader<'m> {
             problems: None,
             changes: Vec::new(),
             manager,
-            source,
             records,
             head,
         })
@@ -175,20 +149,17 @@ impl<'m> Leader<'m> {
     }
 
     fn start(&self, stored: StoredChannel) -> Running {
-        let (report, failure) = watch::channel(None);
         let task = stored.channel.clone().ok().map(|channel| {
             let courier = Courier {
                 manager: self.manager.clone(),
-                source: Arc::clone(self.source),
                 incidents: self.published.subscribe(),
                 uid: stored.uid.clone(),
                 secret: stored.secret_name(),
                 channel,
-                report,
             };
             AbortOnDropHandle::new(tokio::spawn(courier.run().boxed()))
         });
-        Running { stored, failure, _task: task }
+        Running { stored, _task: task }
     }
 
     /// The diagnosis runs only for a history or a channel.
@@ -199,32 +170,30 @@ impl<'m> Leader<'m> {
             return;
         }
 
-        if self.observer.as_ref().is_none_or(|(reads_counters, _)| *reads_counters != has_channels)
-        {
-            (self.observer, self.problems) =
-                (Some((has_channels, self.source.observe(has_channels))), None);
+        let need = if has_channels { Need::Counters } else { Need::Objects };
+        if self.observer.as_ref().is_none_or(|observer| observer.need() != need) {
+            self.observer = Some(Observer::new(&self.manager.index, need));
+            self.problems = None;
         }
-        if let Some((_, observer)) = &mut self.observer {
-            self.problems = observer.problems().or(self.problems.take());
+        if let Some(mut problems) = self.observer.as_mut().and_then(Observer::problems) {
+            // That is the alarm's message. A leader that can store it has a quorum again.
+            problems.retain(|problem| problem.topic != Topic::Quorum);
+            self.problems = Some(problems);
         }
     }
 
     async fn record_incidents(&mut self, now: Timestamp) -> Result<(), RpcError> {
         let Some(problems) = &self.problems else { return Ok(()) };
-        let of_channels = Vec::from_iter(self.channels.values().filter_map(|it| it.problem(now)));
-        let exists = |subject: &Subject| {
-            let namespace = Some(subject.namespace.as_str()).filter(|it| !it.is_empty());
-            let key =
-                subject.resource().map(|resource| Key::new(resource, namespace, &subject.name));
-            key.is_some_and(|key| self.manager.view.read().entry(&key).is_some())
+        let is_deleted = |subject: &Subject| {
+            subject.key().is_some_and(|key| self.manager.view.read().entry(&key).is_none())
         };
         let outcome = |absent: &Problem| match &self.observer {
-            _ if !exists(&absent.subject) => Some(Outcome::Deleted),
-            Some((_, observer)) if observer.is_undecided(absent) => None,
+            _ if is_deleted(&absent.subject) => Some(Outcome::Deleted),
+            Some(observer) if observer.is_undecided(absent) => None,
             _ => Some(Outcome::Resolved),
         };
 
-        let changed = self.tracker.step(problems.iter().chain(&of_channels), outcome, now);
+        let changed = self.tracker.step(problems.iter(), outcome, now);
         self.save(Vec::from_iter(changed)).await
     }
 
@@ -238,7 +207,7 @@ impl<'m> Leader<'m> {
     }
 
     async fn record_changes(&mut self, oldest: i64) -> Result<(), RpcError> {
-        if let Some(changes) = self.observer.as_mut().and_then(|(_, observer)| observer.changes()) {
+        if let Some(changes) = self.observer.as_mut().and_then(Observer::changes) {
             let present = HashSet::<_>::from_iter(changes.iter().map(identity));
             self.saved
                 .retain(|change, at| present.contains(change) || *at + DRIFT > Timestamp::now());
@@ -288,28 +257,5 @@ impl<'m> Leader<'m> {
             }
         }
         Ok(())
-    }
-}
-
-impl Running {
-    fn problem(&self, now: Timestamp) -> Option<Problem> {
-        let failure = self.failure.borrow().clone();
-        let (cause, since) = match &self.stored.channel {
-            Err(why) => (format!("The channel is invalid: {why}"), None),
-            Ok(_) => {
-                let Failure { since, message } =
-                    failure.filter(|it| now.duration_since(it.since) >= CHANNEL_PATIENCE)?;
-                (format!("Messages do not arrive: {message}"), Some(since))
-            }
-        };
-
-        let subject = Subject {
-            kind: SECRETS.kind.to_owned(),
-            namespace: self.stored.namespace.clone(),
-            name: self.stored.secret_name(),
-            title: format!("channel {}", self.stored.name),
-        };
-        let (topic, verdict) = (Topic::Notifications, "Not delivering".to_owned());
-        Some(Problem { subject, topic, verdict, cause: cut(&cause), since, ..Problem::default() })
     }
 }

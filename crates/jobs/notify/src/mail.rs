@@ -1,59 +1,128 @@
 //! Sends a message as e-mail in plain text.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
-use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
-use lettre::transport::smtp::extension::ClientId;
-use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
-use pontoon_diagnosis::words::cut;
+use lettre::transport::smtp::Error;
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, Tls, TlsParameters};
+use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
+use lettre::transport::smtp::extension::{ClientId, MailBodyParameter, MailParameter};
+use pontoon_diagnosis::words::cut_at;
+use tokio::time::timeout;
 
 use crate::channel::Channel;
 use crate::message::Message;
-use crate::send::CONNECT_TIMEOUT;
+use crate::outbox::Refusals;
+use crate::send::{CONNECT_TIMEOUT, SendError};
 
-/// Tries the addresses until a server answers.
+/// The most characters of a server's answer.
+const ANSWER_MAX: usize = 300;
+
+/// Tries the addresses until a server answers. Succeeds if at least one recipient gets the mail.
 pub(crate) async fn send(
     channel: &Channel,
     addresses: &[IpAddr],
     message: &Message,
-) -> Result<(), String> {
+) -> Result<Refusals, SendError> {
     let (mail, domain) = compose(channel, message)?;
     let (tls, default_port) = security(channel).await?;
     let port = channel.url.port_u16().unwrap_or(default_port);
+    let hello = ClientId::Domain(domain);
 
-    let mut why = "it has no address".to_owned();
+    let mut failure = None;
     for address in addresses {
-        // By its address, because a static binary has no resolver for the library to use.
-        let mut server =
-            AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(address.to_string())
-                .port(port)
-                .tls(tls.clone())
-                .hello_name(ClientId::Domain(domain.clone()))
-                .timeout(Some(CONNECT_TIMEOUT));
-        if !channel.user.is_empty() {
-            server =
-                server.credentials(Credentials::new(channel.user.clone(), channel.token.clone()));
-        }
-
-        let Err(error) = server.build::<Tokio1Executor>().send(mail.clone()).await else {
-            return Ok(());
+        let attempt = async {
+            // By its address, because a static binary has no resolver for the library to use.
+            let mut server =
+                connect(channel, SocketAddr::new(*address, port), &tls, &hello).await?;
+            let result = transfer(&mut server, &mail).await;
+            drop(timeout(CONNECT_TIMEOUT, server.abort()).await);
+            result
         };
-        why = cut(&error.to_string()).replace(char::is_control, " ");
-        // Another service may send any banner, which a namespace's user must not read.
-        if error.is_response() {
-            "it does not speak SMTP; port 465 needs smtps://".clone_into(&mut why);
-        } else if why.contains("STARTTLS is not supported") {
-            "it offers no TLS; smtp+plain:// does without".clone_into(&mut why);
-        } else if why.contains("UnknownIssuer") {
-            "its certificate is from an unknown CA; `--ca` names one".clone_into(&mut why);
-        }
-        if error.status().is_some() {
+        let error: Error = match attempt.await {
+            Ok(refused) => return Ok(refused),
+            Err(error) => error,
+        };
+        if failure.insert(error).status().is_some() {
             break;
         }
     }
-    Err(format!("send mail through {} at port {port}: {why}", channel.host()))
+
+    let why = failure.as_ref().map_or("it has no address".to_owned(), describe);
+    Err(SendError {
+        message: format!("send mail through {} at port {port}: {why}", channel.host()),
+        wait: None,
+        is_final: failure.is_some_and(|error| error.is_permanent()),
+    })
+}
+
+async fn connect(
+    channel: &Channel,
+    address: SocketAddr,
+    tls: &Tls,
+    hello: &ClientId,
+) -> Result<AsyncSmtpConnection, Error> {
+    let wrapper = if let Tls::Wrapper(parameters) = tls { Some(parameters.clone()) } else { None };
+    let mut server =
+        AsyncSmtpConnection::connect_tokio1(address, Some(CONNECT_TIMEOUT), hello, wrapper, None)
+            .await?;
+    if let Tls::Required(parameters) = tls {
+        server.starttls(parameters.clone(), hello).await?;
+    }
+
+    if !channel.user.is_empty() {
+        let login = Credentials::new(channel.user.clone(), channel.token.clone());
+        server.auth(DEFAULT_MECHANISMS, &login).await?;
+    }
+    Ok(server)
+}
+
+/// One transaction. The library's own does not say which recipients were refused.
+async fn transfer(
+    server: &mut AsyncSmtpConnection,
+    mail: &lettre::Message,
+) -> Result<Refusals, Error> {
+    let content = mail.formatted();
+    // All but international addresses are encoded in ASCII.
+    let options = match content.is_ascii() {
+        true => Vec::new(),
+        false => {
+            vec![MailParameter::SmtpUtfEight, MailParameter::Body(MailBodyParameter::EightBitMime)]
+        }
+    };
+    server.command(Mail::new(mail.envelope().from().cloned(), options)).await?;
+
+    let recipients = mail.envelope().to();
+    let mut refused = Vec::new();
+    for recipient in recipients {
+        match server.command(Rcpt::new(recipient.clone(), Vec::new())).await {
+            Ok(_) => {}
+            Err(error) if error.status().is_some() && refused.len() + 1 < recipients.len() => {
+                refused.push((recipient.to_string(), describe(&error)));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
+    server.command(Data).await?;
+    server.message(&content).await?;
+    Ok(refused.into_iter().collect())
+}
+
+/// The library tells its errors of TLS apart only in their texts.
+fn describe(error: &Error) -> String {
+    let text = error.to_string();
+    // Another service may send any banner, which a namespace's user must not read.
+    if error.is_response() {
+        "it does not speak SMTP; port 465 needs smtps://".to_owned()
+    } else if text.contains("STARTTLS is not supported") {
+        "it offers no TLS; smtp+plain:// does without".to_owned()
+    } else if text.contains("UnknownIssuer") {
+        "its certificate is from an unknown CA; `--ca` names one".to_owned()
+    } else {
+        cut_at(&text, ANSWER_MAX).replace(char::is_control, " ")
+    }
 }
 
 /// How the connection is protected, and its usual port.

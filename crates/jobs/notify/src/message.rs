@@ -1,14 +1,17 @@
 //! A message in plain text, before a channel gives it its format. Pure.
 
 use jiff::Timestamp;
-use pontoon_diagnosis::words::{clause, cut_at};
+use pontoon_diagnosis::words::{self, clause, cut_at};
 use pontoon_http::percent::encode;
+use pontoon_index::deployment::Deployment;
+use pontoon_index::problem::{Problem, Severity};
 use pontoon_model::resource;
+use pontoon_model::stack::Stack;
+use pontoon_units::format_span;
 use serde::Serialize;
 
 use crate::incident::{Incident, Incidents, Outcome};
 use crate::outbox::Audience;
-use crate::problem::{Problem, Severity};
 
 /// The most problems that a text describes, and the most names in a list.
 const DESCRIBED_MAX: usize = 10;
@@ -18,15 +21,16 @@ const LOG_LINE_MAX: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum MessageStatus {
+pub enum MessageStatus {
     Firing,
     Resolved,
+    Deployed,
     Test,
 }
 
 /// As JSON, it is the body of a webhook.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Message {
+pub struct Message {
     /// A message that is sent again has the same one.
     pub id: String,
     pub status: MessageStatus,
@@ -36,11 +40,14 @@ pub(crate) struct Message {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
     pub problems: Vec<Entry>,
+    /// The deployment that has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<Deployment>,
 }
 
 /// An incident as an audience may see it.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Entry {
+pub struct Entry {
     #[serde(flatten)]
     pub incident: Incident,
     /// The other objects whose problems it explains.
@@ -54,7 +61,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn of(
+    pub fn of(
         incident: &Incident,
         all: &Incidents,
         audience: Audience<'_>,
@@ -99,9 +106,10 @@ impl Entry {
                 let end = match incident.outcome {
                     Some(Outcome::Deleted) => "Removed",
                     Some(Outcome::Worsened) => "Became a failure",
+                    Some(Outcome::Superseded) => "Replaced by another failure",
                     _ => "Over",
                 };
-                let lasted = span(ended.as_second() - began.as_second());
+                let lasted = format_span(ended.as_second() - began.as_second());
                 vec![
                     format!("{end} at {}, after {lasted}.", clock(ended)),
                     format!("The cause was: {}.", clause(cause)),
@@ -110,9 +118,12 @@ impl Entry {
         };
 
         if incident.is_open() {
+            lines.extend(
+                incident.problem.deployment.iter().map(|deployment| format!("{deployment}.")),
+            );
             lines.extend(incident.problem.changes.iter().map(|change| {
                 let seconds = began.as_second() - change.at.as_second();
-                let lead = if seconds > 0 { span(seconds) } else { "Just".to_owned() };
+                let lead = if seconds > 0 { format_span(seconds) } else { "Just".to_owned() };
                 format!("{lead} before, {}: {}.", change.subject, change.what)
             }));
             lines.extend(
@@ -132,7 +143,7 @@ impl Entry {
 
 impl Message {
     /// `entries` are all open or all ended, and not empty. `channel` is a uid.
-    pub(crate) fn of(entries: Vec<Entry>, channel: &str, page: Option<&str>) -> Self {
+    pub fn of(entries: Vec<Entry>, channel: &str, page: Option<&str>) -> Self {
         let is_firing = entries.iter().any(|entry| entry.incident.is_open());
         let (title, text, link) = match &entries[..] {
             [only] => (only.headline(), only.details(), only.link.clone()),
@@ -168,6 +179,31 @@ impl Message {
             text,
             link,
             problems: entries,
+            deployment: None,
+        }
+    }
+
+    /// That the current deployment of a stack has succeeded. `channel` is a uid.
+    pub(crate) fn live(
+        stack: &Stack,
+        deployment: Deployment,
+        channel: &str,
+        page: Option<&str>,
+    ) -> Self {
+        let Deployment { stack: name, number, .. } = &deployment;
+        let mut lines = vec![one_line(&format!("{deployment}."))];
+        lines.extend(stack.status.urls.iter().take(NAMES_MAX).map(|url| one_line(url)));
+
+        let namespace = words::text(&stack.metadata.namespace);
+        Self {
+            id: format!("deployed-{}-{number}.{channel}", words::text(&stack.metadata.uid)),
+            status: MessageStatus::Deployed,
+            severity: Severity::Warning,
+            title: format!("stack {name}: deployment {number} is live"),
+            text: lines.join("\n"),
+            link: page.map(|page| format!("{page}?open=Stack/{namespace}/{name}")),
+            problems: Vec::new(),
+            deployment: Some(deployment),
         }
     }
 
@@ -183,6 +219,7 @@ impl Message {
             ),
             link: page,
             problems: Vec::new(),
+            deployment: None,
         }
     }
 }
@@ -205,22 +242,13 @@ fn clock(time: Timestamp) -> String {
     time.strftime("%F %T UTC").to_string()
 }
 
-fn span(seconds: i64) -> String {
-    match seconds {
-        ..120 => format!("{} s", seconds.max(0)),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::problem::Change;
     use crate::tracker::tests::{at, problem};
+    use pontoon_index::problem::Change;
 
     pub(crate) const PAGE: &str = "https://ui.test/ui/";
 
@@ -251,7 +279,7 @@ pub(crate) mod tests {
         assert_eq!(
             firing.text,
             "Container cart exited with code 3.\nSince 2027-01-15 08:00:00 UTC.\n\
-             3 min before, shop/cart: image cart:6 → cart:7.\nAffected: shop/site."
+             3 minutes before, shop/cart: image cart:6 → cart:7.\nAffected: shop/site."
         );
 
         let over = message(&[Incident { ended: Some(at(90)), ..cart }], 1, None);
@@ -261,6 +289,17 @@ pub(crate) mod tests {
             "{}",
             over.text
         );
+    }
+
+    #[test]
+    fn a_message_names_the_deployment_its_author_and_its_commit() {
+        let mut cart = incident(1, "shop/cart", "Container cart exited with code 3");
+        let [stack, user, commit] = ["shop", "kim", "0123456789abcdef"].map(str::to_owned);
+        cart.problem.deployment = Some(Deployment { stack, number: 7, user, commit });
+
+        let text = message(&[cart], 1, None).text;
+        let line = "\nDeployment 7 of stack shop, by kim, from commit 0123456789ab.";
+        assert!(text.ends_with(line), "{text}");
     }
 
     #[test]

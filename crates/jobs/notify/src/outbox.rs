@@ -3,10 +3,13 @@
 //! There is no queue of messages. The next one follows from the incidents, so after any outage a
 //! channel gets what has ended meanwhile, and then what is open.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_diagnosis::cause::Topic;
+use pontoon_diagnosis::words::text;
+use pontoon_model::stack::Stack;
 use serde::{Deserialize, Serialize};
 
 use crate::incident::{Incident, Incidents, Outcome};
@@ -27,7 +30,16 @@ pub struct Outbox {
     told: BTreeSet<u64>,
     pub last_sent: Option<Timestamp>,
     pub failure: Option<Failure>,
+    /// The recipients that did not get the last message, although others did.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub refused: Refusals,
+    /// The last deployment that was announced, by the uid of its stack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    live: Option<BTreeMap<String, u32>>,
 }
+
+/// The answers of a mail server, by address.
+pub type Refusals = BTreeMap<String, String>;
 
 /// Why the last attempt has failed, and since when all have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +50,7 @@ pub struct Failure {
 
 /// Who reads a channel.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Audience<'c> {
+pub struct Audience<'c> {
     /// `None` for a channel of the cluster.
     pub namespace: Option<&'c str>,
     /// The name of the channel's own Secret.
@@ -51,7 +63,9 @@ impl Audience<'_> {
     pub(crate) fn sees(self, incident: &Incident) -> bool {
         let subject = &incident.problem.subject;
         let home = self.namespace.unwrap_or(pontoon_model::names::NAMESPACE_SYSTEM);
-        let is_itself = subject.name == self.secret && subject.namespace == home;
+        let is_itself = incident.problem.topic == Topic::Notifications
+            && subject.name == self.secret
+            && subject.namespace == home;
         !is_itself && self.namespace.is_none_or(|own| own == subject.namespace)
     }
 
@@ -91,7 +105,9 @@ impl Outbox {
         }
 
         // The all-clear of a failure is due to those who have heard of its warning.
-        let is_worsened = |incident: &Incident| incident.outcome == Some(Outcome::Worsened);
+        let is_worsened = |incident: &Incident| {
+            matches!(incident.outcome, Some(Outcome::Worsened | Outcome::Superseded))
+        };
         let warnings = self.told.iter().filter_map(|id| all.get(id)).filter(|it| is_worsened(it));
         let failures = warnings.filter_map(|warning| warning.successor(all));
         self.told.extend(Vec::from_iter(failures.filter(|_| !audience.pairs_ids)));
@@ -124,6 +140,34 @@ impl Outbox {
         open.filter(|it| !audience.is_spared(it, all, silences, now)).cloned().collect()
     }
 
+    /// The first stack with a successful deployment that the channel has not heard of. A channel that
+    /// begins to ask does not hear of the past.
+    pub(crate) fn next_live(&mut self, stacks: Option<Vec<Arc<Stack>>>) -> Option<Arc<Stack>> {
+        let known = self.live.take();
+        let stacks = stacks?;
+        let announced = |stack: &Stack| match &known {
+            Some(known) => known.get(text(&stack.metadata.uid)).copied().unwrap_or(0),
+            None => stack.status.current,
+        };
+
+        let all =
+            stacks.iter().map(|stack| (text(&stack.metadata.uid).to_owned(), announced(stack)));
+        self.live = Some(all.collect());
+        stacks.into_iter().find(|stack| stack.status.current > announced(stack))
+    }
+
+    pub(crate) fn record_live(&mut self, stack: &Stack) {
+        let uid = text(&stack.metadata.uid).to_owned();
+        self.live.get_or_insert_default().insert(uid, stack.status.current);
+    }
+
+    /// Changes whenever there is something new to tell.
+    pub(crate) fn fingerprint(&self, all: &Incidents, live: Option<&Stack>) -> String {
+        let known = self.told.union(&self.untold).filter_map(|id| all.get(id));
+        let open = known.filter(|incident| incident.is_open()).count();
+        format!("{:?} {open} {:?}", self.untold.last(), live.map(|stack| stack.status.current))
+    }
+
     pub(crate) fn record_delivery(&mut self, batch: &[Arc<Incident>], now: Timestamp) {
         for incident in batch {
             self.untold.remove(&incident.id);
@@ -138,5 +182,38 @@ impl Outbox {
     pub(crate) fn record_failure(&mut self, message: String, now: Timestamp) {
         let since = self.failure.as_ref().map_or(now, |failure| failure.since);
         self.failure = Some(Failure { since, message });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The uids of the stacks that are announced, given the current deployment of each.
+    fn announce(outbox: &mut Outbox, current: &[(&str, u32)]) -> Vec<String> {
+        let stacks = Vec::from_iter(current.iter().map(|(uid, number)| {
+            let stack =
+                json!({"metadata": {"uid": uid}, "spec": {}, "status": {"current": number}});
+            Arc::new(serde_json::from_value::<Stack>(stack).unwrap())
+        }));
+
+        let mut uids = Vec::new();
+        while let Some(stack) = outbox.next_live(Some(stacks.clone())) {
+            outbox.record_live(&stack);
+            uids.extend(stack.metadata.uid.clone());
+        }
+        uids
+    }
+
+    #[test]
+    fn each_deployment_is_announced_once_and_none_from_the_past() {
+        let mut outbox = Outbox::default();
+        assert_eq!(announce(&mut outbox, &[("a", 4)]), [""; 0]);
+        assert_eq!(announce(&mut outbox, &[("a", 6), ("b", 1), ("c", 0)]), ["a", "b"]);
+
+        assert!(outbox.next_live(None).is_none());
+        assert_eq!(announce(&mut outbox, &[("a", 7)]), [""; 0], "the channel did not ask");
     }
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_index::problem::Change;
 use pontoon_store::{Allowance, Compare, DeleteRange, KeyValue, Op, Put, Range, Read, Store, Txn};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::incident::Incidents;
 use crate::outbox::Outbox;
-use crate::problem::Change;
 use crate::retention;
 use crate::silence::Silence;
 

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::channel::{Channel, ChannelType};
 use crate::message::Message;
+use crate::outbox::Refusals;
 use crate::{address, formats, mail};
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,22 +48,25 @@ impl From<String> for SendError {
 /// Why it has not arrived.
 pub async fn send_test(view: &View, channel: &Channel, page: Option<String>) -> Result<(), String> {
     let message = Message::test(channel.namespace.as_deref(), page, Timestamp::now());
-    send(view, channel, &message).await.map_err(|error| error.message)
+    let refused = send(view, channel, &message).await.map_err(|error| error.message)?;
+    channel
+        .describe_refusals(&refused)
+        .map_or(Ok(()), |who| Err(format!("the mail server refuses {who}")))
 }
 
 pub(crate) fn send<'a>(
     view: &'a View,
     channel: &'a Channel,
     message: &'a Message,
-) -> BoxFuture<'a, Result<(), SendError>> {
+) -> BoxFuture<'a, Result<Refusals, SendError>> {
     let sending = async move {
         if channel.kind != ChannelType::Email {
             let route = address::route(view, channel).await?;
-            return post(channel, &route, message).await;
+            return post(channel, &route, message).await.map(|()| Refusals::new());
         }
 
         let addresses = address::of(view, channel).await?;
-        Ok(mail::send(channel, &addresses, message).await?)
+        mail::send(channel, &addresses, message).await
     };
     Box::pin(async move {
         let late = || format!("{} does not answer within {} s", channel.host(), TIMEOUT.as_secs());

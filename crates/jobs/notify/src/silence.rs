@@ -1,9 +1,8 @@
 //! A time in which channels are not told of some problems.
 
 use jiff::Timestamp;
+use pontoon_index::problem::Subject;
 use serde::{Deserialize, Serialize};
-
-use crate::problem::Subject;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_diagnosis::cause::Topic;
+use pontoon_index::problem::{Origin, Problem, Severity, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{JOBS, NODES, PODS};
 
 use crate::incident::{Incident, Incidents, Outcome};
-use crate::problem::{Origin, Problem, Severity, Subject};
 
 /// All times are in seconds. How long a problem must last. A site may be without a backend for
 /// longer, as while its only task is replaced.
@@ -28,6 +28,9 @@ const REPEAT_WINDOW: i64 = 2 * 3_600;
 const FALLOUT_WINDOW: i64 = 360;
 /// From this age on, a problem stands alone unless its cause names its parent.
 const GUESS_LIFETIME: i64 = 900;
+/// A site that goes down later than this after a message gets its own, whatever the cause. The window
+/// covers the minute in which a new site may lack a backend.
+const OUTAGE_WINDOW: i64 = 60;
 /// How long a problem may outlast its parent before it stands alone.
 const RECOVERY: i64 = 120;
 /// A warning that turns into a failure is a new incident. But within this time, a crash that turns
@@ -46,12 +49,27 @@ fn key_of(problem: &Problem) -> Key {
     (problem.subject.clone(), problem.topic)
 }
 
+/// Whether a problem is news although its incident is open: a further deployment has failed, or a
+/// site is down again for another reason.
+fn is_other_failure(known: &Problem, problem: &Problem, has_returned: bool) -> bool {
+    let [old, new] = [known, problem]
+        .map(|problem| problem.deployment.as_ref().map(|deployment| deployment.number));
+    match problem.topic {
+        Topic::Deployment => new > old,
+        _ => problem.is_outage() && has_returned && (new > old || known.verdict != problem.verdict),
+    }
+}
+
 /// The entries about the loss of a node.
 fn node_losses<V>(all: &BTreeMap<Key, V>) -> impl Iterator<Item = &V> {
+    of_nodes(all, Topic::Health)
+}
+
+fn of_nodes<V>(all: &BTreeMap<Key, V>, topic: Topic) -> impl Iterator<Item = &V> {
     // Nodes have no namespace, so no key of their kind comes before this one.
     let first = Subject { kind: NODES.kind.to_owned(), ..Subject::default() };
     let nodes = all.range((first, Topic::Health)..).take_while(|(key, _)| key.0.is_node());
-    nodes.filter(|(key, _)| key.1 == Topic::Health).map(|(_, value)| value)
+    nodes.filter(move |(key, _)| key.1 == topic).map(|(_, value)| value)
 }
 
 /// A problem that has no incident yet.
@@ -64,13 +82,15 @@ struct Pending {
 struct Open {
     id: u64,
     gone_since: Option<i64>,
+    /// Whether the problem was gone, and has come back with another cause.
+    has_returned: bool,
     worse_since: Option<i64>,
     refreshed: i64,
 }
 
 impl Open {
     fn new(id: u64, now: i64) -> Self {
-        Self { id, gone_since: None, worse_since: None, refreshed: now }
+        Self { id, gone_since: None, has_returned: false, worse_since: None, refreshed: now }
     }
 }
 
@@ -110,8 +130,9 @@ impl Tracker {
 
         let second = now.as_second();
         self.pending.retain(|_, pending| (0..=CLEAR).contains(&(second - pending.last)));
-        let mut new =
-            Vec::from_iter(present.iter().filter(|(key, _)| !self.open.contains_key(key)));
+        let mut new = Vec::from_iter(present.iter().filter(|(key, problem)| {
+            !self.open.contains_key(key) && problem.origin != Origin::Rollout
+        }));
         for (key, problem) in &new {
             let seen = || Pending { first: second, last: second, worst: (**problem).clone() };
             let pending = self.pending.entry((*key).clone()).or_insert_with(seen);
@@ -122,7 +143,13 @@ impl Tracker {
         }
 
         // Parents come before their children.
-        new.sort_by_key(|(key, it)| (!key.0.is_node(), matches!(it.origin, Origin::Apps(_))));
+        new.sort_by_key(|(key, problem)| {
+            (
+                !key.0.is_node(),
+                key.1 != Topic::Deployment,
+                matches!(problem.origin, Origin::Apps(_)),
+            )
+        });
         self.open_within_limits(new.into_iter().map(|(key, _)| key), now);
         std::mem::take(&mut self.changed)
     }
@@ -155,10 +182,12 @@ impl Tracker {
         let Some(incident) = self.incidents.get(&open.id).cloned() else { return };
         let (second, known) = (now.as_second(), &incident.problem);
         let age = second - incident.opened.as_second();
-        open.gone_since = None;
+        open.has_returned |= open.gone_since.take().is_some();
 
         let is_worse = problem.severity > known.severity;
-        open.worse_since = is_worse.then(|| open.worse_since.unwrap_or(second));
+        let is_other = is_other_failure(known, problem, open.has_returned);
+        open.has_returned &= is_other;
+        open.worse_since = (is_worse || is_other).then(|| open.worse_since.unwrap_or(second));
         // A node that is about to get its incident may explain the failure.
         let hold = || node_losses(&self.pending).next().map_or(HOLD, |_| HOLD_OF_SITE);
         if let Some(first) = open.worse_since.filter(|first| second - first >= hold()) {
@@ -167,11 +196,12 @@ impl Tracker {
                     (it.problem.severity, it.is_escalated) = (problem.severity, true);
                 });
             }
-            self.end(key, Outcome::Worsened, first);
+            self.end(key, if is_worse { Outcome::Worsened } else { Outcome::Superseded }, first);
             return self.open(key, Pending { first, last: second, worst: problem.clone() }, now);
         }
 
         if problem.cause != known.cause
+            && !is_other
             && problem.severity >= known.severity
             && (second - open.refreshed).abs() >= REFRESH
         {
@@ -186,6 +216,9 @@ impl Tracker {
 
         let parent_end = incident.ancestors(&self.incidents).next().map(|parent| parent.ended);
         let stands_alone = match parent_end {
+            Some(None) if problem.is_outage() => {
+                incident.parent.is_some_and(|parent| self.has_recovered(parent, second))
+            }
             Some(None) => age >= GUESS_LIFETIME && self.named_parent(problem) != incident.parent,
             Some(Some(ended)) => second - ended.as_second() >= RECOVERY,
             None => incident.parent.is_some(),
@@ -264,7 +297,23 @@ impl Tracker {
     fn has_room(&self, subject: &Subject, own: usize) -> bool {
         let share = if [JOBS.kind, PODS.kind].contains(&subject.kind.as_str()) { 2 } else { 1 };
         let fits_all = self.open.len() < OPEN_MAX / share || subject.namespace == NAMESPACE_SYSTEM;
-        subject.is_node() || (fits_all && own < NAMESPACE_OPEN_MAX / share)
+        subject.namespace.is_empty() || (fits_all && own < NAMESPACE_OPEN_MAX / share)
+    }
+
+    /// Whether the problem of an open incident is long gone, and only its all-clear is damped.
+    fn has_recovered(&self, id: u64, now: i64) -> bool {
+        let open =
+            self.incidents.get(&id).and_then(|incident| self.open.get(&key_of(&incident.problem)));
+        open.and_then(|open| open.gone_since).is_some_and(|since| now - since >= RECOVERY)
+    }
+
+    /// Whether the message about an incident has told of a failure at the time when an outage began.
+    fn covers_outage(&self, id: u64, began: i64) -> bool {
+        let Some(parent) = self.incidents.get(&id) else { return false };
+        let told = parent.ancestors(&self.incidents).last().unwrap_or(parent);
+        told.problem.severity == Severity::Failing
+            && !told.is_escalated
+            && began <= told.opened.as_second() + OUTAGE_WINDOW
     }
 
     fn lost_nodes(&self) -> impl Iterator<Item = &Incident> {
@@ -282,14 +331,22 @@ impl Tracker {
                 self.lost_nodes().find(|it| it.problem.subject.name == *name).map(|it| it.id)
             }
             Origin::Apps(apps) => apps.iter().find_map(of_app),
-            Origin::Unknown => None,
+            Origin::Proxy => of_nodes(&self.open, Topic::Ingress).next().map(|open| open.id),
+            Origin::Deployment(stack) => {
+                self.open.get(&(stack.clone(), Topic::Deployment)).map(|open| open.id)
+            }
+            Origin::Rollout | Origin::Unknown => None,
         }
     }
 
     /// The open incident that explains a problem, or else a node that was lost shortly before.
     fn parent_of(&self, key: &Key, pending: &Pending) -> Option<u64> {
         let named = self.named_parent(&pending.worst);
-        if named.is_some() || key.0.is_node() || key.1 == Topic::Certificate {
+        // A site that has never worked is not down.
+        if pending.worst.is_outage() && !matches!(pending.worst.origin, Origin::Deployment(_)) {
+            return named.filter(|id| self.covers_outage(*id, pending.first));
+        }
+        if named.is_some() || key.0.namespace.is_empty() || key.1 == Topic::Certificate {
             return named;
         }
 

@@ -5,16 +5,12 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::stack::{
     ANNOTATION_CHANGED_BY, DeploymentPhase, DeploymentSpec, LABEL_STACK, Stack, StackDeployment,
+    deployment_name,
 };
 use serde_json::{Value, json};
 
 /// How many deployments are kept, besides those that a rollback needs.
 const KEPT: usize = 10;
-
-#[must_use]
-pub fn deployment_name(stack: &str, number: u32) -> String {
-    format!("{stack}-{number}")
-}
 
 /// Whether a deployment is the one that the stack asks for.
 pub(crate) fn is_wanted(stack: &Stack, deployment: &DeploymentSpec) -> bool {

@@ -21,7 +21,7 @@ use pontoon_manager::view::View;
 use tokio_util::sync::CancellationToken;
 
 pub use follow::{KEY_CA, KEY_PASSWORD, KEY_USERNAME};
-pub use history::{deployment_name, rollback_target};
+pub use history::rollback_target;
 pub use keeper::{NAMESPACE, patch_status};
 pub use leader::run;
 pub use log::BuildLines;

@@ -61,13 +61,18 @@ pub enum ProblemKind {
     MemoryPressure,
     /// The same for disk space or inodes.
     DiskPressure,
+    /// The disk of the data directory is read-only, or fails.
+    DiskUnwritable,
+    /// The same two for the other disks that hold volumes.
+    VolumeDiskPressure,
+    VolumeDiskUnwritable,
 }
 
 impl ProblemKind {
     /// Whether the node works in spite of it.
     pub fn is_warning(self) -> bool {
         self.is_protection()
-            || matches!(self, Self::KubeletDir | Self::NamedVolumes)
+            || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(
                 self,
                 Self::Ingress | Self::GatewayPorts | Self::MemoryPressure | Self::DiskPressure

@@ -5,6 +5,7 @@ mod adoption;
 pub(crate) mod containers;
 mod csi;
 mod devices;
+mod disks;
 pub(crate) mod local_pods;
 mod mounted_claims;
 mod node_status;
@@ -108,6 +109,8 @@ struct AgentInner {
     reports: Arc<dyn Reports>,
     report_queue: Arc<ReportQueue>,
     problems: Arc<Problems>,
+    /// See [`Agent::set_daemon_conditions`].
+    daemon_conditions: watch::Sender<Vec<(&'static str, String)>>,
     waiting_clients: Arc<WaitingClients>,
     probe_counts: ProbeCounts,
     sampler: sampling::Sampler,
@@ -168,6 +171,7 @@ impl Agent {
                 reports,
                 report_queue,
                 problems,
+                daemon_conditions: watch::Sender::default(),
                 waiting_clients: Arc::default(),
                 probe_counts: ProbeCounts::default(),
                 sampler: sampling::Sampler::default(),
@@ -337,6 +341,13 @@ impl Agent {
         );
         tasks.spawn(self.clone().remove_leftovers(shutdown.clone()).boxed());
         tasks.spawn(self.clone().sweep_ended_tasks(shared.clone(), shutdown.clone()).boxed());
+        tasks.spawn(
+            shutdown
+                .clone()
+                .run_until_cancelled_owned(self.clone().watch_disks())
+                .map(drop)
+                .boxed(),
+        );
         tasks.spawn(self.clone().protect_host(shutdown.clone()).boxed());
         tasks.spawn(crate::pressure::run(self.clone(), shutdown.clone()).boxed());
         tasks.spawn(self.clone().forward_events(events, shutdown.clone()).boxed());
@@ -550,7 +561,7 @@ impl Agent {
         &self.inner.images.store
     }
 
-    pub(crate) fn problems_by_kind(&self) -> ProblemMap {
+    pub fn problems_by_kind(&self) -> ProblemMap {
         self.inner.problems.all()
     }
 

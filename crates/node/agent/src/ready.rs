@@ -15,12 +15,9 @@ impl Agent {
         problems.filter(|(kind, _)| !kind.is_warning()).map(|(_, text)| text).collect()
     }
 
-    /// The protections that the machine's kernel does not have, pressure, and pods that wait for a
-    /// manager, one sentence each.
-    pub fn warnings(&self) -> Vec<String> {
-        let problems = self.problems_by_kind().into_iter();
-        let warnings = problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text);
-        warnings.chain(self.stopped_pods_warning()).chain(self.csi().warning()).collect()
+    /// Says which volumes their CSI drivers do not release.
+    pub fn stuck_volumes_warning(&self) -> Option<String> {
+        self.csi().warning()
     }
 
     /// The node's problems and the pods that are not ready, one sentence each.

@@ -5,8 +5,8 @@ import { rowsOf } from '../api/live.js';
 import { keep, lazy, loading } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
 import { linkTo, linkWith, refText, route } from '../core/route.js';
-import { mark } from '../parts/icons.js';
-import { empty, failure, fullName, kindWord, statusOf, tabs } from '../parts/pieces.js';
+import { icon, mark } from '../parts/icons.js';
+import { empty, failure, fullName, kindWord, prose, statusOf, tabs } from '../parts/pieces.js';
 import { stackParts } from '../stack/stack.js';
 import { buttonsFor } from './actions.js';
 import { events } from './events.js';
@@ -20,10 +20,19 @@ import { appDomains, appVariables, hasDomains, hasVariables } from './settings.j
 /** @param {Record<string, string>[]} subjects */
 const graphs = (subjects) => scrolling(lazy('graphs', () => import('./graphs.js'), (module) => module.graphs(subjects)));
 
+/** The cluster as a whole: its own problems, and its graphs. @param {Ref} ref */
+function cluster(ref) {
+  const { rows } = rowsOf('own', 'problems', { of: ref, limit: 100 });
+  const causes = rows.map((row) => html`<section class="why ${row.state}" aria-label="Cause">
+    <header>${icon(row.state)}<p>${prose(row.cause ?? '')}</p></header></section>`);
+  return html`${head(html`<b>The cluster</b>`, 'All nodes together, in the last hour')}
+    ${scrolling(html`${causes}${lazy('graphs', () => import('./graphs.js'), (module) => module.graphs([{}]))}`)}`;
+}
+
 /** @param {Ref} ref */
 export function detail(ref) {
   const list = listOf(ref.kind);
-  if (!list) return html`${head(html`<b>The cluster</b>`, 'All nodes together, in the last hour')}${graphs([{}])}`;
+  if (!list) return cluster(ref);
   const { rows, asked, error } = rowsOf('own', list, { of: ref, limit: 100 });
   // The log of a pod that is gone stays in sight.
   const last = keep(`row ${refText(ref)}`, () => /** @type {{row?: Row}} */ ({}));

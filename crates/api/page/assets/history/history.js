@@ -17,12 +17,12 @@ import { logSearch, PERIODS, periodOf, startOf } from './log-search.js';
 /** @typedef {Ref & {at: string, what: string}} Change */
 /**
  * @typedef {Ref & {severity: 'warning' | 'failing', verdict: string, cause: string, since: string, ended?: string,
- *   outcome?: string, repeats: number, changes?: Change[], pod?: string, silencedUntil?: string}} Incident
+ *   outcome?: string, repeats: number, changes?: Change[], pod?: string, silencedUntil?: string, isRecovering?: boolean}} Incident
  */
 
 const ROWS_MAX = 300;
 /** @type {Record<string, string>} */
-const OUTCOMES = { deleted: 'until it was deleted', worsened: 'until it got worse' };
+const OUTCOMES = { deleted: 'until it was deleted', worsened: 'until it got worse', superseded: 'until the next failure' };
 
 /** @type {[string, string, () => View][]} */
 const SECTIONS = [
@@ -74,7 +74,8 @@ const changeCells = (change) => [moment(change.at), subject(change), html`<span 
 function incidentCells(incident) {
   const { namespace, name, title, severity, verdict, cause, since, ended, outcome, repeats, changes, pod, silencedUntil } = incident;
   const lasted = duration((seconds(ended) ?? now()) - (seconds(since) ?? 0));
-  const remarks = [OUTCOMES[outcome ?? ''], repeats > 0 && `came back ${repeats > 1 ? `${number(repeats)} times` : 'once'}`, !ended && silencedUntil && 'silenced'];
+  const remarks = [OUTCOMES[outcome ?? ''], repeats > 0 && `came back ${repeats > 1 ? `${number(repeats)} times` : 'once'}`, !ended && silencedUntil && 'silenced',
+    incident.isRecovering && 'recovering'];
   const until = ended && new Date(Date.parse(ended) + 60_000).toISOString();
   const logs = linkTo('past/logs', { in: namespace, name: title || name, since: route.params.since ?? '7d', until });
   return [

@@ -17,7 +17,7 @@ import { mayNotify, scopes, SYSTEM } from './silences.js';
 /** @import { FieldOptions, Values } from '../parts/form.js' */
 /**
  * @typedef {{namespace: string, name: string, type?: string, target?: string, logs: boolean, invalid?: string,
- *   lastSent?: string, failure?: {since: string, message: string}}} Channel
+ *   deployments?: boolean, refused?: string, lastSent?: string, failure?: {since: string, message: string}}} Channel
  */
 /** A key of a channel's Secret, with its label. @typedef {[string, string, FieldOptions?]} Key */
 
@@ -48,9 +48,10 @@ const pathOf = ({ namespace, name }) => `channels/${encodeURIComponent(namespace
 const inScope = (namespace) => (namespace && namespace !== SYSTEM ? ` -n ${quote(namespace)}` : '');
 
 /** @param {Channel} channel */
-function stateOf({ invalid, failure, lastSent }) {
+function stateOf({ invalid, failure, refused, lastSent }) {
   if (invalid) return html`${mark('failing', 'Invalid')}<small class="long">${invalid}</small>`;
   if (failure) return html`${mark('failing', `Failing for ${age(seconds(failure.since))}`)}<small class="long">${failure.message}</small>`;
+  if (refused) return html`${mark('warning', 'Recipient refused')}<small class="long">${refused}</small>`;
   return mark('fine', lastSent ? `Last sent ${age(seconds(lastSent))} ago` : 'Ready');
 }
 
@@ -59,7 +60,8 @@ export function channels() {
   const { value, error, reload } = polled(adminPath('channels'));
   const places = scopes('create');
   const cells = value?.channels.map((channel) => [
-    html`<b class="long">${channel.name}</b><small>${[TYPES[channel.type ?? '']?.[0], channel.logs && 'with log lines'].filter(Boolean).join(', ')}</small>`,
+    html`<b class="long">${channel.name}</b><small>${[TYPES[channel.type ?? '']?.[0], channel.logs && 'with log lines',
+      channel.deployments && 'with deployments'].filter(Boolean).join(', ')}</small>`,
     channel.target ? html`<span class="long">${channel.target}</span>` : none,
     channel.namespace === SYSTEM ? 'The whole cluster' : channel.namespace, stateOf(channel),
     rowButtons(mayNotify('update', channel.namespace) && !channel.invalid ? actionButton(test(channel, reload), '', channel.name) : '',
@@ -72,12 +74,14 @@ export function channels() {
 
 /** @param {Channel[]} all @param {string[][]} places @param {() => void} reload @returns {Action} */
 function add(all, places, reload) {
-  const common = { type: 'email', name: '', namespace: places[0][0], logs: '', ca: '' };
+  const common = { type: 'email', name: '', namespace: places[0][0], logs: '', deployments: '', ca: '' };
   /** What was typed for one type is not sent to another. @type {Record<string, Values>} */
   const typed = {};
   const values = () => (typed[common.type] ??= {});
   const channel = () => ({ namespace: common.namespace || SYSTEM, name: common.name || common.type });
   const logs = () => (common.type === 'heartbeat' ? '' : common.logs);
+  const takesNews = () => !['heartbeat', 'alertmanager'].includes(common.type);
+  const deployments = () => (takesNews() ? common.deployments : '');
   const fields = (/** @type {Key[]} */ keys) => keys.map(([key, label, options]) => field(label, values(), key, options));
   return {
     label: 'Add a channel', verb: 'Test and save', title: 'Add a channel',
@@ -88,6 +92,7 @@ function add(all, places, reload) {
         ${fields([first, ...usual.slice(0, 1)])}${usual.length > 1 ? beside(fields(usual.slice(1))) : ''}
         ${field('Name', common, 'name', { example: common.type, pattern: '[a-z0-9]([a-z0-9\\-]*[a-z0-9])?' })}
         ${common.type === 'heartbeat' ? '' : tick('Send the last log lines of a crash, which may hold secrets', common, 'logs')}
+        ${takesNews() ? tick('Also say when a deployment is live', common, 'deployments') : ''}
         ${more('More settings', fields(rare), field('Certificate of the server’s own authority', common, 'ca', { type: 'lines' }))}
         ${old && html`<p>${mark('warning', `This replaces the channel ${old.name}. Another name keeps both.`)}</p>
           ${difference(`${old.type} to ${old.target}`, `${common.type} to ${values().to || values().url || '…'}`)}`}`;
@@ -97,11 +102,12 @@ function add(all, places, reload) {
       // Most URLs are credentials, which do not belong in a shell's history.
       const address = common.type === 'telegram' && !url ? '' : ` ${common.type === 'email' && url ? quote(url) : 'URL'}`;
       return `pontoon notify add ${common.type}${address}${inScope(common.namespace)}`
-        + `${flags({ name: common.name, to, from, user, 'token-file': token && 'FILE', ca: common.ca && 'FILE', every })}${logs() ? ' --logs' : ''}`;
+        + `${flags({ name: common.name, to, from, user, 'token-file': token && 'FILE', ca: common.ca && 'FILE', every })}${logs() ? ' --logs' : ''}`
+        + (deployments() ? ' --deployments' : '');
     },
     async run(report) {
       report('Sending a test message');
-      const keys = Object.entries({ ...values(), type: common.type, logs: logs(), 'ca.crt': common.ca });
+      const keys = Object.entries({ ...values(), type: common.type, logs: logs(), deployments: deployments(), 'ca.crt': common.ca });
       await request(adminPath(pathOf(channel())), { method: 'PUT', json: Object.fromEntries(keys.filter(([, value]) => value)), lasts: true });
       reload();
       return `Saved ${channel().name}; it has got a test message`;

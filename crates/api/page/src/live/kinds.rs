@@ -1,46 +1,21 @@
-//! The custom kinds and their objects, for the lists `kinds` and `custom`. A change only replaces a
-//! reference. The first tab that shows an object decodes it, and the others share its row.
+//! The rows that a query takes from the custom kinds, for the lists `kinds`, `custom` and `search`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use pontoon_cache::{CacheChange, CachedObject};
+use pontoon_cache::CachedObject;
 use pontoon_diagnosis::words::cut;
-use pontoon_model::resource::CUSTOM_RESOURCE_DEFINITIONS;
+use pontoon_index::custom::{self, KIND, ServedKind};
+use pontoon_index::kinds::{Kind, Kinds, LazyRow};
+use pontoon_index::row::{List, Row};
 
-use super::lists::custom::{self, KIND, ServedKind};
 use super::query::{Query, Subject};
-use super::row::{List, Row};
 use super::sight::Access;
 use crate::endpoint::{Action, Permissions};
 
 /// The most custom objects that a search decodes. It takes the closest names.
 pub(super) const FOUND_MAX: usize = 100;
-
-#[derive(Clone, Debug, Default)]
-pub(super) struct Kinds {
-    /// By the names of their definitions.
-    all: OrdMap<String, Kind>,
-    /// How often anything has changed.
-    pub version: u64,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Kind {
-    /// The view gets a definition and its objects in any order.
-    served: Option<Arc<ServedKind>>,
-    /// By namespace and name.
-    objects: OrdMap<String, OrdMap<String, Arc<LazyRow>>>,
-    /// That of [`Kinds`] at its last change.
-    version: u64,
-}
-
-#[derive(Debug)]
-struct LazyRow {
-    entry: Arc<CachedObject>,
-    row: OnceLock<Option<Arc<Row>>>,
-}
 
 /// The part of a kind that a query selects, and that its user may list.
 struct Visible<'k> {
@@ -48,185 +23,121 @@ struct Visible<'k> {
     namespaces: Vec<&'k OrdMap<String, Arc<LazyRow>>>,
 }
 
-impl LazyRow {
-    fn new(entry: &Arc<CachedObject>) -> Arc<Self> {
-        Arc::new(Self { entry: Arc::clone(entry), row: OnceLock::new() })
-    }
-
-    fn row(&self, served: &ServedKind) -> Option<Arc<Row>> {
-        self.row.get_or_init(|| served.row_of(&self.entry)).clone()
-    }
+/// The kinds that the rows of a query are from.
+fn read_by<'k>(
+    known: &'k Kinds,
+    query: &'k Query,
+) -> impl Iterator<Item = (&'k Kind, &'k ServedKind)> {
+    let reads = matches!(query.list, List::Kinds | List::Custom | List::Search);
+    let only = query.of.as_ref().filter(|of| of.kind == KIND);
+    let all = reads.then(|| known.all.values()).into_iter().flatten();
+    all.filter_map(|kind| Some((kind, kind.served.as_deref()?)))
+        .filter(move |(_, served)| only.is_none_or(|of| of.name == served.name))
 }
 
-impl Kind {
-    fn define(&mut self, served: Option<ServedKind>) {
-        let both = self.served.as_ref().zip(served.as_ref());
-        if !both.is_some_and(|(old, new)| old.definition.serves_like(&new.definition)) {
-            let anew = |objects: &OrdMap<String, Arc<LazyRow>>| -> OrdMap<_, _> {
-                objects.iter().map(|(name, old)| (name.clone(), LazyRow::new(&old.entry))).collect()
-            };
-            self.objects = self
-                .objects
-                .iter()
-                .map(|(namespace, all)| (namespace.clone(), anew(all)))
-                .collect();
-        }
-        self.served = served.map(Arc::new);
-    }
-
-    fn put(&mut self, CacheChange { key, new, .. }: &CacheChange) {
-        let objects = self.objects.entry(key.namespace().to_owned()).or_default();
-        match new {
-            Some(entry) => objects.insert(key.name.clone(), LazyRow::new(entry)),
-            None => objects.remove(&key.name),
-        };
-        if objects.is_empty() {
-            self.objects.remove(key.namespace());
-        }
-    }
+/// Changes whenever the query's rows from here may have.
+pub(super) fn version_for(known: &Kinds, query: &Query) -> [u64; 2] {
+    let count =
+        |[kinds, newest]: [u64; 2], (kind, _): (&Kind, _)| [kinds + 1, newest.max(kind.version)];
+    read_by(known, query).fold([0, 0], count)
 }
 
-impl Kinds {
-    /// Takes any change of the view.
-    pub(super) fn note(&mut self, change: &CacheChange) {
-        let (key, is_definition) = (&change.key, change.key.is(CUSTOM_RESOURCE_DEFINITIONS));
-        if !is_definition && !key.resource.is_custom {
-            return;
-        }
-        let name = if is_definition { key.name.clone() } else { key.resource.qualified() };
-        self.version += 1;
-        let kind = self.all.entry(name.clone()).or_default();
-        kind.version = self.version;
-        match is_definition {
-            true => kind.define(change.new.as_deref().and_then(ServedKind::of)),
-            false => kind.put(change),
-        }
-        if kind.served.is_none() && kind.objects.is_empty() {
-            self.all.remove(&name);
+/// [`Access::custom`] for these queries. To ask for each kind in each namespace would take too
+/// long. So only those count that have objects of the kind, or that a query names.
+pub(super) fn reach<'q>(
+    known: &Kinds,
+    queries: impl Iterator<Item = &'q Query>,
+    permissions: &dyn Permissions,
+    access: &Access,
+    namespaces: &OrdSet<String>,
+) -> BTreeMap<String, BTreeSet<String>> {
+    let mut readers = BTreeMap::<&str, (&Kind, &ServedKind, Vec<&Query>)>::new();
+    for query in queries {
+        for (kind, served) in read_by(known, query) {
+            readers.entry(&served.name).or_insert((kind, served, Vec::new())).2.push(query);
         }
     }
-
-    /// The kinds that the rows of a query are from.
-    fn read_by<'k>(&'k self, query: &'k Query) -> impl Iterator<Item = (&'k Kind, &'k ServedKind)> {
-        let reads = matches!(query.list, List::Kinds | List::Custom | List::Search);
-        let only = query.of.as_ref().filter(|of| of.kind == KIND);
-        let all = reads.then(|| self.all.values()).into_iter().flatten();
-        all.filter_map(|kind| Some((kind, kind.served.as_deref()?)))
-            .filter(move |(_, served)| only.is_none_or(|of| of.name == served.name))
-    }
-
-    /// Changes whenever the query's rows from here may have.
-    pub(super) fn version_for(&self, query: &Query) -> [u64; 2] {
-        let count = |[kinds, newest]: [u64; 2], (kind, _): (&Kind, _)| {
-            [kinds + 1, newest.max(kind.version)]
+    let reach = readers.into_values().map(|(kind, served, queries)| {
+        let (group, resource) = (&served.definition.group, served.plural());
+        let allows = |namespace: &&str| {
+            let list = Action { verb: "list", group, resource, ..Action::default() };
+            permissions.allows(&Action { namespace, ..list })
         };
-        self.read_by(query).fold([0, 0], count)
-    }
-
-    /// [`Access::custom`] for these queries. To ask for each kind in each namespace would take too
-    /// long. So only those count that have objects of the kind, or that a query names.
-    pub(super) fn reach<'q>(
-        &self,
-        queries: impl Iterator<Item = &'q Query>,
-        permissions: &dyn Permissions,
-        access: &Access,
-        namespaces: &OrdSet<String>,
-    ) -> BTreeMap<String, BTreeSet<String>> {
-        let mut readers = BTreeMap::<&str, (&Kind, &ServedKind, Vec<&Query>)>::new();
-        for query in queries {
-            for (kind, served) in self.read_by(query) {
-                readers.entry(&served.name).or_insert((kind, served, Vec::new())).2.push(query);
-            }
+        let mut allowed = BTreeSet::from_iter(Some("").filter(allows));
+        if allowed.is_empty() && served.definition.namespaced {
+            let named = queries.iter().filter_map(|query| query.namespace_of_rows());
+            allowed.extend(kind.objects.keys().map(String::as_str).chain(named).filter(allows));
         }
-        let reach = readers.into_values().map(|(kind, served, queries)| {
-            let (group, resource) = (&served.definition.group, served.plural());
-            let allows = |namespace: &&str| {
-                let list = Action { verb: "list", group, resource, ..Action::default() };
-                permissions.allows(&Action { namespace, ..list })
-            };
-            let mut allowed = BTreeSet::from_iter(Some("").filter(allows));
-            if allowed.is_empty() && served.definition.namespaced {
-                let named = queries.iter().filter_map(|query| query.namespace_of_rows());
-                allowed.extend(kind.objects.keys().map(String::as_str).chain(named).filter(allows));
-            }
-            if allowed.is_empty() && served.definition.namespaced {
-                // A kind without visible objects is still shown if one namespace allows it.
-                let names = |of: &Subject| kind_of(of) == served.name;
-                let is_named = queries.iter().any(|query| query.of.as_ref().is_some_and(names));
-                let is_listed = queries.iter().any(|query| query.list != List::Custom);
-                let all = is_named.then(|| namespaces.iter()).into_iter().flatten();
-                let seen = is_listed.then(|| access.by_namespace.keys()).into_iter().flatten();
-                allowed.extend(seen.chain(all).map(String::as_str).find(allows));
-            }
-            (served.name.clone(), allowed.into_iter().map(str::to_owned).collect())
-        });
-        reach.collect()
-    }
+        if allowed.is_empty() && served.definition.namespaced {
+            // A kind without visible objects is still shown if one namespace allows it.
+            let names = |of: &Subject| kind_of(of) == served.name;
+            let is_named = queries.iter().any(|query| query.of.as_ref().is_some_and(names));
+            let is_listed = queries.iter().any(|query| query.list != List::Custom);
+            let all = is_named.then(|| namespaces.iter()).into_iter().flatten();
+            let seen = is_listed.then(|| access.by_namespace.keys()).into_iter().flatten();
+            allowed.extend(seen.chain(all).map(String::as_str).find(allows));
+        }
+        (served.name.clone(), allowed.into_iter().map(str::to_owned).collect())
+    });
+    reach.collect()
+}
 
-    fn visible<'k>(
-        &'k self,
-        query: &'k Query,
-        access: &'k Access,
-    ) -> impl Iterator<Item = Visible<'k>> {
-        self.read_by(query).filter_map(move |(kind, served)| {
-            let allowed = access.custom.get(&served.name)?;
-            let allows = |namespace: &str| allowed.contains("") || allowed.contains(namespace);
-            let only = query.namespace_of_rows().filter(|_| served.definition.namespaced);
-            let is_shown = |namespace: &str| only.is_none_or(|only| only == namespace);
-            let namespaces = kind.objects.iter().filter(|(one, _)| is_shown(one) && allows(one));
-            let namespaces = namespaces.map(|(_, objects)| objects).collect();
-            only.map_or(!allowed.is_empty(), allows).then_some(Visible { served, namespaces })
-        })
-    }
+fn visible<'k>(
+    known: &'k Kinds,
+    query: &'k Query,
+    access: &'k Access,
+) -> impl Iterator<Item = Visible<'k>> {
+    read_by(known, query).filter_map(move |(kind, served)| {
+        let allowed = access.custom.get(&served.name)?;
+        let allows = |namespace: &str| allowed.contains("") || allowed.contains(namespace);
+        let only = query.namespace_of_rows().filter(|_| served.definition.namespaced);
+        let is_shown = |namespace: &str| only.is_none_or(|only| only == namespace);
+        let namespaces = kind.objects.iter().filter(|(one, _)| is_shown(one) && allows(one));
+        let namespaces = namespaces.map(|(_, objects)| objects).collect();
+        only.map_or(!allowed.is_empty(), allows).then_some(Visible { served, namespaces })
+    })
+}
 
-    /// The rows that a query takes from here, before its filter; or why there are none.
-    pub(super) fn rows(
-        &self,
-        query: &Query,
-        access: &Access,
-        words: &[String],
-    ) -> Result<Vec<Arc<Row>>, String> {
-        let visible = Vec::from_iter(self.visible(query, access));
-        let kinds = visible.iter().map(|kind| {
-            let objects = kind.namespaces.iter().map(|objects| objects.len()).sum();
-            kind.served.row(objects, query.of.is_some())
-        });
-        let mut rows = match (query.list, &query.of) {
-            (List::Custom, None) => {
-                return Err("The list `custom` is of a kind or an object".into());
+/// The rows that a query takes from here, before its filter; or why there are none.
+pub(super) fn rows(
+    known: &Kinds,
+    query: &Query,
+    access: &Access,
+    words: &[String],
+) -> Result<Vec<Arc<Row>>, String> {
+    let visible = Vec::from_iter(visible(known, query, access));
+    let kinds = visible.iter().map(|kind| {
+        let objects = kind.namespaces.iter().map(|objects| objects.len()).sum();
+        kind.served.row(objects, query.of.is_some())
+    });
+    let mut rows = match (query.list, &query.of) {
+        (List::Custom, None) => {
+            return Err("The list `custom` is of a kind or an object".into());
+        }
+        (List::Custom, Some(of)) => {
+            if !visible.iter().any(|kind| kind.served.name == kind_of(of)) {
+                return Err(refusal(known, query, kind_of(of)));
             }
-            (List::Custom, Some(of)) => {
-                if !visible.iter().any(|kind| kind.served.name == kind_of(of)) {
-                    return Err(self.refusal(query, kind_of(of)));
-                }
-                let wanted = objects(&visible).filter(|(served, object)| {
-                    of.kind == KIND || belongs(&served.name, &object.entry, of)
-                });
-                Vec::from_iter(wanted.filter_map(|(served, object)| object.row(served)))
-            }
-            (List::Search, _) if words.is_empty() => Vec::new(),
-            (List::Search, _) => kinds.chain(found(&visible, words)).collect(),
-            _ => kinds.collect(),
-        };
-        rows.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(rows)
-    }
+            let wanted = objects(&visible).filter(|(served, object)| {
+                of.kind == KIND || belongs(&served.name, &object.entry, of)
+            });
+            Vec::from_iter(wanted.filter_map(|(served, object)| object.row(served)))
+        }
+        (List::Search, _) if words.is_empty() => Vec::new(),
+        (List::Search, _) => kinds.chain(found(&visible, words)).collect(),
+        _ => kinds.collect(),
+    };
+    rows.sort_by(|a, b| a.id.cmp(&b.id));
+    Ok(rows)
+}
 
-    fn refusal(&self, query: &Query, name: &str) -> String {
-        let Some((_, served)) = self.read_by(query).find(|(_, served)| served.name == name) else {
-            return cut(&format!("The cluster has no kind {name}"));
-        };
-        let place = query.namespace_of_rows().filter(|_| served.definition.namespaced);
-        let place = place.map(|one| format!(" in the namespace {one}")).unwrap_or_default();
-        cut(&format!("You may not list {}{place}", served.definition.name))
-    }
-
-    /// How many objects were decoded.
-    #[cfg(test)]
-    pub(super) fn decoded(&self) -> usize {
-        let objects = self.all.values().flat_map(|kind| kind.objects.values());
-        objects.flat_map(OrdMap::values).filter(|object| object.row.get().is_some()).count()
-    }
+fn refusal(known: &Kinds, query: &Query, name: &str) -> String {
+    let Some((_, served)) = read_by(known, query).find(|(_, served)| served.name == name) else {
+        return cut(&format!("The cluster has no kind {name}"));
+    };
+    let place = query.namespace_of_rows().filter(|_| served.definition.namespaced);
+    let place = place.map(|one| format!(" in the namespace {one}")).unwrap_or_default();
+    cut(&format!("You may not list {}{place}", served.definition.name))
 }
 
 /// The kind that a subject is, or is of.

@@ -1,9 +1,9 @@
 //! The order of rows.
 
 use pontoon_diagnosis::words::text;
+use pontoon_index::fields::{Amount, Fields};
+use pontoon_index::row::{List, Row};
 
-use super::fields::{Amount, Fields};
-use super::row::{List, Row};
 use super::samples::Samples;
 
 /// The fields by which rows can be sorted, separated by spaces. A list counts as its first item.

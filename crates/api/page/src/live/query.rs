@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use pontoon_cache::Key;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::words::{cut, text};
+use pontoon_index::custom;
+use pontoon_index::fields::{Fields, Ref};
+use pontoon_index::row::{List, Row};
 use pontoon_model::resource::{NODES, STACKS};
 use pontoon_model::status::Status;
 use serde::Deserialize;
 
-use super::fields::{Fields, Ref};
-use super::lists::{custom, zones};
-use super::row::{List, Row};
+use super::zones;
 
 pub(super) const QUERIES_MAX: usize = 12;
 pub(super) const WINDOW_MAX: usize = 500;

@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pontoon_diagnosis::Sight;
+use pontoon_index::fields::{Amount, CopyFields, Fields, NodeFields, PodFields};
+use pontoon_index::row::Row;
+use pontoon_index::words::ITEMS_MAX;
 use pontoon_metrics::usage::{Usage, UsageSource};
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::fields::{Amount, CopyFields, Fields, NodeFields, PodFields};
-use super::row::Row;
 use super::source::Source;
-use super::words::ITEMS_MAX;
 
 /// The most nodes that are asked for their pods on behalf of one query.
 pub(super) const NODES_MAX: usize = 64;
@@ -124,8 +124,7 @@ impl Sampler {
     }
 
     /// Never returns.
-    pub(super) async fn run(&self, source: &dyn Source) {
-        let usage = source.usage();
+    pub(super) async fn run(&self, usage: &dyn UsageSource, source: &dyn Source) {
         tokio::join!(self.follow_nodes(usage), self.follow_pods(usage), self.follow_copies(source));
     }
 

@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pontoon_controllers::volumes::prepare_scheduling;
+use pontoon_index::row::Row;
 use pontoon_manager::view::View;
 use pontoon_scheduler::ClusterSnapshot;
 
-use super::lists::fit;
+use super::fit;
 use super::query::Subject;
-use super::row::Row;
 
 /// Work for tabs is followed by a rest of so many times its length.
 pub(super) const REST_FACTOR: u32 = 50;

@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_diagnosis::Sight;
+use pontoon_index::index::AUTOSCALERS;
 use pontoon_model::resource::{self, Resource};
 
 use crate::endpoint::{Action, Permissions};
-
-/// The plural of HorizontalPodAutoscaler.
-pub(super) const AUTOSCALERS: &str = "horizontalpodautoscalers";
 
 /// The resources that rows are made of.
 const SHOWN: [&str; 22] = [

@@ -1,25 +1,11 @@
-//! What a manager provides for the rows.
+//! What a manager provides for the page besides its index.
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
-use pontoon_manager::view::View;
-use pontoon_metrics::usage::UsageSource;
 use serde::Serialize;
 
-/// What the rows are made of. None of it may need a quorum.
+/// None of it may need a quorum.
 pub trait Source: Send + Sync + 'static {
-    fn view(&self) -> &View;
-
-    /// Waits until the view has all objects.
-    fn synced(&self) -> BoxFuture<'_, ()>;
-
-    /// The JSON of all Warning events, and then of those that change. It ends with any error.
-    fn warnings(&self) -> BoxStream<'_, Bytes>;
-
     fn managers(&self) -> Managers;
-
-    fn usage(&self) -> &dyn UsageSource;
 
     /// The copies of volumes on all nodes that respond.
     fn copies(&self) -> BoxFuture<'_, Vec<CopyOfVolume>>;

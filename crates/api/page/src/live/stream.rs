@@ -66,7 +66,7 @@ fn encode(line: &Line) -> Bytes {
 /// The next line that has news; `None` if the manager stops.
 async fn next(mut updates: Updates) -> Option<(Bytes, Updates)> {
     loop {
-        let tables = &mut updates.seat.tables;
+        let tables = &mut updates.seat.reader.tables;
         let has_ended = match updates.not_before {
             None => {
                 let built = tables.wait_for(|tables| tables.generation > 0);
@@ -97,7 +97,7 @@ async fn next(mut updates: Updates) -> Option<(Bytes, Updates)> {
 impl Updates {
     fn update(&mut self) -> Option<Bytes> {
         let (start, source) = (Instant::now(), Arc::clone(self.seat.source()));
-        let tables = self.seat.tables.borrow_and_update().clone();
+        let tables = self.seat.reader.tables.borrow_and_update().clone();
         let samples = self.seat.sampler.samples.borrow().clone();
         self.access.take_if(|(_, asked)| asked.elapsed() >= BEAT);
         let ask = || (self.tab.access(&*self.permissions, &tables), start);
@@ -105,7 +105,7 @@ impl Updates {
         let scene = Scene { tables: &tables, access, samples: &samples, managers: &managers };
         // It rests by itself, and does not delay the other lists.
         let before_fit = Instant::now();
-        self.tab.update_fit(scene, source.view(), self.seat.snapshot());
+        self.tab.update_fit(scene, self.seat.view(), self.seat.snapshot());
         let start = start + before_fit.elapsed();
         let line = self.tab.update(scene, Timestamp::now().as_second()).map(|line| encode(&line));
         self.seat.sampler.wishes(|wishes| self.tab.wish(wishes));

@@ -2,12 +2,12 @@
 
 use pontoon_diagnosis::Sight;
 use pontoon_diagnosis::words::cut;
+use pontoon_index::backups::BackupSummary;
+use pontoon_index::fields::{Amount, Fields};
+use pontoon_index::row::{List, seen};
 use pontoon_model::resource::{NAMESPACES, NODES, PODS};
 use serde::Serialize;
 
-use super::backups::BackupSummary;
-use super::fields::{Amount, Fields};
-use super::row::{List, seen};
 use super::source::Manager;
 use super::window::Scene;
 

@@ -5,18 +5,19 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pontoon_diagnosis::State;
+use pontoon_index::row::{List, Row};
+use pontoon_index::tables::Tables;
 use pontoon_manager::view::View;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::kinds;
 use super::query::Query;
-use super::row::{List, Row};
 use super::samples::Wishes;
 use super::shared_snapshot::{REST_FACTOR, SharedSnapshot, Versions};
 use super::sight::Access;
 use super::source::Managers;
 use super::summary::{self, Cluster};
-use super::tables::Tables;
 use super::window::{self, Scene, Window};
 use crate::endpoint::Permissions;
 
@@ -78,7 +79,7 @@ impl Tab {
     pub(super) fn access(&self, permissions: &dyn Permissions, tables: &Tables) -> Access {
         let access = Access::of(permissions, tables.namespaces.iter());
         let queries = self.subscriptions.values().map(|one| &one.query);
-        let custom = tables.kinds.reach(queries, permissions, &access, &tables.namespaces);
+        let custom = kinds::reach(&tables.kinds, queries, permissions, &access, &tables.namespaces);
         Access { custom, ..access }
     }
 
@@ -153,7 +154,7 @@ impl Subscription {
     fn update(&mut self, scene: Scene<'_>, is_same: bool, room: &mut usize) -> Option<Delta> {
         let (tables, query) = (scene.tables, &self.query);
         let lists = window::sources(&query.list).iter().map(|list| tables.version(*list)).sum();
-        let [kinds, custom] = tables.kinds.version_for(query);
+        let [kinds, custom] = kinds::version_for(&tables.kinds, query);
         let versions =
             [tables.generation, lists, kinds, custom, scene.samples.version, self.fit.version];
         if is_same && self.sent.as_ref().is_some_and(|(.., sent)| *sent == versions) {

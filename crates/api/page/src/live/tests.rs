@@ -15,14 +15,14 @@ use std::sync::Arc;
 
 use pontoon_cache::{CacheChange, ClusterSettings};
 use pontoon_diagnosis::warnings::Warning;
+use pontoon_index::feed::{self, Inbox};
+use pontoon_index::index::Index;
 use pontoon_manager::view::View;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{self, Resource};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
-use super::feed::{self, Inbox};
-use super::index::Index;
 use super::samples::Samples;
 use super::shared_snapshot::SharedSnapshot;
 use super::tab::Tab;
@@ -86,7 +86,7 @@ impl Cluster {
     /// Applies at most so many of the view's changes.
     fn catch_up(&mut self, most: usize) {
         let changes = std::iter::from_fn(|| self.changes.try_recv().ok()).take(most).collect();
-        feed::apply(&mut self.index, &self.view, Inbox { changes, warnings: Vec::new() }, self.now);
+        feed::apply(&mut self.index, &self.view, Inbox { changes, ..Inbox::default() }, self.now);
     }
 
     fn settle(&mut self) {
@@ -97,7 +97,7 @@ impl Cluster {
         let changes = Vec::from_iter(self.view.read().changes().into_iter().map(Arc::new));
         let mut index = Index::default();
         index.restart(&changes);
-        let inbox = Inbox { changes, warnings: self.warnings.clone() };
+        let inbox = Inbox { changes, warnings: self.warnings.clone(), ..Inbox::default() };
         feed::apply(&mut index, &self.view, inbox, self.now);
         index
     }

@@ -8,21 +8,21 @@ use std::sync::Arc;
 
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::words::cut;
+use pontoon_index::fields::Fields;
+use pontoon_index::row::{List, Row, seen};
+use pontoon_index::tables::Tables;
 use pontoon_model::resource::{
     CONFIG_MAPS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NETWORKS, NODES,
     PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, Resource, SECRETS,
     SERVICES, STACKS, STATEFUL_SETS,
 };
 
-use super::fields::Fields;
-use super::lists::zones;
 use super::order::{self, SortKey};
 use super::query::{Query, WINDOW_MAX};
-use super::row::{List, Row, seen};
 use super::samples::{NODES_MAX, Samples};
 use super::sight::Access;
 use super::source::Managers;
-use super::tables::Tables;
+use super::{kinds, zones};
 
 /// All that a user's rows are selected from, at one moment.
 #[derive(Clone, Copy)]
@@ -108,7 +108,7 @@ pub(super) fn window(scene: Scene<'_>, query: &Query, fit: &[Arc<Row>]) -> Resul
             zones::rows(nodes.iter().map(|row| &**row), scene.samples)
         }
         List::Fit => fit.to_vec(),
-        _ => scene.tables.kinds.rows(query, scene.access, &words)?,
+        _ => kinds::rows(&scene.tables.kinds, query, scene.access, &words)?,
     };
     let mut window = Window::default();
     let mut rows = matching(scene, query, &words, &computed);

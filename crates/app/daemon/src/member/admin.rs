@@ -1,9 +1,10 @@
 //! The parts of a member that the admin API uses.
 
 use futures::future::BoxFuture;
-use pontoon_admin::{ClockFault, Manager, Member, RunningMember};
+use pontoon_admin::{Manager, Member, RunningMember};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
 
@@ -13,7 +14,9 @@ impl ClusterMember {
     pub(crate) fn for_admin(&self) -> Member {
         let manager = self.manager().and_then(|manager| {
             let user = Identity::new("pontoon:admin", [MASTERS.to_owned()]);
+            let context = self.inner.context.manager.as_ref().expect("a manager has its context");
             Ok(Manager {
+                index: context.index.clone(),
                 store: manager.store.clone(),
                 records: manager.records.clone(),
                 dialer: manager.dialer.clone(),
@@ -56,11 +59,7 @@ impl RunningMember for ClusterMember {
         })
     }
 
-    fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(ClusterMember::outsider_warnings(self))
-    }
-
-    fn compare_clocks(&self) -> BoxFuture<'_, Option<ClockFault>> {
-        Box::pin(ClusterMember::compare_clocks(self))
+    fn outsiders(&self) -> BoxFuture<'_, Conditions> {
+        Box::pin(ClusterMember::outsiders(self))
     }
 }

@@ -1,13 +1,14 @@
-//! Finds nodes whose clocks differ from this node's, for `pontoon status` and `pontoon doctor`.
+//! Finds nodes whose clocks differ from this node's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::SignedDuration;
-use pontoon_admin::ClockFault;
 use pontoon_cluster::clock;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
+use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::node::Conditions;
 
 use super::ClusterMember;
 
@@ -17,11 +18,21 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const NODES_MAX: usize = 64;
 /// The smallest difference that is reported.
 const DIFFERENCE_MIN: SignedDuration = SignedDuration::from_secs(10);
+/// How many nodes are asked without a suspicion.
+const TURN: usize = 8;
+
+/// Which nodes a manager asks next.
+#[derive(Default)]
+pub(super) struct Rota {
+    position: usize,
+    /// The nodes whose clocks have differed last time.
+    differing: Vec<String>,
+}
 
 impl ClusterMember {
     /// Compares this node's clock with those of the managers. A manager also asks the nodes that
-    /// are lost, since a wrong clock may be the cause.
-    pub(super) async fn compare_clocks(&self) -> Option<ClockFault> {
+    /// are lost, since a wrong clock may be the cause, and a few others in turn.
+    pub(super) async fn compare_clocks(&self) -> Conditions {
         let membership = self.membership();
         let managers = super::other_managers(&membership).into_iter();
         let managers: Vec<_> = managers.map(|manager| (manager.name, manager.address)).collect();
@@ -29,9 +40,16 @@ impl ClusterMember {
         let manager_count = nodes.len();
         let mut dialer = NodeDialer::new(&self.inner.tls, AddressSource::Managers(managers.into()));
         if let Ok(manager) = self.manager() {
-            let mut lost = self.dead_nodes(manager);
-            lost.retain(|name| membership.managers.iter().all(|other| other.name != *name));
-            nodes.extend(lost);
+            let records = manager.assignment_source.node_records.borrow().clone();
+            let lost = self.dead_nodes(manager);
+            let rota = self.inner.problems.clocks.borrow();
+            let turn = records.iter().cycle().skip(rota.position % records.len().max(1)).take(TURN);
+            let others = rota.differing.iter().chain(turn.map(|record| &record.name)).chain(&lost);
+
+            let mut asked =
+                BTreeSet::from_iter(membership.managers.iter().map(|other| &other.name));
+            asked.insert(&membership.node);
+            nodes.extend(others.filter(|name| asked.insert(*name)).cloned());
             dialer = dialer.or(AddressSource::Records(manager.records.clone()));
         }
 
@@ -45,12 +63,22 @@ impl ClusterMember {
             |(_, ahead): &&(String, SignedDuration)| ahead.abs() >= clock::DIFFERENCE_MAX;
         let is_locked_out = !of_managers.is_empty() && of_managers.iter().all(is_far_off);
 
-        describe(answers.into_iter().flatten()).map(|message| ClockFault { message, is_locked_out })
+        self.inner.problems.clocks.send_modify(|rota| {
+            let differing =
+                answers.iter().flatten().filter(|(_, ahead)| ahead.abs() >= DIFFERENCE_MIN);
+            rota.differing = differing.map(|(name, _)| name.clone()).collect();
+            rota.position = rota.position.wrapping_add(TURN);
+        });
+
+        let ailment = if is_locked_out { Ailment::ClockFarOff } else { Ailment::ClocksDiffer };
+        let mut conditions = Conditions::default();
+        conditions.add(ailment, describe(&membership.node, answers.into_iter().flatten()));
+        conditions
     }
 }
 
 /// Names the nodes whose clocks differ from this node's.
-fn describe(answers: impl Iterator<Item = (String, SignedDuration)>) -> Option<String> {
+fn describe(own: &str, answers: impl Iterator<Item = (String, SignedDuration)>) -> Option<String> {
     let mut by_difference: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, ahead) in answers.filter(|(_, ahead)| ahead.abs() >= DIFFERENCE_MIN) {
         by_difference.entry(clock::describe(ahead)).or_default().push(name);
@@ -62,7 +90,7 @@ fn describe(answers: impl Iterator<Item = (String, SignedDuration)>) -> Option<S
     let parts: Vec<String> = by_difference.into_iter().map(part).collect();
     (!parts.is_empty()).then(|| {
         format!(
-            "this node's clock is {}: run `timedatectl set-ntp true` on the node whose clock is wrong",
+            "the clock of {own} is {}: run `timedatectl set-ntp true` on the node whose clock is wrong",
             parts.join(", and ")
         )
     })
@@ -79,12 +107,12 @@ mod tests {
             let answer = |(name, ahead): &(&str, i64)| {
                 ((*name).to_owned(), SignedDuration::from_secs(*ahead))
             };
-            describe(answers.iter().map(answer))
+            describe("z", answers.iter().map(answer))
         };
         assert_eq!(message(&[("a", 0), ("b", -9)]), None);
         let message = message(&[("a", year), ("b", year - 1), ("c", -60), ("d", 1)]).unwrap();
         let expected =
-            "this node's clock is 365 days ahead of that of a, b, and 60 s behind that of c:";
+            "the clock of z is 365 days ahead of that of a, b, and 60 s behind that of c:";
         assert!(message.starts_with(expected), "{message}");
     }
 }

@@ -6,6 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_backup::offsite::{BackupCoordinator, run_schedule};
 use pontoon_backup::restore_cluster::finish_restores;
+use pontoon_notify::NotifyHost;
 use pontoon_stacks::StackHost;
 use pontoon_store::while_leading;
 use pontoon_volumes::{VolumeCoordinator, run_schedules};
@@ -17,6 +18,7 @@ type Job = fn(&JobParts) -> BoxFuture<'_, ()>;
 
 const JOBS: &[Job] = &[
     |parts| pontoon_stacks::run(Arc::clone(&parts.stacks)).boxed(),
+    |parts| pontoon_notify::run(&parts.notify).boxed(),
     |parts| run_schedules(&parts.volumes, &parts.backups.recorder).boxed(),
     |parts| run_schedule(&parts.backups).boxed(),
     |parts| finish_restores(&parts.backups.volumes).boxed(),
@@ -27,6 +29,7 @@ const JOBS: &[Job] = &[
 struct JobParts {
     member: ClusterMember,
     stacks: Arc<StackHost>,
+    notify: NotifyHost,
     volumes: VolumeCoordinator,
     backups: BackupCoordinator,
 }
@@ -34,12 +37,12 @@ struct JobParts {
 impl ClusterMember {
     /// Runs each job in a task of its own whenever this manager leads, until the member stops.
     pub(super) fn start_leader_jobs(&self, stacks: Arc<StackHost>) {
-        let (Ok(manager), Ok(volumes), Ok(backups)) =
-            (self.manager(), self.volumes(), self.backups())
+        let (Ok(manager), Some(notify), Ok(volumes), Ok(backups)) =
+            (self.manager(), self.notify_host(), self.volumes(), self.backups())
         else {
             return;
         };
-        let parts = Arc::new(JobParts { member: self.clone(), stacks, volumes, backups });
+        let parts = Arc::new(JobParts { member: self.clone(), stacks, notify, volumes, backups });
 
         for &job in JOBS {
             let parts = Arc::clone(&parts);

@@ -10,6 +10,8 @@ use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rotation::REJOIN_ADVICE;
+use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_model::node_state::NodeExt;
 
 use super::ClusterMember;
@@ -45,12 +47,16 @@ impl ClusterMember {
         manager.quorum.set_untrusted(Some(untrusted));
     }
 
-    /// The warnings about nodes that a manager in contact with the leader finds outside of its
+    /// The nodes that a manager in contact with the leader finds outside of its
     /// cluster, although they should be in it.
-    pub(crate) async fn outsider_warnings(&self) -> Vec<String> {
+    pub(crate) async fn outsiders(&self) -> Conditions {
         let (split, locked_out) =
             tokio::join!(self.split_cluster_warning(), self.locked_out_warning());
-        [split, locked_out].into_iter().flatten().collect()
+
+        let mut conditions = Conditions::default();
+        conditions.add(Ailment::ClusterSplit, split);
+        conditions.add(Ailment::NodesLockedOut, locked_out);
+        conditions
     }
 
     /// Warns about nodes that were off while the CA was replaced.

@@ -25,7 +25,9 @@ use pontoon_cluster::signing::{RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::transport::RaftTransport;
 use pontoon_config::DaemonConfig;
+use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ManagerContext};
+use pontoon_index::SharedIndex;
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_manager::events::Recorder;
 use pontoon_manager::leader::{self, Leader};
@@ -45,6 +47,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::access::Access;
+use super::index_source::IndexSource;
 use super::listeners::listeners;
 use super::manager_api::{JOINS_MAX, ManagerService};
 use super::raft_streams::RaftStreams;
@@ -83,6 +86,8 @@ pub(crate) struct Manager {
     pub(crate) snapshots: SnapshotSchedule,
     pub(super) usage: Arc<ClusterUsage>,
     pub(super) recorder: Arc<Recorder>,
+    /// The conditions of this node. Notifies of each check, also if nothing has changed.
+    pub(super) conditions: watch::Sender<Conditions>,
 }
 
 impl Manager {
@@ -160,11 +165,11 @@ impl Manager {
             access,
             snapshots: SnapshotSchedule::new(config, &membership.cluster),
             usage,
-            recorder: recorder.clone(),
+            recorder,
+            conditions: watch::Sender::default(),
         };
         manager.follow_store(context, senders, contact_sender);
-        let leader = manager.leader(config, context, recorder, gossip_keys, token_keys);
-        tasks.spawn(leader.run(manager.store.leadership(), stop.clone()).boxed());
+        manager.start_controllers(config, context, gossip_keys, token_keys);
         tasks.spawn(manager.clone().serve_managers(socket, dialects, known_nodes, stop).boxed());
         Ok(manager)
     }
@@ -198,33 +203,41 @@ impl Manager {
         &self.access.admins
     }
 
-    /// What this manager needs while it is the leader.
-    fn leader(
+    /// Runs the controllers and the scheduler whenever this manager leads.
+    fn start_controllers(
         &self,
         config: &DaemonConfig,
         context: &DialectContext,
-        recorder: Arc<Recorder>,
         gossip_keys: watch::Receiver<Option<Arc<GossipKeys>>>,
         token_keys: watch::Receiver<Option<Arc<TokenKeys>>>,
-    ) -> Leader {
-        Leader {
+    ) {
+        let leader = Leader {
             cluster: context.membership.cluster.clone(),
             slowdown: config.slowdown(),
             objects: self.objects.with_reserve(),
             view: self.view.clone(),
-            recorder,
+            recorder: self.recorder.clone(),
             usage: self.usage.clone(),
             gossip_members: context.gossip.members(),
             dialer: self.dialer.clone(),
             records: self.records.clone(),
             gossip_keys,
             token_keys,
-        }
+        };
+        context.spawn(leader.run(self.store.leadership(), context.stop.clone()));
     }
 
-    /// The dependencies of the dialects on a manager.
-    pub(super) fn context(&self) -> ManagerContext {
+    /// The dependencies of the dialects on a manager, with a new index.
+    pub(super) fn context(&self, node: &str, stop: &CancellationToken) -> ManagerContext {
+        let source = IndexSource {
+            node: node.to_owned(),
+            objects: self.objects.clone(),
+            view: self.view.clone(),
+            usage: self.usage.clone(),
+            conditions: self.conditions.subscribe(),
+        };
         ManagerContext {
+            index: SharedIndex::new(Arc::new(source), stop.clone()),
             store: self.store.clone(),
             objects: self.objects.clone(),
             view: self.view.clone(),

@@ -119,6 +119,9 @@ pub(crate) struct NewChannel {
     /// Add the last lines of a failing container's log to its message
     #[arg(long)]
     pub logs: bool,
+    /// Also send a message when a deployment of a stack is live
+    #[arg(long)]
+    pub deployments: bool,
     /// Time between two heartbeats [default: 1m]
     #[arg(long, value_name = "TIME")]
     pub every: Option<String>,

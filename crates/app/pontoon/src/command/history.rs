@@ -26,6 +26,10 @@ async fn print(
 
     let rows = all[list].as_array().map_or(&[][..], Vec::as_slice);
     if rows.is_empty() && matches!(global.output, OutputFormat::Table | OutputFormat::Wide) {
+        // An empty list that may be wrong is no all-clear.
+        if let Some(warning) = all["warning"].as_str() {
+            anyhow::bail!("{warning}");
+        }
         let when = since
             .map_or("now; --since lists earlier ones".to_owned(), |it| format!("since {it:.0}"));
         return Ok(output::print_line(&format!("no {list} {when}"))?);
@@ -49,6 +53,7 @@ pub(super) async fn problems(global: &Global, options: &HistoryOptions) -> anyho
             let end = problem["ended"].as_str().and_then(|time| time.parse().ok());
             let state = match end {
                 Some(end) => format!("over after {}", age(&problem["since"], end)),
+                None if problem["isRecovering"] == true => "recovering".to_owned(),
                 None if problem["silencedUntil"].is_string() => "silenced".to_owned(),
                 None => text(&problem["severity"]),
             };

@@ -70,6 +70,7 @@ async fn add(client: &DaemonClient, output: OutputFormat, new: NewChannel) -> an
         ("user", new.user),
         ("token", new.token_file.as_deref().map(secret::read).transpose()?),
         ("ca.crt", new.ca.as_deref().map(read).transpose()?),
+        ("deployments", new.deployments.then(|| "true".to_owned())),
         ("logs", new.logs.then(|| "true".to_owned())),
         ("every", new.every),
     ];
@@ -128,12 +129,15 @@ async fn list(
                 (_, Some(it)) => {
                     format!("failing for {}: {}", age(&it["since"], now), text(&it["message"]))
                 }
-                _ => "ok".to_owned(),
+                _ => channel["refused"]
+                    .as_str()
+                    .map_or("ok".to_owned(), |who| format!("refused: {who}")),
             };
             let logs = if channel["logs"] == true { ", with logs" } else { "" };
+            let live = if channel["deployments"] == true { ", with deployments" } else { "" };
             let [name, kind, target] =
                 ["name", "type", "target"].map(|field| text(&channel[field]));
-            let about = scope(channel["namespace"].as_str()) + logs;
+            let about = scope(channel["namespace"].as_str()) + logs + live;
             table.row(vec![name, kind, target, about, age(&channel["lastSent"], now), state]);
         }
         table

@@ -101,6 +101,12 @@ pub(crate) fn port_problem(node: &Node, port: u16) -> Option<&str> {
     })
 }
 
+/// Whether the proxy of any node has this port.
+#[must_use]
+pub fn is_port_served(cache: &Cache, port: u16) -> bool {
+    expected_nodes(cache).any(|node| port_problem(node, port).is_none())
+}
+
 /// The nodes that should serve now.
 pub(crate) fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
     let is_chosen =

@@ -3,7 +3,7 @@
 use crate::words::{clause, sentence};
 
 /// An unnamed text is the message of a controller.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum AppCause {
     Short {
         ready: i32,
@@ -24,6 +24,8 @@ pub enum AppCause {
     /// The newest finished Job of a CronJob has failed.
     LastJobFailed(String),
     AutoscalerFailed(String),
+    /// The branch that a stack follows cannot be fetched.
+    RepositoryUnreadable(String),
     /// The newest version of its stack does not run.
     NotDeployed {
         stack: String,
@@ -50,6 +52,9 @@ impl AppCause {
             }
             Self::JobFailed(why) => format!("The job has failed: {}", clause(why)),
             Self::LastJobFailed(why) => format!("The last job has failed: {}", clause(why)),
+            Self::RepositoryUnreadable(why) => {
+                format!("The repository cannot be read: {}", clause(why))
+            }
             Self::NotDeployed { stack, what, why } => {
                 format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
             }

@@ -17,7 +17,7 @@ pub enum Saved {
 }
 
 /// The texts are messages of the leader or of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum BackupCause {
     Failed {
         saved: Saved,

@@ -6,7 +6,7 @@ use pontoon_model::ingress_problem::ProblemKind;
 use crate::words::{because, sentence};
 
 /// A `problem` is the leader's reason for getting no certificate from the CA, and may be empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum HostCause {
     /// No node is meant to serve the Ingress.
     Unserved,

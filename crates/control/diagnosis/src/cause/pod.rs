@@ -6,7 +6,7 @@ use pontoon_model::waiting_reason::WaitingReason;
 use crate::words::{self, because, clause, sentence};
 
 /// An unnamed text is the message of the pod's status or of an event, and may be empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum PodCause {
     Evicted(String),
     Failed(String),
@@ -47,7 +47,7 @@ pub enum PodCause {
     Container(String, ContainerCause),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
 pub enum ContainerCause {
     NoImage {
         image: String,

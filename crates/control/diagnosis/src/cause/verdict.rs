@@ -1,15 +1,19 @@
 //! A cause in a few words, and which aspect of its object it is about.
 
+use pontoon_model::ingress_problem::ProblemKind;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
 use super::{
-    Ailment, AppCause, BackupCause, Cause, ClaimCause, ContainerCause, ExitKind, HostCause,
+    AppCause, BackupCause, Cause, ChannelCause, ClaimCause, ContainerCause, ExitKind, HostCause,
     NodeCause, PodCause, Saved, ServiceCause,
 };
 
 /// The problems of an object begin and end independently if their topics differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum Topic {
     /// Whether it works.
     #[default]
@@ -26,27 +30,45 @@ pub enum Topic {
     /// Whether the newest version of a stack runs.
     Deployment,
     Notifications,
+    /// Whether a mail server takes all recipients of a channel.
+    Recipients,
+    Clock,
+    /// The disks that hold volumes.
+    Space,
+    Volumes,
+    Cleanup,
+    Dns,
+    Ports,
+    Quorum,
+    Quota,
+    Snapshots,
+    Secrets,
+    Membership,
+    Audit,
+    Api,
+    Catalog,
+}
+
+impl Topic {
+    pub const ALL: &[Self] = Self::VARIANTS;
 }
 
 impl Cause {
     pub fn topic(&self) -> Topic {
         use HostCause::{Expired, Expires, NoCertificate, NotIssued};
         match self {
-            Self::Node(NodeCause::Ailing(ailment, _)) => match ailment {
-                Ailment::DiskPressure => Topic::Disk,
-                Ailment::MemoryPressure => Topic::Memory,
-                Ailment::PidPressure => Topic::Processes,
-                Ailment::NetworkUnavailable => Topic::Network,
-                Ailment::StoreStalled => Topic::Store,
-                Ailment::IngressUnavailable => Topic::Ingress,
-            },
+            Self::Node(NodeCause::Ailing(ailment, _)) => ailment.topic(),
+            Self::Channel(_, ChannelCause::Refused(_)) => Topic::Recipients,
+            Self::Channel(..) => Topic::Notifications,
             Self::Host(
                 NoCertificate { .. } | Expired { .. } | Expires { .. } | NotIssued { .. },
             ) => Topic::Certificate,
             Self::Backup(BackupCause::CopiesStopped(_))
             | Self::Claim(ClaimCause::Unreplicated(_)) => Topic::Copies,
             Self::Backup(_) => Topic::Backup,
-            Self::App(AppCause::NotDeployed { .. }) => Topic::Deployment,
+            Self::App(AppCause::NotDeployed { .. } | AppCause::RepositoryUnreadable(_)) => {
+                Topic::Deployment
+            }
             _ => Topic::Health,
         }
     }
@@ -65,12 +87,19 @@ impl Cause {
         }
     }
 
+    /// Whether the proxy of a node does not serve a site, or no node has a proxy.
+    pub fn lacks_proxy(&self) -> bool {
+        use ProblemKind::{NoNode, NodeUnavailable};
+        matches!(self, Self::Host(HostCause::Written(NodeUnavailable | NoNode, _)))
+    }
+
     /// The status of an object that has this cause as a problem. `None` if its own says as much.
     pub fn verdict(&self) -> Option<&'static str> {
         Some(match self {
             Self::Pod(cause) | Self::Task(cause) => of_pod(cause),
             Self::App(cause) => of_app(cause),
             Self::Node(cause) => of_node(cause),
+            Self::Host(_) if self.lacks_proxy() => "No proxy",
             Self::Host(cause) => of_host(cause),
             Self::Backup(cause) => of_backup(cause),
             Self::Service(ServiceCause::NoAddress(_)) => "No address",
@@ -80,7 +109,13 @@ impl Cause {
             Self::Claim(ClaimCause::NodeLost { .. }) => "Node lost",
             Self::Claim(ClaimCause::Unusable(_)) => "Unusable",
             Self::Claim(ClaimCause::Unreplicated(_)) => "Not replicated",
-            _ => return None,
+            Self::Channel(_, ChannelCause::Refused(_)) => "Recipient refused",
+            Self::Channel(..) => "Not delivering",
+            Self::Fit(_)
+            | Self::Custom(_)
+            | Self::NetworkInUse
+            | Self::KindInUse
+            | Self::Member(..) => return None,
         })
     }
 }
@@ -126,6 +161,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::JobFailed(_) => "Failed",
         AppCause::LastJobFailed(_) => "Last run failed",
         AppCause::AutoscalerFailed(_) => "Not scaling",
+        AppCause::RepositoryUnreadable(_) => "Repository unreadable",
         AppCause::NotDeployed { .. } => "Deployment failed",
     }
 }
@@ -134,12 +170,7 @@ fn of_node(cause: &NodeCause) -> &'static str {
     match cause {
         NodeCause::NotReported | NodeCause::NotReady(_) => "Not ready",
         NodeCause::Silent | NodeCause::WasLost => "Not responding",
-        NodeCause::Ailing(Ailment::DiskPressure, _) => "Disk almost full",
-        NodeCause::Ailing(Ailment::MemoryPressure, _) => "Low on memory",
-        NodeCause::Ailing(Ailment::PidPressure, _) => "Low on processes",
-        NodeCause::Ailing(Ailment::NetworkUnavailable, _) => "No pod network",
-        NodeCause::Ailing(Ailment::StoreStalled, _) => "Store stalled",
-        NodeCause::Ailing(Ailment::IngressUnavailable, _) => "Not serving sites",
+        NodeCause::Ailing(ailment, _) => ailment.verdict(),
     }
 }
 

@@ -12,27 +12,10 @@ use serde_json::{Value, json};
 
 use super::coordinator::BackupCoordinator;
 
-/// How many problems `pontoon status` spells out.
-const PROBLEMS_SHOWN: usize = 2;
-
-/// What `pontoon status` says about backups.
-pub struct StatusSummary {
-    pub backups: Value,
-    pub problem: Option<String>,
-}
-
-pub fn summarize(cache: &Cache) -> StatusSummary {
+/// What `pontoon status` says about backups, besides their problems.
+pub fn summarize(cache: &Cache) -> Value {
     let now = Timestamp::now();
-    let survey = Survey::of(cache, &Clock::new(now.as_second()));
-
-    let mut problems = problems(&survey);
-    let hidden = problems.split_off(problems.len().min(PROBLEMS_SHOWN)).len();
-    problems.extend((hidden > 0).then(|| format!("{hidden} more in `pontoon backup status`")));
-    let problem = (!problems.is_empty()).then(|| problems.join("; "));
-
-    let mut backups = overview(&survey, now);
-    backups["problem"] = json!(problem);
-    StatusSummary { backups, problem }
+    overview(&Survey::of(cache, &Clock::new(now.as_second())), now)
 }
 
 impl BackupCoordinator {

@@ -1,5 +1,6 @@
 //! Tests of the tracker together with an outbox: what a channel hears of a course of events.
 
+use pontoon_index::deployment::Deployment;
 use proptest::prelude::{any, prop, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
@@ -241,6 +242,75 @@ fn a_channel_that_was_down_ends_with_the_present_state() {
 
     world.is_channel_up = true;
     assert_eq!(world.run(60, &all[..1]), ["-db,web", "+web"]);
+}
+
+fn outage(verdict: &str, origin: Origin) -> Problem {
+    let mut site = Problem { verdict: verdict.to_owned(), ..caused("shop/site", origin) };
+    "Ingress".clone_into(&mut site.subject.kind);
+    site
+}
+
+fn failed_deployment(number: u32) -> Problem {
+    let deployment = Some(Deployment { number, ..Deployment::default() });
+    Problem { topic: Topic::Deployment, deployment, ..warning_of(&problem("shop/stack")) }
+}
+
+#[test]
+fn each_failed_deployment_is_one_message() {
+    let mut world = World::new(None);
+    let unready = [warning_of(&caused("shop/app", Origin::Rollout))];
+    assert_eq!(
+        [world.run(300, &unready), world.run(600, &[failed_deployment(2)])].concat(),
+        ["+stack"]
+    );
+    assert_eq!(world.run(600, &[failed_deployment(3)]), ["+stack"]);
+    assert_eq!(world.run(60, &[]), ["-stack"]);
+}
+
+#[test]
+fn a_first_deployment_explains_its_apps_and_sites() {
+    let origin = Origin::Deployment(failed_deployment(1).subject);
+    let all = [caused("shop/app", origin.clone()), outage("", origin), failed_deployment(1)];
+    assert_eq!(World::new(None).run(7_200, &all), ["+stack"]);
+}
+
+#[test]
+fn no_older_incident_hides_an_outage() {
+    let app = problem("shop/web");
+    let site = outage("No backend", Origin::Apps(vec![app.subject.clone()]));
+    assert_eq!(World::new(None).run(7_200, &[app.clone(), site.clone()]), ["+web"]);
+
+    for older in [app, problem("/b")] {
+        let (mut world, all) = (World::new(None), [older, site.clone()]);
+        world.run(2 * OUTAGE_WINDOW, &all[..1]);
+        assert_eq!(world.run(60, &all), ["+site"]);
+    }
+}
+
+#[test]
+fn a_site_that_is_down_again_for_another_reason_is_told_again() {
+    for (verdict, expected) in [("No backend", &[][..]), ("Server errors", &["+site"][..])] {
+        let mut world = World::new(None);
+        assert_eq!(world.run(90, &[outage("No backend", Origin::Unknown)]), ["+site"]);
+        assert_eq!(world.run(CLEAR - 1, &[]), NOTHING);
+        assert_eq!(world.run(60, &[outage(verdict, Origin::Unknown)]), expected);
+    }
+}
+
+#[test]
+fn a_proxy_without_its_port_is_one_message_until_the_sites_are_down() {
+    let node = Problem { topic: Topic::Ingress, ..warning_of(&problem("/a")) };
+    let (mut world, site) = (World::new(None), outage("No proxy", Origin::Proxy));
+    assert_eq!(world.run(30, &[node.clone(), warning_of(&site)]), ["+a"]);
+    assert_eq!(world.run(30, &[node, site]), ["+site"]);
+}
+
+#[test]
+fn a_dead_node_hides_no_problem_of_the_cluster() {
+    let full = Problem { subject: Subject::cluster(), topic: Topic::Quota, ..Problem::default() };
+    let mut world = World::new(None);
+    assert_eq!(world.run(30, &[problem("/b")]), ["+b"]);
+    assert_eq!(world.run(30, &[problem("/b"), full]), ["+"]);
 }
 
 proptest! {

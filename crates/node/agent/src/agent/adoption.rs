@@ -130,7 +130,7 @@ impl Agent {
     }
 
     /// Says how many pods have ended with the machine, while no manager has sent the assignments.
-    pub(crate) fn stopped_pods_warning(&self) -> Option<String> {
+    pub fn stopped_pods_warning(&self) -> Option<String> {
         let pods = match self.inner.stopped_pods.load(Ordering::Relaxed) {
             0 => return None,
             1 => "1 pod of this node stays".to_owned(),

@@ -27,6 +27,11 @@ use crate::volume::directories;
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 impl Agent {
+    /// Sets the further conditions that are true of this node: the type and the message of each.
+    pub fn set_daemon_conditions(&self, conditions: Vec<(&'static str, String)>) {
+        self.inner.daemon_conditions.send_replace(conditions);
+    }
+
     /// Reports the node's status when it changes, and at every heartbeat.
     pub(super) async fn report_node_status(
         self,
@@ -51,7 +56,8 @@ impl Agent {
                     self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
                 }
             }
-            let health = ReportedProblems::of(&problems.borrow_and_update());
+            let mut health = ReportedProblems::of(&problems.borrow_and_update());
+            health.of_daemon.clone_from(&self.inner.daemon_conditions.borrow());
             let last_status = reported.as_ref().map(|(status, _)| status);
             let mut status = node_status(now, config, &facts, &health, last_status);
             add_ipv6_address(&mut status, self.inner.networking.ipv6_address());

@@ -13,7 +13,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent_state::{NodeEvent, ProblemKind, ProblemMap};
 use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::{
-    CONDITION_GATEWAY_PORTS_IN_USE, CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS,
+    CONDITION_GATEWAY_PORTS_IN_USE, CONDITION_INGRESS_UNAVAILABLE, CONDITION_IPV6_UNAVAILABLE,
+    CONDITION_NAMES_UNAVAILABLE, CONDITION_PUBLISHED_PORTS_IN_USE, FIREWALL_BLOCKS_PODS,
     LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES,
 };
 use pontoon_model::node_state::NodeConditionType;
@@ -23,15 +24,9 @@ use crate::config::AgentConfig;
 
 /// Memory that is reserved for the system and not allocatable, in bytes.
 pub(crate) const RESERVED_MEMORY: u64 = 100 << 20;
-/// The condition of a node whose firewall drops pods' packets. This condition and the next ones are
+/// The condition of a node whose firewall drops pods' packets. This condition and the next are
 /// reported only while they are true.
 const NETWORK_CONDITION: &str = NodeConditionType::NetworkUnavailable.as_str();
-/// The condition of a node that gives its pods no IPv6, in a cluster with dual stack.
-const IPV6_CONDITION: &str = "IPv6Unavailable";
-/// The condition of a node whose DNS server does not run.
-const DNS_CONDITION: &str = "NamesUnavailable";
-/// The condition of a node on which programs of the host or pods have ports of Services.
-const PORTS_CONDITION: &str = "PublishedPortsInUse";
 /// The condition of a node whose kernel cannot protect pods from each other in every way.
 const PROTECTION_CONDITION: &str = "ProtectionIncomplete";
 /// The bytes of the disk that volumes leave to other data, at least.
@@ -57,6 +52,8 @@ pub(crate) struct ReportedProblems {
     pub missing_protections: Option<String>,
     pub memory_pressure: bool,
     pub disk_pressure: bool,
+    /// The types and messages of the conditions that the daemon has found.
+    pub of_daemon: Vec<(&'static str, String)>,
 }
 
 impl ReportedProblems {
@@ -85,7 +82,10 @@ impl ReportedProblems {
             gateway_problem: problem(ProblemKind::GatewayPorts),
             missing_protections: (!missing.is_empty()).then(|| missing.join("; ")),
             memory_pressure: problems.contains_key(&ProblemKind::MemoryPressure),
-            disk_pressure: problems.contains_key(&ProblemKind::DiskPressure),
+            // The condition keeps new pods away, which could not start on such a disk.
+            disk_pressure: problems.contains_key(&ProblemKind::DiskPressure)
+                || problems.contains_key(&ProblemKind::DiskUnwritable),
+            of_daemon: Vec::new(),
         }
     }
 }
@@ -272,9 +272,9 @@ fn conditions(
     let firewall = health.firewall_problem.as_ref();
     let firewall = NodeConditionValue::problem(NETWORK_CONDITION, FIREWALL_BLOCKS_PODS, firewall);
     let dns = health.dns_problem.as_ref();
-    let dns = NodeConditionValue::problem(DNS_CONDITION, "NameServerFailed", dns);
+    let dns = NodeConditionValue::problem(CONDITION_NAMES_UNAVAILABLE, "NameServerFailed", dns);
     let ports = health.ports_problem.as_ref();
-    let ports = NodeConditionValue::problem(PORTS_CONDITION, "PortInUse", ports);
+    let ports = NodeConditionValue::problem(CONDITION_PUBLISHED_PORTS_IN_USE, "PortInUse", ports);
     let missing = health.missing_protections.as_ref();
     let missing =
         NodeConditionValue::problem(PROTECTION_CONDITION, "KernelFeatureMissing", missing);
@@ -292,7 +292,13 @@ fn conditions(
         gateways,
     ));
     let ipv6 = health.ipv6_problem.as_ref();
-    let all = all.chain(NodeConditionValue::problem(IPV6_CONDITION, "SetupFailed", ipv6));
+    let all =
+        all.chain(NodeConditionValue::problem(CONDITION_IPV6_UNAVAILABLE, "SetupFailed", ipv6));
+    let of_daemon = health.of_daemon.iter();
+    let all = all.chain(
+        of_daemon
+            .filter_map(|(kind, message)| NodeConditionValue::problem(kind, kind, Some(message))),
+    );
     all.map(|condition| condition.at(now, last_reported)).collect()
 }
 
@@ -308,7 +314,7 @@ pub(crate) fn condition_events(
         let mut reported = last_reported.into_iter().flat_map(|s| s.conditions.iter().flatten());
         let known = reported.find(|known| known.type_ == condition.type_);
         let (reason, warning) = (condition.reason.as_deref()?, condition.is_true());
-        let (reason, message) = if condition.type_ == DNS_CONDITION {
+        let (reason, message) = if condition.type_ == CONDITION_NAMES_UNAVAILABLE {
             let is_new = known.is_none_or(|known| known.message != condition.message);
             (reason.to_owned(), condition.message.clone().filter(|_| is_new)?)
         } else {
@@ -437,7 +443,10 @@ mod tests {
         let (unhealthy, event) = report(Some("port 53 is taken"), Some(&healthy));
         assert_eq!(event.as_deref(), Some("port 53 is taken"));
         let condition = unhealthy.conditions.as_ref().unwrap().last().unwrap();
-        assert_eq!((condition.type_.as_str(), condition.status.as_str()), (DNS_CONDITION, "True"));
+        assert_eq!(
+            (condition.type_.as_str(), condition.status.as_str()),
+            (CONDITION_NAMES_UNAVAILABLE, "True")
+        );
         assert_eq!(
             report(Some("port 53 is taken"), Some(&unhealthy)).1,
             None,

@@ -1,6 +1,7 @@
 //! The sentence of each row that is not fine.
 
 use pontoon_cache::Key;
+use pontoon_index::host_errors::{Counters, Errors};
 use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemKind};
 use pontoon_model::ingress_problem::{self, ProblemKind};
 use pontoon_model::resource::INGRESSES;
@@ -13,7 +14,6 @@ use super::objects::{
     unschedulable, waiting, waiting_claim, warning, with, with_conditions, with_tls, without_image,
     without_room, workload,
 };
-use crate::live::host_errors::{Counters, Errors};
 
 const NO_CPU: &str = "0/3 nodes are available: 3 Insufficient cpu.";
 

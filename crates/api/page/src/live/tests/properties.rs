@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use pontoon_index::row::List;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
@@ -14,7 +15,6 @@ use super::objects::{
 };
 use super::{Client, Cluster, everything, tab};
 use crate::endpoint::Action;
-use crate::live::row::List;
 
 const KEPT: [List; 11] = [
     List::Apps,

@@ -11,10 +11,12 @@ use http::Request;
 use http_body_util::BodyExt;
 use pontoon_diagnosis::cause::Topic;
 use pontoon_http::Body;
+use pontoon_index::host_errors::{self, Counters};
+use pontoon_index::problem::{self, Problem};
+use pontoon_index::{Need, Observer, Reports, SharedIndex};
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::{History, PodUsage, Subject, Usage, UsageSource};
 use pontoon_model::status::Status;
-use pontoon_notify::problem::{self, Problem};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +27,6 @@ use super::objects::{
 };
 use super::{Cluster, everything};
 use crate::endpoint::{Action, Endpoint, PageUser};
-use crate::live::host_errors::{self, Counters};
 use crate::live::hub::{LINGER, STREAMS_MAX, STREAMS_PER_USER_MAX};
 use crate::live::{CopyOfVolume, Live, Manager, Managers, Source};
 
@@ -33,7 +34,7 @@ const USAGE: Usage = Usage { at_ms: 0, window_ms: 0, cpu_nanocores: 250_000_000,
 
 struct Fixed(Arc<View>);
 
-impl Source for Fixed {
+impl pontoon_index::Source for Fixed {
     fn view(&self) -> &View {
         &self.0
     }
@@ -48,13 +49,19 @@ impl Source for Fixed {
         stream::iter([Bytes::from(event.to_string())]).chain(stream::pending()).boxed()
     }
 
+    fn usage(&self) -> &dyn UsageSource {
+        self
+    }
+
+    fn reports(&self) -> BoxFuture<'_, Reports> {
+        ready(Reports::default()).boxed()
+    }
+}
+
+impl Source for Fixed {
     fn managers(&self) -> Managers {
         let all = vec![Manager { name: "a".to_owned(), is_up: true, is_leader: true }];
         Managers { all, no_quorum: None }
-    }
-
-    fn usage(&self) -> &dyn UsageSource {
-        self
     }
 
     fn copies(&self) -> BoxFuture<'_, Vec<CopyOfVolume>> {
@@ -98,7 +105,8 @@ impl UsageSource for Fixed {
 }
 
 fn live(cluster: &Cluster, stop: &CancellationToken) -> Arc<Live> {
-    Arc::new(Live::new(Arc::new(Fixed(Arc::clone(&cluster.view))), stop.clone()))
+    let source = Arc::new(Fixed(Arc::clone(&cluster.view)));
+    Arc::new(Live::new(SharedIndex::new(source.clone(), stop.clone()), source, stop.clone()))
 }
 
 async fn open(live: &Arc<Live>, user: &str, queries: Value) -> Result<Body, Status> {
@@ -166,10 +174,10 @@ async fn streams_are_limited_and_the_index_goes_after_the_last() {
     bodies.truncate(1);
     drop(open(&live, "max", json!({})).await.unwrap());
     tokio::time::sleep(2 * LINGER).await;
-    assert!(live.hub.has_index());
+    assert!(live.hub.index.is_running());
     bodies.clear();
     tokio::time::sleep(2 * LINGER).await;
-    assert!(!live.hub.has_index());
+    assert!(!live.hub.index.is_running());
     wait_for(&mut open(&live, "kim", json!({})).await.unwrap(), &["shop"]).await;
 }
 
@@ -246,7 +254,10 @@ async fn an_observer_awaits_the_counters_of_all_hosts() {
         let hosts = names.map(|name| ingress(name, &format!("{name}.example"), "s"));
         let cluster = Cluster::of(hosts.chain([service("s", "cart"), endpoints("s")]));
         let live = live(&cluster, &CancellationToken::new());
-        let (mut of_history, mut observer) = (live.observe(false), live.observe(true));
+        let (mut of_history, mut observer) = (
+            Observer::new(&live.hub.index, Need::Objects),
+            Observer::new(&live.hub.index, Need::Counters),
+        );
         let absent = Problem { is_sampled: true, ..Problem::default() };
         assert!(!of_history.is_undecided(&absent));
 
@@ -269,10 +280,21 @@ async fn an_app_has_not_recovered_until_its_pods_are_ready() {
 
     for (app, is_undecided) in [(cart(0, 1, []), true), (cart(1, 1, [pod("p")]), false)] {
         let live = live(&Cluster::of(app), &CancellationToken::new());
-        let mut observer = live.observe(false);
+        let mut observer = Observer::new(&live.hub.index, Need::Objects);
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
 
         assert!(observer.problems().unwrap().iter().all(|it| it.subject != absent.subject));
         assert_eq!(observer.is_undecided(&absent), is_undecided);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_sees_the_change_that_came_before_it() {
+    let mut cluster = Cluster::of([pod("p")]);
+    let live = live(&cluster, &CancellationToken::new());
+    assert_eq!(live.hub.index.problems().await.unwrap(), []);
+
+    cluster.put(without_image("p"));
+    let problems = live.hub.index.problems().await.unwrap();
+    assert_eq!(Vec::from_iter(problems.iter().map(|problem| &problem.verdict)), ["No image"]);
 }

@@ -57,7 +57,7 @@ impl StackClient<'_> {
         &self,
         number: u32,
     ) -> anyhow::Result<Option<StackDeployment>> {
-        let name = pontoon_stacks::deployment_name(self.name, number);
+        let name = pontoon_model::stack::deployment_name(self.name, number);
         match self.cluster.get(&format!("{DEPLOYMENTS}/{}", encode(&name))).await {
             Err(error) if is_not_found(&error) => Ok(None),
             deployment => Ok(Some(serde_json::from_value(deployment?)?)),

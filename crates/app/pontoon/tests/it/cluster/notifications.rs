@@ -3,6 +3,7 @@
 //! The set-up provokes the problems, and the checks of old logs run while these are being noticed.
 //! The leader dies only after their messages, or it would be taken for their cause.
 
+mod conditions;
 mod faults;
 mod receivers;
 pub(super) mod viewer;

@@ -22,6 +22,15 @@ class Handler:
         session.authenticated = base64.b64decode(words[-1]).decode().split("\0")[1:] == self.login
         return "235 2.7.0 Accepted" if session.authenticated else "535 5.7.8 Wrong password"
 
+    async def handle_RCPT(
+        self, _server: Any, _session: Any, envelope: Any, address: str, _options: list[str]
+    ) -> str:
+        if address.startswith("gone@"):
+            return "550 5.1.1 No such user"
+
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
     async def handle_DATA(self, _server: Any, session: Any, envelope: Any) -> str:
         if not session.authenticated:
             return "530 5.7.0 Authentication required"

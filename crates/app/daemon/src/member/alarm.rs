@@ -1,0 +1,77 @@
+//! Decides when this manager tells the channels itself, because no leader can store the problem.
+
+use futures::FutureExt;
+use pontoon_cluster::quorum::is_alive;
+use pontoon_diagnosis::cause::{Ailment, Reach};
+use pontoon_diagnosis::node::{Conditions, of_ailment};
+use pontoon_index::problem::{Problem, Subject};
+use pontoon_notify::{Alarm, NotifyHost};
+
+use super::ClusterMember;
+
+/// Why a manager may be unable to store anything, the best explanation first.
+const CAUSES: [Ailment; 4] =
+    [Ailment::NoQuorum, Ailment::StoreUnwritable, Ailment::StoreStalled, Ailment::ReportsFailing];
+
+/// Runs on a manager, until the member stops.
+pub(super) async fn run(member: ClusterMember) {
+    let (Ok(manager), Some(host)) = (member.manager(), member.notify_host()) else { return };
+    let membership = &member.inner.context.membership;
+    let file = member.inner.config.run_dir.join(format!("alarm-{}.json", membership.cluster));
+    let mut alarm = Alarm::load(host, file);
+
+    let mut checks = manager.conditions.subscribe();
+    while checks.changed().await.is_ok() {
+        let conditions = checks.borrow_and_update().clone();
+        let cause = cause(&conditions);
+        let speaks = match cause {
+            None => false,
+            Some((Ailment::NoQuorum, _)) => {
+                member.is_first_manager() && member.leader_elsewhere().await.is_none()
+            }
+            // All managers notice that nothing is stored.
+            Some((Ailment::ReportsFailing, _)) => manager.store.status().leadership.is_me,
+            // While the reports arrive, the leader has this problem, and can store it.
+            Some(_) => conditions.get(Ailment::ReportsFailing).is_some(),
+        };
+
+        let problem = cause.filter(|_| speaks).map(|(ailment, message)| {
+            let subject = match ailment.reach() {
+                Reach::Cluster => Subject::cluster(),
+                _ => Subject::node(&membership.node),
+            };
+            Problem::of(subject, &of_ailment(ailment, message))
+        });
+        let has_leader = *manager.assignment_source.leader_contact.borrow();
+        alarm.step(problem, has_leader && cause.is_none()).await;
+    }
+}
+
+fn cause(conditions: &Conditions) -> Option<(Ailment, &str)> {
+    CAUSES.into_iter().find_map(|ailment| Some((ailment, conditions.get(ailment)?)))
+}
+
+impl ClusterMember {
+    /// `None` on a worker.
+    pub(super) fn notify_host(&self) -> Option<NotifyHost> {
+        let manager = self.inner.context.manager.clone()?;
+        Some(NotifyHost {
+            node: self.inner.context.membership.node.clone(),
+            store: manager.store,
+            objects: manager.objects,
+            view: manager.view,
+            index: manager.index,
+            dialer: manager.dialer,
+            find_page: |host| pontoon_page::sessions::page_url(&host.store, &host.node).boxed(),
+        })
+    }
+
+    /// Whether this manager has the first name of those that reach each other.
+    fn is_first_manager(&self) -> bool {
+        let members = self.gossip().members().borrow().clone();
+        let responds =
+            |name: &str| members.iter().any(|member| member.name == name && is_alive(member));
+        let own = &self.inner.context.membership.node;
+        self.other_managers().iter().all(|other| other.name > *own || !responds(&other.name))
+    }
+}

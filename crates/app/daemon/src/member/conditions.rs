@@ -1,0 +1,146 @@
+//! Collects what is wrong with this node, and what a manager finds wrong with the cluster. The same
+//! conditions go to `pontoon status`, to the Node object and to a manager's index.
+
+use std::time::Duration;
+
+use pontoon_agent::Agent;
+use pontoon_agent_state::ProblemKind;
+use pontoon_cluster::identity::certificate::split_pem;
+use pontoon_diagnosis::Clock;
+use pontoon_diagnosis::cause::{Ailment, Reach};
+use pontoon_diagnosis::host::overdue_certificate;
+use pontoon_diagnosis::node::Conditions;
+use pontoon_diagnosis::words::cut;
+use tokio::time::sleep;
+
+use super::{ClusterMember, store_conditions};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
+const ROTATION: &str = "the cluster's former certificate authority is still accepted: `pontoon ca status` shows who needs it, \
+                        `pontoon ca rotate --finish` ends it";
+
+impl ClusterMember {
+    /// Never returns.
+    pub(super) async fn report_conditions(self) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            self.publish_conditions();
+        }
+    }
+
+    /// Only managers do this, so that its cost does not grow with the cluster. Never returns.
+    pub(super) async fn survey_regularly(self) {
+        sleep(CHECK_INTERVAL).await;
+        loop {
+            self.survey().await;
+            self.publish_conditions();
+            sleep(SURVEY_INTERVAL).await;
+        }
+    }
+
+    /// Runs all checks now, for a user who waits.
+    pub(crate) async fn check_conditions(&self) -> Conditions {
+        self.survey().await;
+        let mut conditions = self.publish_conditions();
+
+        for dialect in self.inner.dialects.iter() {
+            conditions.add(Ailment::ApiExposed, dialect.exposure(&self.inner.context).await);
+        }
+        if let Some(manager) = &self.inner.manager {
+            let has_former_ca = split_pem(&self.membership().credentials.ca_pem).count() > 1;
+            conditions.add(Ailment::RotationUnfinished, has_former_ca.then(|| ROTATION.to_owned()));
+
+            let clock = Clock::new(jiff::Timestamp::now().as_second());
+            conditions.add(
+                Ailment::CertificateOverdue,
+                overdue_certificate(&manager.view.read(), &clock),
+            );
+        }
+        conditions
+    }
+
+    /// The checks that ask other nodes, or read all Secrets.
+    async fn survey(&self) {
+        let (mut conditions, outsiders) = tokio::join!(self.compare_clocks(), self.outsiders());
+        conditions.merge(outsiders);
+
+        let member = self.for_admin();
+        if let Ok(encryption) = member.encryption() {
+            conditions.add(Ailment::SecretsKeyBroken, encryption.problem().await);
+        }
+        self.inner.problems.surveyed.send_replace(conditions);
+    }
+
+    /// Reads only memory, so that no broken disk or network can keep it from reporting them.
+    fn publish_conditions(&self) -> Conditions {
+        let inner = &self.inner;
+        let mut conditions = of_daemon(Some(&inner.agent));
+        conditions.add(Ailment::NotInCluster, self.problem());
+        conditions.merge(inner.problems.surveyed.borrow().clone());
+        for dialect in inner.dialects.iter() {
+            conditions.merge(dialect.conditions());
+        }
+
+        if let Some(manager) = &inner.manager {
+            conditions.merge(store_conditions::of(&manager.store, &manager.quorum));
+            conditions.add(Ailment::SnapshotsFailing, manager.snapshots.warning());
+            manager.conditions.send_replace(conditions.clone());
+        }
+
+        let own = conditions.iter().filter(|(ailment, _)| ailment.reach() == Reach::Daemon);
+        let own = own.map(|(ailment, message)| (ailment.condition(), cut(message)));
+        inner.agent.set_daemon_conditions(own.collect());
+        conditions
+    }
+}
+
+/// The conditions that a node has with or without a cluster.
+pub(crate) fn of_daemon(agent: Option<&Agent>) -> Conditions {
+    let mut conditions = Conditions::default();
+    conditions.add(Ailment::ClockJumped, pontoon_clock::warning());
+    conditions.add(Ailment::AuditLogFailing, pontoon_audit::problem());
+
+    if let Some(agent) = agent {
+        for (kind, message) in agent.problems_by_kind() {
+            conditions.add(ailment_of(kind), [message]);
+        }
+        conditions.add(Ailment::PodsStopped, agent.stopped_pods_warning());
+        conditions.add(Ailment::VolumesNotReleased, agent.stuck_volumes_warning());
+    }
+    conditions
+}
+
+fn ailment_of(kind: ProblemKind) -> Ailment {
+    use ProblemKind as Kind;
+    match kind {
+        Kind::Agent
+        | Kind::Kernel
+        | Kind::Cgroups
+        | Kind::Network
+        | Kind::Tunnel
+        | Kind::Firewall => Ailment::NotReady,
+        Kind::Networks
+        | Kind::Bridges
+        | Kind::ReturnPaths
+        | Kind::FirewallCheck
+        | Kind::PoolAddresses
+        | Kind::Policies => Ailment::NetworkIncomplete,
+        Kind::SourceFilter | Kind::PidsLimit | Kind::AppArmor | Kind::KubeletDir => {
+            Ailment::HostLimited
+        }
+        Kind::Leftovers => Ailment::CleanupFailing,
+        Kind::Ipv6 => Ailment::Ipv6Unavailable,
+        Kind::Dns => Ailment::NamesUnavailable,
+        Kind::Reports => Ailment::ReportsFailing,
+        Kind::PublishedPorts => Ailment::PublishedPortsInUse,
+        Kind::Ingress => Ailment::IngressUnavailable,
+        Kind::GatewayPorts => Ailment::GatewayPortsInUse,
+        Kind::NamedVolumes => Ailment::VolumesNotRecorded,
+        Kind::MemoryPressure => Ailment::MemoryPressure,
+        Kind::DiskPressure => Ailment::DiskPressure,
+        Kind::DiskUnwritable => Ailment::DiskUnwritable,
+        Kind::VolumeDiskPressure => Ailment::VolumeDiskPressure,
+        Kind::VolumeDiskUnwritable => Ailment::VolumeDiskUnwritable,
+    }
+}

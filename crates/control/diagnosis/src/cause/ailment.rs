@@ -1,0 +1,253 @@
+//! What a node or a manager can find wrong with itself, or with the cluster.
+
+use pontoon_model::names;
+use pontoon_model::node_state::NodeConditionType;
+use strum::{IntoStaticStr, VariantArray};
+
+use super::Topic;
+use crate::finding::State;
+
+/// The type of a condition that is bad while it is true. `pontoon status` prints them in this order.
+/// The clock comes first, because a wrong clock causes other problems.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
+pub enum Ailment {
+    /// No manager may accept the node, as its clock differs so much.
+    ClockFarOff,
+    ClocksDiffer,
+    ClockJumped,
+    NotReady,
+    /// The node was removed, or lacks an address, a valid certificate or its state.
+    NotInCluster,
+    ReportsFailing,
+    PodsStopped,
+    DiskUnwritable,
+    DiskPressure,
+    MemoryPressure,
+    PidPressure,
+    VolumeDiskUnwritable,
+    VolumeDiskPressure,
+    VolumesNotRecorded,
+    VolumesNotReleased,
+    CleanupFailing,
+    NetworkUnavailable,
+    NetworkIncomplete,
+    Ipv6Unavailable,
+    NamesUnavailable,
+    IngressUnavailable,
+    PublishedPortsInUse,
+    GatewayPortsInUse,
+    StoreUnwritable,
+    StoreStalled,
+    NoQuorum,
+    StoreFull,
+    StoreAlmostFull,
+    LogReverted,
+    SnapshotsFailing,
+    SecretsKeyBroken,
+    ClusterSplit,
+    NodesLockedOut,
+    AuditLogFailing,
+    ApiUnavailable,
+    DefinitionsInvalid,
+    ApiExposed,
+    /// The kernel lacks a protection, or another program has the kubelet's directory.
+    HostLimited,
+    TwoManagers,
+    RotationUnfinished,
+    /// It becomes a problem of its site two weeks before its end.
+    CertificateOverdue,
+}
+
+/// How an ailment reaches the managers' index of problems.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// The agent's own reports have it as a condition of the Node.
+    Agent,
+    /// The daemon adds it to those conditions.
+    Daemon,
+    /// Each manager finds it by itself. It is one problem, of the cluster.
+    Cluster,
+    /// The managers see its consequence: a node that is not ready, or does not respond.
+    Local,
+    /// It does not, because nothing is broken. Only the node's status shows it.
+    Advice,
+}
+
+impl Ailment {
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The type of the Node's condition. For the daemon's conditions it is the variant's name.
+    pub fn condition(self) -> &'static str {
+        match self {
+            Self::DiskPressure => NodeConditionType::DiskPressure.as_str(),
+            Self::MemoryPressure => NodeConditionType::MemoryPressure.as_str(),
+            Self::PidPressure => NodeConditionType::PidPressure.as_str(),
+            Self::NetworkUnavailable => NodeConditionType::NetworkUnavailable.as_str(),
+            Self::Ipv6Unavailable => names::CONDITION_IPV6_UNAVAILABLE,
+            Self::NamesUnavailable => names::CONDITION_NAMES_UNAVAILABLE,
+            Self::IngressUnavailable => names::CONDITION_INGRESS_UNAVAILABLE,
+            Self::PublishedPortsInUse => names::CONDITION_PUBLISHED_PORTS_IN_USE,
+            Self::GatewayPortsInUse => names::CONDITION_GATEWAY_PORTS_IN_USE,
+            Self::StoreStalled => names::CONDITION_STORE_STALLED,
+            other => other.into(),
+        }
+    }
+
+    /// Whether the node is low on a resource, in Kubernetes' sense.
+    pub fn is_pressure(self) -> bool {
+        matches!(self, Self::DiskPressure | Self::MemoryPressure | Self::PidPressure)
+    }
+
+    pub fn reach(self) -> Reach {
+        self.class().0
+    }
+
+    pub fn state(self) -> State {
+        self.class().1
+    }
+
+    pub fn topic(self) -> Topic {
+        self.class().2
+    }
+
+    fn class(self) -> (Reach, State, Topic) {
+        use Reach::{Advice, Agent, Cluster, Daemon, Local};
+        use State::{Failing, Warning};
+        match self {
+            Self::ClockFarOff => (Cluster, Failing, Topic::Clock),
+            Self::ClocksDiffer => (Cluster, Warning, Topic::Clock),
+            Self::ClockJumped => (Daemon, Warning, Topic::Clock),
+            Self::NotReady => (Local, Failing, Topic::Health),
+            Self::NotInCluster => (Local, Failing, Topic::Health),
+            Self::ReportsFailing => (Local, Failing, Topic::Health),
+            Self::PodsStopped => (Local, Warning, Topic::Health),
+            Self::DiskUnwritable => (Daemon, Failing, Topic::Disk),
+            Self::DiskPressure => (Agent, Warning, Topic::Disk),
+            Self::MemoryPressure => (Agent, Warning, Topic::Memory),
+            Self::PidPressure => (Agent, Warning, Topic::Processes),
+            Self::VolumeDiskUnwritable => (Daemon, Failing, Topic::Space),
+            Self::VolumeDiskPressure => (Daemon, Warning, Topic::Space),
+            Self::VolumesNotRecorded => (Daemon, Warning, Topic::Backup),
+            Self::VolumesNotReleased => (Daemon, Warning, Topic::Volumes),
+            Self::CleanupFailing => (Daemon, Failing, Topic::Cleanup),
+            Self::NetworkUnavailable => (Agent, Warning, Topic::Network),
+            Self::NetworkIncomplete => (Daemon, Failing, Topic::Network),
+            Self::Ipv6Unavailable => (Agent, Failing, Topic::Network),
+            Self::NamesUnavailable => (Agent, Failing, Topic::Dns),
+            Self::IngressUnavailable => (Agent, Warning, Topic::Ingress),
+            Self::PublishedPortsInUse => (Agent, Failing, Topic::Ports),
+            Self::GatewayPortsInUse => (Agent, Warning, Topic::Ports),
+            Self::StoreUnwritable => (Daemon, Failing, Topic::Store),
+            Self::StoreStalled => (Agent, Failing, Topic::Store),
+            Self::NoQuorum => (Cluster, Failing, Topic::Quorum),
+            Self::StoreFull => (Cluster, Failing, Topic::Quota),
+            Self::StoreAlmostFull => (Cluster, Warning, Topic::Quota),
+            Self::LogReverted => (Cluster, Warning, Topic::Store),
+            Self::SnapshotsFailing => (Daemon, Warning, Topic::Snapshots),
+            Self::SecretsKeyBroken => (Daemon, Failing, Topic::Secrets),
+            Self::ClusterSplit => (Cluster, Warning, Topic::Membership),
+            Self::NodesLockedOut => (Cluster, Warning, Topic::Certificate),
+            Self::AuditLogFailing => (Daemon, Warning, Topic::Audit),
+            Self::ApiUnavailable => (Daemon, Warning, Topic::Api),
+            Self::DefinitionsInvalid => (Daemon, Warning, Topic::Catalog),
+            Self::ApiExposed => (Advice, Warning, Topic::Api),
+            Self::HostLimited => (Advice, Warning, Topic::Health),
+            Self::TwoManagers => (Advice, Warning, Topic::Quorum),
+            Self::RotationUnfinished | Self::CertificateOverdue => {
+                (Advice, Warning, Topic::Certificate)
+            }
+        }
+    }
+
+    pub(super) fn verdict(self) -> &'static str {
+        match self {
+            Self::ClockFarOff => "Clock wrong",
+            Self::ClocksDiffer => "Clocks differ",
+            Self::ClockJumped => "Clock jumped",
+            Self::NotReady => "Not ready",
+            Self::NotInCluster => "Not in the cluster",
+            Self::ReportsFailing => "Not reporting",
+            Self::PodsStopped => "Pods stopped",
+            Self::DiskUnwritable => "Disk not writable",
+            Self::DiskPressure => "Disk almost full",
+            Self::MemoryPressure => "Low on memory",
+            Self::PidPressure => "Low on processes",
+            Self::VolumeDiskUnwritable => "Disk not writable",
+            Self::VolumeDiskPressure => "Disk almost full",
+            Self::VolumesNotRecorded => "Volumes not backed up",
+            Self::VolumesNotReleased => "Volume stuck",
+            Self::CleanupFailing => "Not cleaning up",
+            Self::NetworkUnavailable => "No pod network",
+            Self::NetworkIncomplete => "Network incomplete",
+            Self::Ipv6Unavailable => "No IPv6",
+            Self::NamesUnavailable => "No DNS",
+            Self::IngressUnavailable => "Not serving sites",
+            Self::PublishedPortsInUse => "Port in use",
+            Self::GatewayPortsInUse => "Port in use",
+            Self::StoreUnwritable => "Store not writable",
+            Self::StoreStalled => "Store stalled",
+            Self::NoQuorum => "No quorum",
+            Self::StoreFull => "Store full",
+            Self::StoreAlmostFull => "Store almost full",
+            Self::LogReverted => "Log entries lost",
+            Self::SnapshotsFailing => "Snapshots failing",
+            Self::SecretsKeyBroken => "Key of Secrets broken",
+            Self::ClusterSplit => "Split",
+            Self::NodesLockedOut => "Nodes locked out",
+            Self::AuditLogFailing => "Audit log failing",
+            Self::ApiUnavailable => "API not served",
+            Self::DefinitionsInvalid => "Services not registered",
+            Self::ApiExposed => "API exposed",
+            Self::HostLimited => "Host limited",
+            Self::TwoManagers => "Two managers",
+            Self::RotationUnfinished => "Rotation unfinished",
+            Self::CertificateOverdue => "Certificate overdue",
+        }
+    }
+
+    pub(super) fn meaning(self) -> &'static str {
+        match self {
+            Self::ClockFarOff => "The clock is wrong",
+            Self::ClocksDiffer => "The clocks of the nodes differ",
+            Self::ClockJumped => "The clock may be wrong",
+            Self::NotReady => "The node cannot run pods",
+            Self::NotInCluster => "The node cannot take part in the cluster",
+            Self::ReportsFailing => "The node cannot report",
+            Self::PodsStopped => "Pods wait for a manager",
+            Self::DiskUnwritable => "The disk takes no writes",
+            Self::DiskPressure => "The disk is almost full",
+            Self::MemoryPressure => "The node is low on memory",
+            Self::PidPressure => "The node is low on process ids",
+            Self::VolumeDiskUnwritable => "A disk with volumes takes no writes",
+            Self::VolumeDiskPressure => "A disk with volumes is almost full",
+            Self::VolumesNotRecorded => "Some volumes have no copies or backups",
+            Self::VolumesNotReleased => "A driver does not release a volume",
+            Self::CleanupFailing => "The node cannot remove what pods have left",
+            Self::NetworkUnavailable => "The pods' network is not available",
+            Self::NetworkIncomplete => "A part of the pods' network does not work",
+            Self::Ipv6Unavailable => "Pods get no IPv6",
+            Self::NamesUnavailable => "Pods cannot look up names",
+            Self::IngressUnavailable => "The node does not serve Ingresses",
+            Self::PublishedPortsInUse => "The node does not serve a published port",
+            Self::GatewayPortsInUse => "The node does not serve a port of a Gateway",
+            Self::StoreUnwritable => "The manager's store cannot write to its disk",
+            Self::StoreStalled => "The manager's store does not follow the leader's",
+            Self::NoQuorum => "The managers have no quorum",
+            Self::StoreFull => "The store is full",
+            Self::StoreAlmostFull => "The store is almost full",
+            Self::LogReverted => "A manager's disk is not reliable",
+            Self::SnapshotsFailing => "The manager saves no snapshots of the store",
+            Self::SecretsKeyBroken => "A key of the Secrets is missing or damaged",
+            Self::ClusterSplit => "The cluster is split",
+            Self::NodesLockedOut => "Some nodes have certificates of a former CA",
+            Self::AuditLogFailing => "The audit log is incomplete",
+            Self::ApiUnavailable => "The node does not serve all of its APIs",
+            Self::DefinitionsInvalid => "Some of Consul's service definitions have no effect",
+            Self::ApiExposed => "An API is open to others",
+            Self::HostLimited => "The host lacks a feature",
+            Self::TwoManagers => "The managers tolerate no failure",
+            Self::RotationUnfinished => "The former CA is still accepted",
+            Self::CertificateOverdue => "A certificate is due for renewal",
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! A manager's one index of what exists and what is wrong with it. `pontoon status`, `pontoon
+//! problems`, the page, the metrics and notifications read it. The README says how it stays current.
+
+pub mod backups;
+pub mod custom;
+mod demand;
+pub mod deployment;
+pub mod feed;
+pub mod fields;
+pub mod host_errors;
+pub mod index;
+pub mod kinds;
+mod lists;
+mod losses;
+mod metrics;
+mod observer;
+mod outdated;
+pub mod problem;
+mod problem_rows;
+pub mod relations;
+pub mod row;
+mod shared;
+mod source;
+pub mod tables;
+pub mod words;
+
+pub use demand::Need;
+pub use metrics::write_metrics;
+pub use observer::Observer;
+pub use shared::{Reader, SharedIndex};
+pub use source::{Reports, Source};

@@ -1,0 +1,143 @@
+//! The rows of an object, as pure functions of the view and the time, and which rows a change of
+//! an object outdates.
+
+pub(crate) mod apps;
+pub(crate) mod changes;
+pub(crate) mod cluster;
+mod configs;
+pub(crate) mod context;
+mod hosts;
+mod networks;
+mod nodes;
+mod pods;
+mod services;
+mod stacks;
+mod volumes;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_controllers::ingress;
+use pontoon_diagnosis::workload;
+use pontoon_model::names::CONDITION_INGRESS_UNAVAILABLE;
+use pontoon_model::node_state::NodeExt;
+use pontoon_model::resource::{
+    CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINTS, INGRESSES, NETWORKS, NODES,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES, STACK_DEPLOYMENTS,
+    STACKS,
+};
+use pontoon_model::stack::LABEL_STACK;
+
+use crate::outdated::Outdated;
+use crate::relations::Relations;
+use crate::row::List;
+use crate::words::selects;
+use context::{Context, Rows};
+
+pub(crate) fn rows(context: &Context, list: List, key: &Key, entry: &CachedObject) -> Option<Rows> {
+    match list {
+        List::Pods => pods::rows(context, key, entry),
+        List::Apps => apps::rows(context, key, entry),
+        List::Nodes => nodes::rows(context, key, entry),
+        List::Hosts => hosts::rows(context, key, entry),
+        List::Services => services::row(context, key, entry).map(Rows::one),
+        List::Volumes => volumes::row(context, key, entry).map(Rows::one),
+        List::Networks => networks::row(context, key, entry).map(Rows::one),
+        List::Configs => configs::row(context, key, entry).map(Rows::one),
+        List::Stacks => stacks::rows(context, key, entry),
+        _ => None,
+    }
+}
+
+/// Marks the rows that read a changed object from the cache. Those that read other rows are marked
+/// when these change.
+pub(crate) fn mark_dependents(
+    change: &CacheChange,
+    cache: &Cache,
+    relations: &Relations,
+    outdated: &mut Outdated,
+) {
+    let key = &change.key;
+    let own = [
+        (PODS, List::Pods),
+        (NODES, List::Nodes),
+        (INGRESSES, List::Hosts),
+        (SERVICES, List::Services),
+        (PERSISTENT_VOLUME_CLAIMS, List::Volumes),
+        (NETWORKS, List::Networks),
+        (CONFIG_MAPS, List::Configs),
+        (SECRETS, List::Configs),
+        (STACKS, List::Stacks),
+    ];
+    if let Some((_, list)) = own.into_iter().find(|(resource, _)| key.is(resource)) {
+        outdated.mark(list, [key.clone()]);
+    }
+    crate::backups::mark_dependents(change, cache, outdated);
+    if key.is(PODS) {
+        let [old, new] = [&change.old, &change.new].map(|pod| Some(&pod.as_ref()?.meta().labels));
+        if old != new {
+            let idle =
+                relations.idle_services.range(Key::new(SERVICES, Some(key.namespace()), "")..);
+            let idle = idle.take_while(|(service, _)| service.namespace == key.namespace);
+            let selecting = idle
+                .filter(|(_, selector)| old.into_iter().chain(new).any(|l| selects(selector, l)));
+            outdated.mark(List::Services, selecting.map(|(service, _)| service.clone()));
+        }
+        let is_app = change.states().any(|pod| workload::parent(key, pod.meta()).is_none());
+        outdated.mark(List::Apps, is_app.then(|| key.clone()));
+    } else if key.is(SERVICES) || key.is(ENDPOINTS) || key.is(SECRETS) {
+        outdated.mark(List::Hosts, ingress::users_of(cache, key));
+        let service = Key { resource: SERVICES, ..key.clone() };
+        outdated.mark(List::Services, key.is(ENDPOINTS).then_some(service));
+    } else if key.is(PERSISTENT_VOLUMES) {
+        let states = change.states().filter_map(|state| state.get::<PersistentVolume>());
+        outdated.mark(List::Volumes, states.filter_map(|volume| volumes::claim_of(volume)));
+        outdated.mark(List::Pods, volumes::pods_with_named(cache, change));
+    } else if key.is(NODES) {
+        mark_users_of_node(change, cache, relations, outdated);
+    } else if key.is(STACK_DEPLOYMENTS) && change.old.is_none() {
+        let names = change.states().filter_map(|state| state.meta().labels.get(LABEL_STACK));
+        outdated
+            .mark(List::Stacks, names.map(|name| Key::new(STACKS, Some(key.namespace()), name)));
+    } else if key.is(CONTROLLER_REVISIONS) || workload::KINDS.contains(&key.resource) {
+        mark_app(change, cache, outdated);
+    } else if ingress::changes_classes(change) {
+        outdated.mark(List::Hosts, cache.entries(INGRESSES, None).map(|(key, _)| key.clone()));
+    }
+}
+
+/// Marks the volumes on a changed node, and the sites that its proxy serves.
+fn mark_users_of_node(
+    change: &CacheChange,
+    cache: &Cache,
+    relations: &Relations,
+    outdated: &mut Outdated,
+) {
+    let states = [&change.old, &change.new].map(|state| state.as_ref()?.get::<Node>());
+    let [was_down, is_down] = states.map(|node| node.map(|node| node.is_recorded_down()));
+    if was_down != is_down {
+        outdated.mark(List::Volumes, volumes::claims_on(cache, &change.key.name));
+    }
+
+    let [old, new] =
+        states.map(|node| node?.condition(CONDITION_INGRESS_UNAVAILABLE)?.message.as_ref());
+    if was_down != is_down || old != new {
+        outdated.mark(List::Hosts, relations.hosts_without_proxy.keys().cloned());
+    }
+}
+
+/// Marks the app of a changed workload or revision, and the pods that now belong to another.
+fn mark_app(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
+    let key = &change.key;
+    let [old, new] = [&change.old, &change.new].map(|state| {
+        let meta = state.as_ref()?.meta();
+        Some((workload::parent(key, meta)?, meta.uid.as_str()))
+    });
+    outdated.mark(List::Apps, (!key.is(CONTROLLER_REVISIONS)).then(|| key.clone()));
+    for (app, uid) in old.iter().chain(&new) {
+        outdated.mark(List::Apps, [app.clone()]);
+        if old != new {
+            let pods = cache.dependents(uid).map(|(key, _)| key).filter(|key| key.is(PODS));
+            outdated.mark(List::Pods, pods.cloned());
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The list `hosts`: a row for each host of an Ingress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_cache::{CachedObject, Key};
+use pontoon_controllers::ingress::{self, HostSummary};
+use pontoon_diagnosis::Cause;
+use pontoon_diagnosis::Finding;
+use pontoon_diagnosis::cause::HostCause;
+use pontoon_diagnosis::host;
+use pontoon_diagnosis::words::cut;
+use pontoon_model::resource::SERVICES;
+
+use super::context::{Context, Rows};
+use crate::fields::{Certificate, Fields, HostFields, Ref};
+use crate::row::{List, Row, id_of};
+use crate::words::{ITEMS_MAX, items};
+
+/// The most hosts of one Ingress that have a row.
+const HOSTS_MAX: usize = 200;
+
+pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
+    let object = entry.get::<Ingress>()?;
+    let is_served = ingress::is_served(context.cache, object);
+    let row = |(summary, secret): (HostSummary, Option<String>)| {
+        let fields = Box::new(fields(context, key, &summary));
+        let served = || {
+            host::findings(context.cache, entry.meta(), &summary, secret.as_deref(), &context.clock)
+        };
+        let (status, mut findings) = match (is_served, &secret) {
+            (false, _) => ("Not served", vec![host::unserved()]),
+            (true, None) => ("HTTP", served()),
+            (true, Some(_)) => ("HTTPS", served()),
+        };
+        findings.extend(of_requests(context, key, &summary.host));
+
+        // The Ingress of a label has a generated name, and so has its Service.
+        let title = entry.meta().controller().map(|_| summary.host.clone());
+        if let (Some(_), [app]) = (&title, &fields.apps[..]) {
+            findings.iter_mut().for_each(|finding| name_backend(finding, app));
+        }
+        let row = Row::new(List::Hosts, key, status, Fields::Host(fields));
+        row.part(&summary.host).titled(title).created(entry.meta()).finish(findings)
+    };
+    let own: Vec<Arc<Row>> =
+        ingress::hosts_of(context.cache, object, HOSTS_MAX).into_iter().map(row).collect();
+    Some(Rows { own, changes: Vec::new() })
+}
+
+fn name_backend(finding: &mut Finding, Ref(key, title): &Ref) {
+    if let Cause::Host(HostCause::NoEndpoint { backend, .. }) = &mut finding.cause
+        && let Some((_, port)) = backend.split_once(':')
+    {
+        *backend = format!("{}:{port}", title.as_ref().unwrap_or(&key.name));
+    }
+}
+
+fn fields(context: &Context, key: &Key, summary: &HostSummary) -> HostFields {
+    let routes = summary.routes.iter();
+    let backends =
+        BTreeSet::from_iter(routes.clone().map(|route| (&route.backend, route.endpoints)));
+    let mut apps = BTreeMap::new();
+    for (backend, _) in &backends {
+        let name = backend.split(':').next().unwrap_or_default();
+        let service = id_of(&Key::new(SERVICES, key.namespace.as_deref(), name));
+        if let Some(Fields::Service(service)) =
+            context.tables.row(List::Services, &service).map(|row| &row.fields)
+        {
+            apps.extend(service.apps.iter().map(|app| (&app.0, app)));
+        }
+    }
+    HostFields {
+        host: summary.host.clone(),
+        backends: items(routes.map(|route| format!("{} → {}", route.path, route.backend))),
+        ready: backends.iter().filter_map(|(_, endpoints)| *endpoints).sum(),
+        certificate: summary.certificate.as_ref().map(|certificate| Certificate {
+            issuer: cut(if certificate.self_signed { "self-signed" } else { &certificate.issuer }),
+            expires: certificate.not_after.as_second(),
+        }),
+        apps: apps.into_values().take(ITEMS_MAX).cloned().collect(),
+    }
+}
+
+fn of_requests(context: &Context, key: &Key, host: &str) -> Option<Finding> {
+    let errors = context.host_errors.get(&(key.clone(), host.to_owned()))?;
+    Some(host::server_errors(context.cache, key.namespace(), host, errors.percent, errors.since))
+}

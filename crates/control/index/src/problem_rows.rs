@@ -1,0 +1,162 @@
+//! Reads the problems and changes from the rows, each with what may explain it. Pure.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use pontoon_cache::Key;
+use pontoon_diagnosis::cause::{AppCause, HostCause, NodeCause, Topic};
+use pontoon_diagnosis::{Cause, Finding, State};
+use pontoon_model::resource::{JOBS, PODS, STACKS};
+use pontoon_model::stack::DeploymentPhase;
+
+use crate::backups::settings_key;
+use crate::deployment::Deployment;
+use crate::fields::{Fields, Ref, StackFields};
+use crate::lists::changes::prefix_of;
+use crate::problem::{Change, Origin, Problem, Subject, plurals};
+use crate::row::{List, Row, id_of};
+use crate::tables::Tables;
+
+/// The most changes that a problem names.
+const CHANGES_MAX: usize = 3;
+
+/// The first problem of each topic in each row.
+pub(crate) fn problems(tables: &Tables) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for row in tables.rows(List::Problems, "") {
+        let mut topics = BTreeSet::new();
+        let problems = row.findings.iter().filter(|finding| finding.is_problem);
+        let firsts = problems.filter(|finding| topics.insert(finding.cause.topic()));
+        all.extend(firsts.map(|finding| problem(tables, row, finding)));
+    }
+    all
+}
+
+pub(crate) fn changes(tables: &Tables) -> Vec<Change> {
+    // Single pods and jobs come and go all the time, and a move belongs to its node's loss.
+    let all = tables.rows(List::Changes, "");
+    let lasting = all.filter(|row| ![PODS.kind, JOBS.kind].contains(&&*row.kind));
+    lasting.filter_map(|row| change(row)).collect()
+}
+
+/// Whether the subject of an absent problem makes a new attempt, or cannot say how it is.
+pub(crate) fn is_undecided(tables: &Tables, Problem { subject, topic, .. }: &Problem) -> bool {
+    let Some(id) = subject.key().as_ref().map(id_of) else { return false };
+    let has = |list: List, is_wanted: fn(&Cause) -> bool| {
+        let row = tables.row(list, &id);
+        row.is_some_and(|row| row.findings.iter().any(|finding| is_wanted(&finding.cause)))
+    };
+
+    match topic {
+        Topic::Health => {
+            has(List::Apps, |cause| matches!(cause, Cause::App(AppCause::Short { .. })))
+        }
+        Topic::Deployment => tables
+            .row(List::Stacks, &id)
+            .is_some_and(|row| matches!(&row.fields, Fields::Stack(stack) if stack.is_busy)),
+        _ => has(List::Nodes, |cause| matches!(cause, Cause::Node(NodeCause::Silent))),
+    }
+}
+
+fn subject(row: &Row) -> Subject {
+    let title = match &row.fields {
+        Fields::Host(host) => host.host.clone(),
+        _ if *row.id == id_of(&settings_key()) => Subject::cluster().title,
+        _ => row.title.clone().unwrap_or_else(|| row.name.clone()),
+    };
+    Subject {
+        kind: row.kind.to_string(),
+        namespace: row.namespace.clone(),
+        name: row.name.clone(),
+        title,
+    }
+}
+
+/// `None` for a failure, which is a problem of its own.
+fn change(row: &Row) -> Option<Change> {
+    let Fields::Change(fields) = &row.fields else { return None };
+    let at = Timestamp::from_second(fields.at).ok().filter(|_| !fields.is_failure)?;
+    Some(Change {
+        subject: subject(row),
+        at,
+        what: row.status.clone(),
+        needs: plurals(row.needs),
+        id: row.id.to_string(),
+    })
+}
+
+fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
+    let mut problem = Problem::of(subject(row), finding);
+    if problem.verdict.is_empty() {
+        problem.verdict.clone_from(&row.status);
+    }
+
+    let apps = if problem.topic == Topic::Health { apps_of(tables, row) } else { Vec::new() };
+    let rows =
+        apps.iter().flat_map(|app| tables.rows(List::Changes, &prefix_of(&app.id, app.list)));
+    let mut changes = Vec::from_iter(rows.filter_map(|row| change(row)));
+    changes.retain(|change| problem.since.is_none_or(|since| change.at <= since));
+    changes.sort_by_key(|change| std::cmp::Reverse(change.at));
+    changes.truncate(CHANGES_MAX);
+
+    let stack = apps.iter().find_map(|app| stack_of(tables, app));
+    let of_stack = stack.and_then(|(stack, fields)| origin_in_stack(stack, fields, finding));
+    Problem {
+        changes,
+        deployment: deployment(row, stack.map(|(_, fields)| fields)),
+        origin: lost_node(row, finding).or(of_stack).unwrap_or_else(|| origin(&apps, finding)),
+        ..problem
+    }
+}
+
+/// The app of a row, or the apps that serve its site.
+fn apps_of<'t>(tables: &'t Tables, row: &'t Row) -> Vec<&'t Row> {
+    let find = |Ref(key, _): &Ref| tables.row(List::Apps, &id_of(key)).map(|app| &**app);
+    match &row.fields {
+        Fields::App(_) => vec![row],
+        Fields::Host(host) => host.apps.iter().filter_map(find).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn stack_of<'t>(tables: &'t Tables, app: &Row) -> Option<(&'t Row, &'t StackFields)> {
+    let Fields::App(fields) = &app.fields else { return None };
+    let key = Key::new(STACKS, Some(&app.namespace), fields.swarm.as_ref()?.stack.as_ref()?);
+    let row = tables.row(List::Stacks, &id_of(&key))?;
+    let Fields::Stack(stack) = &row.fields else { return None };
+    Some((&**row, &**stack))
+}
+
+/// The deployment that has failed, or the deployment that an app of `stack` runs.
+fn deployment(row: &Row, stack: Option<&StackFields>) -> Option<Deployment> {
+    match &row.fields {
+        Fields::Stack(own) => own.failed.clone(),
+        _ => stack?.running.clone(),
+    }
+}
+
+fn lost_node(row: &Row, finding: &Finding) -> Option<Origin> {
+    let node = row.findings.iter().find_map(|finding| finding.cause.node())?;
+    (row.list != List::Configs || finding.cause.node().is_some())
+        .then(|| Origin::Node(node.to_owned()))
+}
+
+/// A deployment explains only what no visitor notices: the former version still serves, or there
+/// has never been a version that works.
+fn origin_in_stack(stack: &Row, fields: &StackFields, finding: &Finding) -> Option<Origin> {
+    let is_unnoticed = finding.state != State::Failing || fields.current == 0;
+    match fields.phase.filter(|_| is_unnoticed)? {
+        DeploymentPhase::Failed => Some(Origin::Deployment(subject(stack))),
+        phase => (!phase.is_final()).then_some(Origin::Rollout),
+    }
+}
+
+fn origin(apps: &[&Row], finding: &Finding) -> Origin {
+    match finding.cause {
+        Cause::Host(HostCause::ServerErrors { .. } | HostCause::NoEndpoint { .. }) => {
+            Origin::Apps(apps.iter().map(|app| subject(app)).collect())
+        }
+        _ if finding.cause.lacks_proxy() => Origin::Proxy,
+        _ => Origin::Unknown,
+    }
+}
