@@ -121,6 +121,11 @@ impl Dialect for ConsulDialect {
         context.spawn(self.serve(api, context.clone()));
     }
 
+    fn leader_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        let running = self.server.borrow().clone();
+        running.map(|running| running.server.leader_tasks()).unwrap_or_default()
+    }
+
     fn keys_of_node(node: &str) -> Vec<DeleteRange> {
         delete_registrations(node)
     }

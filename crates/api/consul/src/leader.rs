@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pontoon_store::while_leading;
+use futures::future::BoxFuture;
 
 use crate::error::ApiError;
 use crate::server::ConsulServer;
@@ -11,18 +11,25 @@ use crate::server::ConsulServer;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl ConsulServer {
-    /// Runs a task whenever this server is the leader, and restarts it after a failure. `name` is
-    /// for the log.
-    pub(crate) async fn run_while_leader<F>(&self, name: &str, task: impl Fn() -> F)
-    where
-        F: Future<Output = Result<(), ApiError>>,
-    {
-        let retrying = || async {
-            while let Err(error) = task().await {
-                tracing::warn!(%error, "cannot {name}; retrying");
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-        };
-        while_leading(self.inner.leadership.clone(), retrying).await;
+    /// The work of one term. Only the leader may run it, and drops it when the term ends.
+    #[must_use]
+    pub fn leader_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        vec![
+            self.clone().expire_sessions(),
+            self.clone().expire_checks(),
+            self.clone().expire_tokens(),
+            self.clone().sync_coordinates(),
+        ]
+    }
+}
+
+/// Runs a task, and restarts it after a failure. `name` is for the log.
+pub(crate) async fn retry<F>(name: &str, task: impl Fn() -> F)
+where
+    F: Future<Output = Result<(), ApiError>>,
+{
+    while let Err(error) = task().await {
+        tracing::warn!(%error, "cannot {name}; retrying");
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

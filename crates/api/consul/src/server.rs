@@ -51,7 +51,8 @@ pub(crate) struct ConsulServerInner {
 }
 
 impl ConsulServer {
-    /// A server for this store. Every manager must also run [`ConsulServer::background_tasks`].
+    /// A server for this store. Every manager must also run [`ConsulServer::background_tasks`],
+    /// and the leader [`ConsulServer::leader_tasks`].
     #[must_use]
     pub fn new(
         store: Store,

@@ -22,6 +22,12 @@ pub trait Dialect: Send + Sync {
     /// Serves the API and runs its background tasks until the member stops.
     fn run(self: Arc<Self>, context: &DialectContext);
 
+    /// What only the leader does. After [`Self::run`], the daemon starts them in each term that
+    /// this manager leads, and drops them when the term ends. The view may not be synced yet.
+    fn leader_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        Vec::new()
+    }
+
     /// The keys that the dialect stores about a node. They are deleted together with its record.
     fn keys_of_node(_node: &str) -> Vec<DeleteRange>
     where

@@ -22,7 +22,6 @@ use pontoon_http::{NodeProxy, percent};
 use pontoon_model::object::Object;
 use pontoon_model::resource::API_SERVICES;
 use pontoon_model::status::Status;
-use pontoon_store::while_leading;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -65,12 +64,9 @@ impl Aggregator {
         aggregator
     }
 
-    /// While this manager leads, keeps the local APIServices and what servers trust.
-    pub(crate) fn start_registration(&self) {
-        let objects = self.objects.clone();
-        let remotes = self.remotes.subscribe();
-        let register = move || registration::run(objects.clone(), remotes.clone());
-        self.spawn(while_leading(self.objects.store().leadership(), register));
+    /// Keeps the local APIServices and what servers trust, until it is dropped.
+    pub(crate) fn lead(&self) -> BoxFuture<'static, ()> {
+        registration::run(self.objects.clone(), self.remotes.subscribe()).boxed()
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -49,8 +49,13 @@ impl KubeApi {
         let build = BuildInfo::of_version(env!("CARGO_PKG_VERSION"));
         let server = ApiServer::new(objects, Arc::new(proxy), build, stop.clone());
         let server = server.with_tokens(Arc::new(token_keys));
-        server.start_registration();
         Self { server: Arc::new(server), quorum: quorum.clone(), mounts: Arc::default() }
+    }
+
+    /// Keeps the local APIServices, and the CAs that aggregated servers trust. Only the leader may
+    /// run it, and drops it when the term ends.
+    pub fn lead(&self) -> BoxFuture<'static, ()> {
+        self.server.lead()
     }
 
     /// Issues a token for a volume of a pod to the pod's node.

@@ -124,10 +124,9 @@ impl ApiServer {
         self
     }
 
-    /// While this manager leads, keeps the local APIServices, and the CAs that aggregated servers
-    /// trust.
-    pub(crate) fn start_registration(&self) {
-        self.shared.aggregator.start_registration();
+    /// The leader's work of one term.
+    pub(crate) fn lead(&self) -> BoxFuture<'static, ()> {
+        self.shared.aggregator.lead()
     }
 
     /// Serves `metrics.k8s.io` from these samples. Only the first call has an effect.

@@ -133,18 +133,17 @@ impl Dialect for PageDialect {
         context.spawn(Arc::clone(&self).serve(server, context.clone()));
         self.commands.send_replace(Some(Arc::clone(&commands)));
         context.spawn(async move {
-            let PageCommands { sessions, backend } = &*commands;
+            let sessions = &commands.sessions;
             let address = || self.served_at();
-            let running = async {
-                tokio::join!(
-                    sessions.run(address),
-                    publish::run(sessions, backend),
-                    oidc.run(sessions)
-                )
-            };
+            let running = async { tokio::join!(sessions.run(address), oidc.run(sessions)) };
             stop.run_until_cancelled(running).await;
             self.commands.send_replace(None);
         });
+    }
+
+    fn leader_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+        let Some(commands) = self.commands.borrow().clone() else { return Vec::new() };
+        vec![Box::pin(async move { publish::run(&commands.sessions, &commands.backend).await })]
     }
 
     fn listeners(&self) -> Vec<ClusterListener> {

@@ -126,6 +126,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let settings = ConsulSettings { datacenter: "dc1".to_owned(), node: "one".to_owned() };
     let server = ConsulServer::new(store, Arc::new(OnlyNode::new(address)), settings);
     let dns_rows = watch::Sender::new(None);
+    for task in server.leader_tasks() {
+        tokio::spawn(task);
+    }
     for task in server.background_tasks(dns_rows.clone()) {
         tokio::spawn(task);
     }

@@ -11,6 +11,7 @@ use super::record::AclToken;
 use super::state::{AclBatch, expiration_key, update_acls};
 use crate::error::ApiError;
 use crate::keyspace::{ACL_EXPIRATIONS, acl_expiration, parse_acl_expiration};
+use crate::leader::retry;
 use crate::server::ConsulServer;
 
 /// The maximum time between two checks for expired tokens, since clocks may jump.
@@ -19,10 +20,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const BATCH_SIZE: u64 = 100;
 
 impl ConsulServer {
-    /// Deletes expired tokens while this server leads.
+    /// Deletes expired tokens until it is dropped.
     pub(crate) fn expire_tokens(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.run_while_leader("delete expired tokens", || self.expire_due_tokens()).await;
+            retry("delete expired tokens", || self.expire_due_tokens()).await;
         })
     }
 

@@ -16,14 +16,15 @@ use crate::catalog::reaper::{GRACE_PERIOD, MissingNodes, REAP_INTERVAL};
 use crate::catalog::record::{Check, CheckStatus, NODE_CHECK};
 use crate::error::ApiError;
 use crate::keyspace::{self, check_critical, check_ttl};
+use crate::leader::retry;
 use crate::server::ConsulServer;
 use crate::session::{self, SessionsByNode};
 
 impl ConsulServer {
-    /// Does all this while this server leads.
+    /// Does all this until it is dropped.
     pub(crate) fn expire_checks(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.run_while_leader("expire checks and sessions", || self.expire_due_checks()).await;
+            retry("expire checks and sessions", || self.expire_due_checks()).await;
         })
     }
 

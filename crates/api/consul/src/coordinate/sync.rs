@@ -9,6 +9,7 @@ use pontoon_store::{Read, Txn};
 use super::put;
 use crate::catalog::state::Catalog;
 use crate::error::ApiError;
+use crate::leader::retry;
 use crate::server::ConsulServer;
 
 /// How often the leader compares coordinates.
@@ -19,10 +20,10 @@ const JITTER: Duration = Duration::from_micros(500);
 const BATCH_SIZE: usize = 128;
 
 impl ConsulServer {
-    /// Stores the coordinates of cluster nodes while this server leads.
+    /// Stores the coordinates of cluster nodes until it is dropped.
     pub(crate) fn sync_coordinates(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.run_while_leader("store network coordinates", async || {
+            retry("store network coordinates", async || {
                 let mut interval = tokio::time::interval(SYNC_INTERVAL);
                 loop {
                     interval.tick().await;

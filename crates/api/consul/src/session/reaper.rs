@@ -8,13 +8,14 @@ use super::invalidate::invalidate;
 use super::record::SessionRecord;
 use crate::error::ApiError;
 use crate::keyspace;
+use crate::leader::retry;
 use crate::server::ConsulServer;
 
 impl ConsulServer {
-    /// Invalidates expired sessions while this server leads.
+    /// Invalidates expired sessions until it is dropped.
     pub(crate) fn expire_sessions(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.run_while_leader("expire sessions", || self.expire_due_sessions()).await;
+            retry("expire sessions", || self.expire_due_sessions()).await;
         })
     }
 

@@ -38,7 +38,7 @@ async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
 async fn lead(cluster: &TestCluster) -> ClusterRecords {
     let records = ClusterRecords::new(cluster.objects.store().clone());
     records.create_cluster(&cluster_record()).await.unwrap();
-    cluster.server.start_registration();
+    tokio::spawn(cluster.shutdown.clone().run_until_cancelled_owned(cluster.server.lead()));
     eventually("the ConfigMap", async || trust(&cluster.objects).await.is_object()).await;
     records
 }

@@ -72,14 +72,10 @@ pub(super) async fn withdraw(backend: &ManagerBackend) -> Result<Option<String>,
     }
 }
 
-/// Keeps the objects up to date while this manager leads. Never returns.
+/// Keeps the objects up to date, on the leader. Never returns.
 pub(super) async fn run(sessions: &Sessions, backend: &ManagerBackend) {
-    let leadership = backend.manager.store.leadership();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if !leadership.borrow().is_me {
-            continue;
-        }
         let Ok(ledger) = sessions.ledger(Read::Local).await else { continue };
         if let Err(status) = follow(backend, &ledger).await {
             tracing::debug!(error = status.message, "failed to update the page's endpoints");

@@ -4,25 +4,30 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pontoon_api_kube::KubeApi;
 use pontoon_backup::offsite::{BackupCoordinator, run_schedule};
 use pontoon_backup::restore_cluster::finish_restores;
 use pontoon_notify::NotifyHost;
 use pontoon_stacks::StackHost;
 use pontoon_store::while_leading;
 use pontoon_volumes::{VolumeCoordinator, run_schedules};
+use tokio::task::JoinSet;
 
 use super::{ClusterMember, tunnel};
 
-/// The work of one term. It starts with a synced view, and is dropped when the term ends.
+/// The work of one term. It is dropped when the term ends.
 type Job = fn(&JobParts) -> BoxFuture<'_, ()>;
 
 const JOBS: &[Job] = &[
-    |parts| pontoon_stacks::run(Arc::clone(&parts.stacks)).boxed(),
-    |parts| pontoon_notify::run(&parts.notify).boxed(),
-    |parts| run_schedules(&parts.volumes, &parts.backups.recorder).boxed(),
-    |parts| run_schedule(&parts.backups).boxed(),
-    |parts| finish_restores(&parts.backups.volumes).boxed(),
-    |parts| tunnel::note_sightings(parts.member.clone()).boxed(),
+    |parts| parts.once_synced(pontoon_stacks::run(Arc::clone(&parts.stacks)).boxed()),
+    |parts| parts.once_synced(pontoon_notify::run(&parts.notify).boxed()),
+    |parts| parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed()),
+    |parts| parts.once_synced(run_schedule(&parts.backups).boxed()),
+    |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed()),
+    |parts| parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed()),
+    // These read the store, so Consul's locks expire even if the view cannot be synced.
+    |parts| parts.kube.lead(),
+    |parts| lead_dialects(&parts.member).boxed(),
 ];
 
 /// What the jobs use of a manager.
@@ -32,6 +37,17 @@ struct JobParts {
     notify: NotifyHost,
     volumes: VolumeCoordinator,
     backups: BackupCoordinator,
+    kube: KubeApi,
+}
+
+impl JobParts {
+    /// Delays a job until the view has all objects.
+    fn once_synced<'a>(&'a self, job: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.volumes.view.wait_until_synced().await;
+            job.await;
+        })
+    }
 }
 
 impl ClusterMember {
@@ -42,7 +58,8 @@ impl ClusterMember {
         else {
             return;
         };
-        let parts = Arc::new(JobParts { member: self.clone(), stacks, notify, volumes, backups });
+        let (member, kube) = (self.clone(), manager.kube.clone());
+        let parts = Arc::new(JobParts { member, stacks, notify, volumes, backups, kube });
 
         for &job in JOBS {
             let parts = Arc::clone(&parts);
@@ -53,7 +70,17 @@ impl ClusterMember {
     }
 }
 
+/// Runs the tasks of all dialects. One that is busy or panics does not stop the others.
+async fn lead_dialects(member: &ClusterMember) {
+    let mut running = JoinSet::new();
+    for dialect in member.inner.dialects.iter() {
+        for task in dialect.leader_tasks() {
+            running.spawn(task);
+        }
+    }
+    while running.join_next().await.is_some() {}
+}
+
 async fn run(job: Job, parts: Arc<JobParts>) {
-    parts.volumes.view.wait_until_synced().await;
     job(&parts).await;
 }

@@ -120,6 +120,9 @@ fn start_server() -> ConsulApiServer {
         drop(elected.await.expect("the only member becomes the leader").unwrap());
         let settings = ConsulSettings { datacenter: "dc1".to_owned(), node: "one".to_owned() };
         let server = ConsulServer::new(store, Arc::new(single_node()), settings);
+        for task in server.leader_tasks() {
+            tokio::spawn(task);
+        }
         for task in server.background_tasks(watch::Sender::new(None)) {
             tokio::spawn(task);
         }

@@ -11,7 +11,9 @@ struct Seam {
     advice: &'static str,
 }
 
-const SEAMS: [Seam; 6] = [
+const ADD_A_JOB: &str = "add a job to the daemon's list, or implement Dialect::leader_tasks";
+
+const SEAMS: [Seam; 9] = [
     Seam {
         marks: &["tls.connect("],
         homes: &["state/cluster"],
@@ -46,7 +48,23 @@ const SEAMS: [Seam; 6] = [
             "control/manager/src/leader.rs",
             "app/daemon/src/member/manager.rs",
         ],
-        advice: "add a job to the daemon's list, or use while_leading",
+        advice: ADD_A_JOB,
+    },
+    Seam {
+        marks: &["while_leading"],
+        homes: &["state/store", "app/daemon/src/member/leader_jobs.rs"],
+        advice: ADD_A_JOB,
+    },
+    Seam {
+        marks: &[".borrow().is_me"],
+        // Only the leader accepts etcd's MoveLeader. Every manager checks the aggregated servers
+        // for its own discovery, and only the leader stores the result.
+        homes: &[
+            "state/store",
+            "api/etcd/src/maintenance.rs",
+            "api/kube/src/aggregation/checks.rs",
+        ],
+        advice: ADD_A_JOB,
     },
 ];
 
