@@ -8,7 +8,7 @@ use pontoon_http::UrlQuery;
 use pontoon_index::problem::{Change, Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
-use pontoon_model::resource::{SECRETS, STACKS};
+use pontoon_model::resource::{SECRETS, STACK_DEPLOYMENTS};
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_notify::incident::{Incident, Incidents};
 use pontoon_notify::records::Records;
@@ -50,7 +50,7 @@ impl<'q> Selection<'q> {
         problem.changes.iter_mut().for_each(|change| change.needs.clear());
         problem
             .deployment
-            .take_if(|_| !self.caller.may("list", STACKS, &problem.subject.namespace));
+            .take_if(|_| !self.caller.may("list", STACK_DEPLOYMENTS, &problem.subject.namespace));
         problem.needs.clear();
         problem.is_sampled = false;
     }
@@ -70,7 +70,7 @@ pub(crate) async fn problems(caller: Caller<'_>, query: &UrlQuery) -> Result<Val
     let records = Records::new(&manager.store);
     let stored = records.incidents(manager.best_read()).await?;
     let silences = records.silences(Read::Local).await?;
-    let present = manager.index.problems().await;
+    let present = manager.problems().await;
 
     let outdated = manager.quorum.problem().map(|why| format!("this list may be outdated: {why}"));
     let is_recorded = outdated.is_none() && is_history_written(manager);

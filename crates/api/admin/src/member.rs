@@ -19,6 +19,7 @@ use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ExtendedCommand, Requester};
 use pontoon_http::Body;
 use pontoon_index::SharedIndex;
+use pontoon_index::problem::Problem;
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
@@ -109,6 +110,11 @@ impl Manager {
     /// Returns `self` if the managers have a quorum.
     pub(crate) fn with_quorum(&self) -> Result<&Self, RpcError> {
         self.quorum.check().map(|()| self)
+    }
+
+    /// `None` if the index is not ready. A manager that has started without a quorum has no view.
+    pub(crate) async fn problems(&self) -> Option<Vec<Problem>> {
+        if self.view.is_synced() { self.index.problems().await } else { None }
     }
 
     /// Without a quorum, a manager answers from what it has.

@@ -23,7 +23,7 @@ use crate::member::Member;
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
-pub(crate) const NOT_INDEXED: &str = "this manager has not diagnosed the cluster yet; ask again";
+pub(crate) const NOT_INDEXED: &str = "this manager has not diagnosed the cluster yet";
 
 /// The status of this node and, on a manager, of the cluster.
 pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
@@ -45,7 +45,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     if let Some(member) = member {
         add_member(&mut status, &member).await?;
         if let Ok(manager) = member.manager() {
-            problems = manager.index.problems().await;
+            problems = manager.problems().await;
         }
     }
     add_diagnosis(&mut status, &conditions, problems);
@@ -79,7 +79,7 @@ async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError>
 
 /// Adds the node's conditions, and the cluster's problems; `None` if the index is not ready.
 ///
-/// `problem` fails the command and stops an upgrade. So it has only the failures of this node, and
+/// `problem` stops an upgrade, and scripts watch it. So it has only the failures of this node, and
 /// data without its backups or copies. All else is a `warning`.
 pub(crate) fn add_diagnosis(
     status: &mut Value,
@@ -92,6 +92,7 @@ pub(crate) fn add_diagnosis(
     };
     let mut failures = messages(State::Failing);
     let mut warnings = messages(State::Warning);
+    status["diagnosed"] = json!(problems.is_some());
     warnings.extend(problems.is_none().then(|| NOT_INDEXED.to_owned()));
 
     let own = Subject::node(status["node"].as_str().unwrap_or_default());

@@ -5,17 +5,18 @@ use std::fmt;
 use pontoon_cache::{Cache, Key};
 use pontoon_diagnosis::words::cut_at;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
-use pontoon_model::stack::deployment_name;
+use pontoon_model::stack::{GitStatus, deployment_name};
 use serde::{Deserialize, Serialize};
 
 /// The most characters of a user's name, and of a commit.
 const TEXT_MAX: usize = 200;
 
-/// One deployment of a stack. Only those who may list stacks see it.
+/// One deployment of a stack. Only those who may list deployments see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Deployment {
     pub stack: String,
+    /// 0 for a commit whose build has failed.
     pub number: u32,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
@@ -44,6 +45,14 @@ struct Version {
 }
 
 impl Deployment {
+    pub(crate) fn of_failed_build(stack: &Key, git: &GitStatus) -> Option<Self> {
+        (git.fetch_error.is_empty() && !git.build_error.is_empty()).then(|| Self {
+            stack: stack.name.clone(),
+            commit: cut_at(&git.commit, TEXT_MAX),
+            ..Self::default()
+        })
+    }
+
     /// `None` for the number 0, which a stack has before its first deployment.
     pub fn of(cache: &Cache, stack: &Key, number: u32) -> Option<Self> {
         let name = deployment_name(&stack.name, number);
@@ -64,7 +73,10 @@ impl Deployment {
 /// As in `Deployment 7 of stack shop, by kim, from commit 0123456789ab`.
 impl fmt::Display for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Deployment {} of stack {}", self.number, self.stack)?;
+        match self.number {
+            0 => write!(f, "A build of stack {}", self.stack)?,
+            number => write!(f, "Deployment {number} of stack {}", self.stack)?,
+        }
         if !self.user.is_empty() {
             write!(f, ", by {}", self.user)?;
         }

@@ -113,14 +113,15 @@ fn mark_users_of_node(
     outdated: &mut Outdated,
 ) {
     let states = [&change.old, &change.new].map(|state| state.as_ref()?.get::<Node>());
-    let [was_down, is_down] = states.map(|node| node.map(|node| node.is_recorded_down()));
+    let [was_down, is_down] =
+        states.map(|node| node.map(|node| (node.is_recorded_down(), node.is_recorded_lost())));
     if was_down != is_down {
         outdated.mark(List::Volumes, volumes::claims_on(cache, &change.key.name));
     }
 
     let [old, new] =
         states.map(|node| node?.condition(CONDITION_INGRESS_UNAVAILABLE)?.message.as_ref());
-    if was_down != is_down || old != new {
+    if was_down != is_down || old != new || ingress::changes_node_labels(change) {
         outdated.mark(List::Hosts, relations.hosts_without_proxy.keys().cloned());
     }
 }

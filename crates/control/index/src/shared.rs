@@ -18,9 +18,9 @@ use crate::{feed, problem_rows};
 
 /// How often the index checks whether it still has a reader.
 const UNUSED_CHECK: Duration = Duration::from_secs(10);
-/// How long a command waits for the index, which then stays for a second try.
+/// How long a command waits for the index, which then stays for a monitor that asks each minute.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
-const COMMAND_LINGER: Duration = Duration::from_secs(20);
+const COMMAND_LINGER: Duration = Duration::from_secs(90);
 
 pub struct SharedIndex {
     source: Arc<dyn Source>,

@@ -79,6 +79,11 @@ impl View {
         self.nodes.shared_count()
     }
 
+    /// Whether every resource has been listed once.
+    pub fn is_synced(&self) -> bool {
+        *self.synced.borrow()
+    }
+
     /// Waits until every resource has been listed once.
     pub async fn wait_until_synced(&self) {
         let mut synced = self.synced.subscribe();

@@ -71,6 +71,8 @@ pub const FIREWALL_BLOCKS_PODS: &str = "FirewallBlocksPods";
 pub const CONDITION_STORE_STALLED: &str = "StoreStalled";
 /// The condition of a node that gives its pods no IPv6, in a cluster with dual stack.
 pub const CONDITION_IPV6_UNAVAILABLE: &str = "IPv6Unavailable";
+/// The condition of a node whose data directory takes no writes.
+pub const CONDITION_DISK_UNWRITABLE: &str = "DiskUnwritable";
 /// The condition of a node whose DNS server does not run.
 pub const CONDITION_NAMES_UNAVAILABLE: &str = "NamesUnavailable";
 /// The condition of a node on which programs of the host or pods have ports of Services.

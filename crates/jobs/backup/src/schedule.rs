@@ -36,12 +36,15 @@ pub struct SnapshotSchedule {
     prefix: String,
     /// Why the last attempt has failed, if it has.
     failure: watch::Sender<Option<String>>,
+    /// Exists after a failure, so that a restarted daemon tries at once, and gives no false all-clear.
+    failure_mark: PathBuf,
 }
 
 impl SnapshotSchedule {
     pub fn new(config: &DaemonConfig, cluster: &str) -> Self {
         let (dir, prefix) = (config.backup_dir(), format!("{}-{cluster}-", config.node_name));
-        Self { dir, prefix, failure: watch::Sender::new(None) }
+        let failure_mark = config.run_dir.join("snapshot-failed");
+        Self { dir, prefix, failure_mark, failure: watch::Sender::new(None) }
     }
 
     /// Takes snapshots when they are due. Never returns.
@@ -63,7 +66,10 @@ impl SnapshotSchedule {
                 None => started.elapsed() >= interval.min(FIRST_AFTER).unsigned_abs(),
             };
             // Copies of a state that does not change must not replace older ones.
-            if !is_due || Instant::now() < retry_at || !*contact.borrow() {
+            if !(is_due || self.failure_mark.exists())
+                || Instant::now() < retry_at
+                || !*contact.borrow()
+            {
                 continue;
             }
             let result = self.take(&store, now, usize::try_from(retention).unwrap_or(1)).await;
@@ -71,6 +77,10 @@ impl SnapshotSchedule {
                 tracing::warn!(%error, "cannot take an automatic snapshot");
                 retry_at = Instant::now() + interval.min(RETRY_AFTER).unsigned_abs();
             }
+            drop(match result {
+                Ok(()) => fs::remove_file(&self.failure_mark),
+                Err(_) => fs::write(&self.failure_mark, ""),
+            });
             self.failure.send_replace(result.err().map(|error| error.to_string()));
         }
     }

@@ -82,9 +82,8 @@ impl Alarm {
             incident.ended.is_none_or(|ended| now.duration_since(ended) < RETENTION)
         });
 
-        if self.tracker.incidents.is_empty() {
-            self.lines.clear();
-        } else {
+        let is_open = self.tracker.incidents.values().any(|incident| incident.is_open());
+        if is_open || self.lines.values().any(|line| line.outbox.is_owed()) {
             self.tell_channels().await;
         }
         self.save();
@@ -102,6 +101,11 @@ impl Alarm {
                 channels.insert(uid, channel);
             }
         }
+
+        // Without any, the Secrets may be unreadable for now.
+        lines.retain(|uid, _| {
+            channels.contains_key(uid) || (channels.is_empty() && !tracker.incidents.is_empty())
+        });
 
         let mut deliveries = Vec::new();
         for (uid, line) in lines.iter_mut() {

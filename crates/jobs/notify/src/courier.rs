@@ -99,7 +99,8 @@ impl Courier {
             outbox.failure.take_if(|_| is_idle && alerts.is_empty());
 
             let news = outbox.fingerprint(&all, live.as_deref());
-            if is_idle || !retry.allows(&news) {
+            // Alerts that are not sent again would expire, as if they were resolved.
+            if is_idle || (alerts.is_empty() && !retry.allows(&news)) {
                 records.save_outbox(&outbox, &mut stored).await?;
                 drop(timeout(RECHECK, self.incidents.changed()).await);
                 continue;

@@ -161,6 +161,11 @@ impl Outbox {
         self.live.get_or_insert_default().insert(uid, stack.status.current);
     }
 
+    /// Whether the channel has yet to hear of an incident, or of its end.
+    pub(crate) fn is_owed(&self) -> bool {
+        !(self.told.is_empty() && self.untold.is_empty())
+    }
+
     /// Changes whenever there is something new to tell.
     pub(crate) fn fingerprint(&self, all: &Incidents, live: Option<&Stack>) -> String {
         let known = self.told.union(&self.untold).filter_map(|id| all.get(id));

@@ -19,6 +19,8 @@ use crate::incident::{Incident, Incidents, Outcome};
 /// longer, as while its only task is replaced.
 const HOLD: i64 = 5;
 const HOLD_OF_SITE: i64 = 30;
+/// A store's condition may be stored only after its end, when the alarm has long told of it.
+const HOLD_OF_STORE: i64 = 15;
 /// How long it must be gone. Each recent repetition multiplies that by four.
 const CLEAR: i64 = 15;
 const CLEAR_MAX: i64 = 3_600;
@@ -51,12 +53,19 @@ fn key_of(problem: &Problem) -> Key {
 
 /// Whether a problem is news although its incident is open: a further deployment has failed, or a
 /// site is down again for another reason.
-fn is_other_failure(known: &Problem, problem: &Problem, has_returned: bool) -> bool {
-    let [old, new] = [known, problem]
-        .map(|problem| problem.deployment.as_ref().map(|deployment| deployment.number));
+fn is_other_failure(incident: &Incident, problem: &Problem, has_returned: bool) -> bool {
+    let [old, new] = [&incident.problem, problem].map(|problem| {
+        problem.deployment.as_ref().map(|deployment| (deployment.number, &deployment.commit))
+    });
+    let is_redeployed = new.is_some() && new != old;
+
     match problem.topic {
-        Topic::Deployment => new > old,
-        _ => problem.is_outage() && has_returned && (new > old || known.verdict != problem.verdict),
+        Topic::Deployment => is_redeployed && problem.since > Some(incident.began()),
+        _ => {
+            problem.is_outage()
+                && has_returned
+                && (is_redeployed || incident.problem.verdict != problem.verdict)
+        }
     }
 }
 
@@ -185,7 +194,7 @@ impl Tracker {
         open.has_returned |= open.gone_since.take().is_some();
 
         let is_worse = problem.severity > known.severity;
-        let is_other = is_other_failure(known, problem, open.has_returned);
+        let is_other = is_other_failure(&incident, problem, open.has_returned);
         open.has_returned &= is_other;
         open.worse_since = (is_worse || is_other).then(|| open.worse_since.unwrap_or(second));
         // A node that is about to get its incident may explain the failure.
@@ -220,6 +229,10 @@ impl Tracker {
                 incident.parent.is_some_and(|parent| self.has_recovered(parent, second))
             }
             Some(None) => age >= GUESS_LIFETIME && self.named_parent(problem) != incident.parent,
+            // The next deployment has taken the place of its parent.
+            Some(Some(_)) if matches!(problem.origin, Origin::Rollout | Origin::Deployment(_)) => {
+                false
+            }
             Some(Some(ended)) => second - ended.as_second() >= RECOVERY,
             None => incident.parent.is_some(),
         };
@@ -255,7 +268,8 @@ impl Tracker {
         // The message about a node names all that is known to be affected.
         let parent = self.named_parent(&pending.worst).and_then(|id| self.incidents.get(&id));
         let joins_node = parent.is_some_and(|it| it.opened == now && it.problem.subject.is_node());
-        if pending.last - pending.first < HOLD && !joins_node {
+        let hold = if key.1 == Topic::Store { HOLD_OF_STORE } else { HOLD };
+        if pending.last - pending.first < hold && !joins_node {
             return;
         }
 
@@ -342,8 +356,12 @@ impl Tracker {
     /// The open incident that explains a problem, or else a node that was lost shortly before.
     fn parent_of(&self, key: &Key, pending: &Pending) -> Option<u64> {
         let named = self.named_parent(&pending.worst);
-        // A site that has never worked is not down.
-        if pending.worst.is_outage() && !matches!(pending.worst.origin, Origin::Deployment(_)) {
+        // The other services of a failed deployment may run for weeks, and what breaks then is news.
+        if matches!(pending.worst.origin, Origin::Deployment(_)) {
+            let parent = self.incidents.get(&named?)?;
+            return named.filter(|_| pending.first <= parent.opened.as_second() + OUTAGE_WINDOW);
+        }
+        if pending.worst.is_outage() {
             return named.filter(|id| self.covers_outage(*id, pending.first));
         }
         if named.is_some() || key.0.namespace.is_empty() || key.1 == Topic::Certificate {

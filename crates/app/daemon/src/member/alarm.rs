@@ -1,5 +1,7 @@
 //! Decides when this manager tells the channels itself, because no leader can store the problem.
 
+use std::time::{Duration, Instant};
+
 use futures::FutureExt;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_diagnosis::cause::{Ailment, Reach};
@@ -13,6 +15,9 @@ use super::ClusterMember;
 const CAUSES: [Ailment; 4] =
     [Ailment::NoQuorum, Ailment::StoreUnwritable, Ailment::StoreStalled, Ailment::ReportsFailing];
 
+/// How long failing reports are left to the manager that knows their cause.
+const PATIENCE: Duration = Duration::from_secs(180);
+
 /// Runs on a manager, until the member stops.
 pub(super) async fn run(member: ClusterMember) {
     let (Ok(manager), Some(host)) = (member.manager(), member.notify_host()) else { return };
@@ -21,8 +26,14 @@ pub(super) async fn run(member: ClusterMember) {
     let mut alarm = Alarm::load(host, file);
 
     let mut checks = manager.conditions.subscribe();
+    let mut reported_at = Instant::now();
     while checks.changed().await.is_ok() {
         let conditions = checks.borrow_and_update().clone();
+        let is_reporting = conditions.get(Ailment::ReportsFailing).is_none();
+        if is_reporting {
+            reported_at = Instant::now();
+        }
+
         let cause = cause(&conditions);
         let speaks = match cause {
             None => false,
@@ -30,9 +41,12 @@ pub(super) async fn run(member: ClusterMember) {
                 member.is_first_manager() && member.leader_elsewhere().await.is_none()
             }
             // All managers notice that nothing is stored.
-            Some((Ailment::ReportsFailing, _)) => manager.store.status().leadership.is_me,
+            Some((Ailment::ReportsFailing, _)) => {
+                member.is_first_manager() && reported_at.elapsed() >= PATIENCE
+            }
+            Some((Ailment::StoreStalled, _)) => member.is_first_manager() && !is_reporting,
             // While the reports arrive, the leader has this problem, and can store it.
-            Some(_) => conditions.get(Ailment::ReportsFailing).is_some(),
+            Some(_) => !is_reporting,
         };
 
         let problem = cause.filter(|_| speaks).map(|(ailment, message)| {

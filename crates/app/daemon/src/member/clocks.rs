@@ -25,8 +25,8 @@ const TURN: usize = 8;
 #[derive(Default)]
 pub(super) struct Rota {
     position: usize,
-    /// The nodes whose clocks have differed last time.
-    differing: Vec<String>,
+    /// The nodes whose clocks have differed in their last answers. No answer is no all-clear.
+    differing: BTreeMap<String, SignedDuration>,
 }
 
 impl ClusterMember {
@@ -44,7 +44,9 @@ impl ClusterMember {
             let lost = self.dead_nodes(manager);
             let rota = self.inner.problems.clocks.borrow();
             let turn = records.iter().cycle().skip(rota.position % records.len().max(1)).take(TURN);
-            let others = rota.differing.iter().chain(turn.map(|record| &record.name)).chain(&lost);
+            let suspects =
+                records.iter().filter(|record| rota.differing.contains_key(&record.name));
+            let others = suspects.chain(turn).map(|record| &record.name).chain(&lost);
 
             let mut asked =
                 BTreeSet::from_iter(membership.managers.iter().map(|other| &other.name));
@@ -57,22 +59,23 @@ impl ClusterMember {
             let ahead = tokio::time::timeout(TIMEOUT, dialer.clock_ahead_of(&name)).await;
             Some((name, ahead.ok()??))
         };
-        let answers = join_all(nodes.into_iter().take(NODES_MAX).map(ask)).await;
+        let answers = join_all(nodes.clone().into_iter().take(NODES_MAX).map(ask)).await;
         let of_managers: Vec<_> = answers.iter().take(manager_count).flatten().collect();
         let is_far_off =
             |(_, ahead): &&(String, SignedDuration)| ahead.abs() >= clock::DIFFERENCE_MAX;
         let is_locked_out = !of_managers.is_empty() && of_managers.iter().all(is_far_off);
 
         self.inner.problems.clocks.send_modify(|rota| {
-            let differing =
-                answers.iter().flatten().filter(|(_, ahead)| ahead.abs() >= DIFFERENCE_MIN);
-            rota.differing = differing.map(|(name, _)| name.clone()).collect();
+            rota.differing.extend(answers.iter().flatten().cloned());
+            rota.differing
+                .retain(|name, ahead| ahead.abs() >= DIFFERENCE_MIN && nodes.contains(name));
             rota.position = rota.position.wrapping_add(TURN);
         });
+        let differing = self.inner.problems.clocks.borrow().differing.clone();
 
         let ailment = if is_locked_out { Ailment::ClockFarOff } else { Ailment::ClocksDiffer };
         let mut conditions = Conditions::default();
-        conditions.add(ailment, describe(&membership.node, answers.into_iter().flatten()));
+        conditions.add(ailment, describe(&membership.node, differing.into_iter()));
         conditions
     }
 }

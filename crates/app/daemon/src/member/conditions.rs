@@ -17,6 +17,8 @@ use super::{ClusterMember, store_conditions};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
+/// How many surveys in a row may miss a node outside of the cluster.
+const DOUBTS_MAX: u32 = 2;
 const ROTATION: &str = "the cluster's former certificate authority is still accepted: `pontoon ca status` shows who needs it, \
                         `pontoon ca rotate --finish` ends it";
 
@@ -32,16 +34,28 @@ impl ClusterMember {
     /// Only managers do this, so that its cost does not grow with the cluster. Never returns.
     pub(super) async fn survey_regularly(self) {
         sleep(CHECK_INTERVAL).await;
+        let surveyed = &self.inner.problems.surveyed;
+        let mut doubts = 0;
         loop {
-            self.survey().await;
-            self.publish_conditions();
+            let found = self.survey().await;
+            // A node that is slow to answer must not end a problem.
+            let has_vanished =
+                |ailment| surveyed.borrow().get(ailment).is_some() && found.get(ailment).is_none();
+            if doubts < DOUBTS_MAX
+                && (has_vanished(Ailment::ClusterSplit) || has_vanished(Ailment::NodesLockedOut))
+            {
+                doubts += 1;
+            } else {
+                doubts = 0;
+                surveyed.send_replace(found);
+            }
             sleep(SURVEY_INTERVAL).await;
         }
     }
 
     /// Runs all checks now, for a user who waits.
     pub(crate) async fn check_conditions(&self) -> Conditions {
-        self.survey().await;
+        self.inner.problems.surveyed.send_replace(self.survey().await);
         let mut conditions = self.publish_conditions();
 
         for dialect in self.inner.dialects.iter() {
@@ -61,7 +75,7 @@ impl ClusterMember {
     }
 
     /// The checks that ask other nodes, or read all Secrets.
-    async fn survey(&self) {
+    async fn survey(&self) -> Conditions {
         let (mut conditions, outsiders) = tokio::join!(self.compare_clocks(), self.outsiders());
         conditions.merge(outsiders);
 
@@ -69,7 +83,7 @@ impl ClusterMember {
         if let Ok(encryption) = member.encryption() {
             conditions.add(Ailment::SecretsKeyBroken, encryption.problem().await);
         }
-        self.inner.problems.surveyed.send_replace(conditions);
+        conditions
     }
 
     /// Reads only memory, so that no broken disk or network can keep it from reporting them.

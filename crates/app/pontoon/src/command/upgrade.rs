@@ -133,7 +133,7 @@ async fn upgrade_this_node(
     client: &DaemonClient,
     version: &str,
 ) -> anyhow::Result<()> {
-    let before = get_with_timeout(client, "/pontoon/v1/status").await.unwrap_or_default();
+    let before = diagnosed_status(client).await;
     let replaced = layout.replaced_binary();
     copy_binary(&layout.current_binary()?, &replaced)?;
     let Err(error) = install_and_restart(next, layout, client, &before, Some(version)).await else {
@@ -203,6 +203,19 @@ async fn install_and_restart(
     bail!("the node is not healthy after {} s: {problem}", waited.as_secs())
 }
 
+/// The status, once a manager knows the cluster's problems; null if the daemon does not answer.
+async fn diagnosed_status(client: &DaemonClient) -> Value {
+    let mut status = Value::Null;
+    for _ in 0..CHECKS_MAX {
+        status = get_with_timeout(client, "/pontoon/v1/status").await.unwrap_or_default();
+        if status["diagnosed"] != false || status["problem"].is_string() {
+            break;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    status
+}
+
 /// Sends a GET request to the daemon, with a timeout in case it hangs.
 ///
 /// # Errors
@@ -227,6 +240,9 @@ fn new_problem(before: &Value, now: &Value, version: Option<&str>) -> Option<Str
     if now["ready"] == false && before["ready"] != false {
         let waits_for = now["waitsFor"].as_array().into_iter().flatten().map(text);
         return Some(waits_for.collect::<Vec<_>>().join("; "));
+    }
+    if now["diagnosed"] == false && before["diagnosed"] != false {
+        return Some("the manager has not diagnosed the cluster yet".to_owned());
     }
     own_problem(now).filter(|_| own_problem(before).is_none()).map(str::to_owned)
 }
@@ -270,6 +286,7 @@ mod tests {
             ("leader", json!("none")),
             ("problem", json!("its log is damaged")),
             ("ready", json!(false)),
+            ("diagnosed", json!(false)),
         ] {
             assert!(new_problem(&before, &with_field(name, value), Some("2")).is_some(), "{name}");
         }

@@ -89,6 +89,7 @@ impl Ailment {
             Self::PublishedPortsInUse => names::CONDITION_PUBLISHED_PORTS_IN_USE,
             Self::GatewayPortsInUse => names::CONDITION_GATEWAY_PORTS_IN_USE,
             Self::StoreStalled => names::CONDITION_STORE_STALLED,
+            Self::DiskUnwritable => names::CONDITION_DISK_UNWRITABLE,
             other => other.into(),
         }
     }
@@ -121,7 +122,7 @@ impl Ailment {
             Self::NotInCluster => (Local, Failing, Topic::Health),
             Self::ReportsFailing => (Local, Failing, Topic::Health),
             Self::PodsStopped => (Local, Warning, Topic::Health),
-            Self::DiskUnwritable => (Daemon, Failing, Topic::Disk),
+            Self::DiskUnwritable => (Agent, Failing, Topic::Disk),
             Self::DiskPressure => (Agent, Warning, Topic::Disk),
             Self::MemoryPressure => (Agent, Warning, Topic::Memory),
             Self::PidPressure => (Agent, Warning, Topic::Processes),

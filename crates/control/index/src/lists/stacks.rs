@@ -31,7 +31,10 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let fields = StackFields {
         phase,
         running: deployment(if is_former { current } else { latest }),
-        failed: has_failed.then_some(latest).and_then(deployment),
+        failed: has_failed
+            .then_some(latest)
+            .and_then(deployment)
+            .or_else(|| Deployment::of_failed_build(key, stack.status.git.as_ref()?)),
         latest,
         current,
         urls: items(&stack.status.urls),

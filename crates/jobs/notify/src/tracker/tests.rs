@@ -252,7 +252,8 @@ fn outage(verdict: &str, origin: Origin) -> Problem {
 
 fn failed_deployment(number: u32) -> Problem {
     let deployment = Some(Deployment { number, ..Deployment::default() });
-    Problem { topic: Topic::Deployment, deployment, ..warning_of(&problem("shop/stack")) }
+    let since = Some(at(number.into()));
+    Problem { topic: Topic::Deployment, deployment, since, ..warning_of(&problem("shop/stack")) }
 }
 
 #[test]
@@ -272,6 +273,10 @@ fn a_first_deployment_explains_its_apps_and_sites() {
     let origin = Origin::Deployment(failed_deployment(1).subject);
     let all = [caused("shop/app", origin.clone()), outage("", origin), failed_deployment(1)];
     assert_eq!(World::new(None).run(7_200, &all), ["+stack"]);
+
+    let mut world = World::new(None);
+    assert_eq!(world.run(600, &all[2..]), ["+stack"]);
+    assert_eq!(world.run(60, &all[1..]), ["+site"], "it has served since then");
 }
 
 #[test]

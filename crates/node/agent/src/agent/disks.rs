@@ -21,6 +21,8 @@ use super::Agent;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A write wears the disk, so only so many checks try one, unless the last has failed.
 const CHECKS_PER_WRITE: u64 = 6;
+const PATIENCE: Duration = Duration::from_secs(60);
+const HANGS: &str = "a disk in the data directory does not answer; see the kernel's log (`dmesg`)";
 
 impl Agent {
     /// Never returns.
@@ -30,7 +32,14 @@ impl Agent {
         for round in 0..u64::MAX {
             let data_dir = self.inner.config.data_dir.clone();
             let writes = has_failed || round.is_multiple_of(CHECKS_PER_WRITE);
-            let found = tokio::task::spawn_blocking(move || check(&data_dir, writes)).await;
+            let mut checking = tokio::task::spawn_blocking(move || check(&data_dir, writes));
+            let found = match tokio::time::timeout(PATIENCE, &mut checking).await {
+                Ok(found) => found,
+                Err(_) => {
+                    self.set_problem(VolumeDiskUnwritable, Some(HANGS.to_owned()));
+                    checking.await
+                }
+            };
 
             let mut found = found.unwrap_or_default();
             has_failed = found.keys().any(|kind| *kind != VolumeDiskPressure);

@@ -57,7 +57,7 @@ impl Agent {
                 }
             }
             let mut health = ReportedProblems::of(&problems.borrow_and_update());
-            health.of_daemon.clone_from(&self.inner.daemon_conditions.borrow());
+            health.others.extend_from_slice(&self.inner.daemon_conditions.borrow());
             let last_status = reported.as_ref().map(|(status, _)| status);
             let mut status = node_status(now, config, &facts, &health, last_status);
             add_ipv6_address(&mut status, self.inner.networking.ipv6_address());

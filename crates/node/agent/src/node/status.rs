@@ -13,9 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent_state::{NodeEvent, ProblemKind, ProblemMap};
 use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::{
-    CONDITION_GATEWAY_PORTS_IN_USE, CONDITION_INGRESS_UNAVAILABLE, CONDITION_IPV6_UNAVAILABLE,
-    CONDITION_NAMES_UNAVAILABLE, CONDITION_PUBLISHED_PORTS_IN_USE, FIREWALL_BLOCKS_PODS,
-    LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES,
+    CONDITION_DISK_UNWRITABLE, CONDITION_GATEWAY_PORTS_IN_USE, CONDITION_INGRESS_UNAVAILABLE,
+    CONDITION_IPV6_UNAVAILABLE, CONDITION_NAMES_UNAVAILABLE, CONDITION_PUBLISHED_PORTS_IN_USE,
+    FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES,
 };
 use pontoon_model::node_state::NodeConditionType;
 
@@ -52,8 +52,8 @@ pub(crate) struct ReportedProblems {
     pub missing_protections: Option<String>,
     pub memory_pressure: bool,
     pub disk_pressure: bool,
-    /// The types and messages of the conditions that the daemon has found.
-    pub of_daemon: Vec<(&'static str, String)>,
+    /// The types and messages of further conditions that are true.
+    pub others: Vec<(&'static str, String)>,
 }
 
 impl ReportedProblems {
@@ -85,7 +85,10 @@ impl ReportedProblems {
             // The condition keeps new pods away, which could not start on such a disk.
             disk_pressure: problems.contains_key(&ProblemKind::DiskPressure)
                 || problems.contains_key(&ProblemKind::DiskUnwritable),
-            of_daemon: Vec::new(),
+            others: Vec::from_iter(
+                problem(ProblemKind::DiskUnwritable)
+                    .map(|message| (CONDITION_DISK_UNWRITABLE, message)),
+            ),
         }
     }
 }
@@ -294,10 +297,9 @@ fn conditions(
     let ipv6 = health.ipv6_problem.as_ref();
     let all =
         all.chain(NodeConditionValue::problem(CONDITION_IPV6_UNAVAILABLE, "SetupFailed", ipv6));
-    let of_daemon = health.of_daemon.iter();
+    let others = health.others.iter();
     let all = all.chain(
-        of_daemon
-            .filter_map(|(kind, message)| NodeConditionValue::problem(kind, kind, Some(message))),
+        others.filter_map(|(kind, message)| NodeConditionValue::problem(kind, kind, Some(message))),
     );
     all.map(|condition| condition.at(now, last_reported)).collect()
 }

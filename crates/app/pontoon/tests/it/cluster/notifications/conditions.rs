@@ -175,4 +175,5 @@ fn disks_that_take_no_writes_are_told(cluster: &Cluster) {
 
     small_disk::free_space(&cluster.world, "a");
     cluster.wait_for("resolved", "a", "store");
+    assert_eq!(cluster.heard("firing", "a", "store").len(), 1);
 }
