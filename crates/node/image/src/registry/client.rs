@@ -154,7 +154,7 @@ impl<'c> RegistryClient<'c> {
         let mut location = location.ok_or_else(|| {
             RegistryFailure::Permanent("its answer does not say where to upload a layer".to_owned())
         })?;
-        let is_same_server = location.origin() == registry.origin();
+        let is_same_server = location.origin() == self.base.origin();
         location.query_pairs_mut().append_pair("digest", &blob.digest.to_string());
         let limit = READ_TIMEOUT + Duration::from_secs(blob.size / SLOWEST_UPLOAD);
         let mut request = self.uploads.as_ref().unwrap_or(&self.http).put(location);
