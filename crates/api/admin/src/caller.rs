@@ -1,10 +1,11 @@
 //! Who sends a request, and what their roles allow.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use http::StatusCode;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
+use parking_lot::Mutex;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::KubernetesApi;
 use pontoon_model::resource::Resource;
@@ -78,7 +79,7 @@ impl Caller<'_> {
     /// Refuses a user who has `most` of these requests open, so that others get their turn.
     pub(crate) fn take_turn(self, what: &'static str, most: usize) -> Result<Turn, RpcError> {
         let turn = Arc::new((self.user.user.clone(), what));
-        let mut all = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = TURNS.lock();
         all.retain(|other| other.strong_count() > 0);
 
         let own = all.iter().filter_map(Weak::upgrade).filter(|other| *other == turn);

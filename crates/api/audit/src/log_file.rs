@@ -6,11 +6,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_config::AuditOptions;
 
 /// The maximum number and size of the lines that wait for the disk.
@@ -84,7 +85,7 @@ impl LogWriter {
 
     /// The reason why lines cannot be written; `None` if they can.
     pub(super) fn problem(&self) -> Option<String> {
-        self.shared.problem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.problem.lock().clone()
     }
 
     /// Waits until the queued lines are written, but not for long. Blocking.
@@ -152,7 +153,7 @@ fn append_line(batch: &mut Vec<u8>, line: &[u8], lost: u64) {
 
 /// Keeps the result of a write for `pontoon status`, and logs when it changes.
 fn note_result(written: &io::Result<()>, output: &LogOutput, shared: &WriterState) {
-    let mut problem = shared.problem.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut problem = shared.problem.lock();
     match written {
         Ok(()) if problem.is_some() => {
             *problem = None;

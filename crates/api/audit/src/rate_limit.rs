@@ -2,8 +2,9 @@
 //! flood of his own. Clients of etcd's API can write thousands of times a second.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Above this number of users, those are forgotten whose burst is unused.
 const USERS_MAX: usize = 4096;
@@ -26,7 +27,7 @@ impl RateLimits {
     /// Allows or denies a line. If allowed, returns how many lines of the user were denied before.
     pub(super) fn take(&self, api: &'static str, user: &str) -> Option<u64> {
         let (user, now) = ((api, user.to_owned()), Instant::now());
-        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut users = self.users.lock();
         if users.len() >= USERS_MAX && !users.contains_key(&user) {
             users.retain(|_, limit| !limit.is_unused(self.interval, now));
         }

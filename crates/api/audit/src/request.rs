@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming, SizeHint};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use pontoon_apiserver::AdmissionNotes;
 use pontoon_http::Body;
 use pontoon_model::resource;
@@ -259,7 +260,7 @@ struct BodyCopy {
 
 impl SharedCopy {
     fn append(&self, data: &[u8]) {
-        let mut copy = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copy = self.0.lock();
         if copy.bytes.len() + data.len() > BODY_BYTES_MAX {
             *copy = BodyCopy { bytes: Vec::new(), is_too_large: true };
         } else if !copy.is_too_large {
@@ -268,7 +269,7 @@ impl SharedCopy {
     }
 
     fn take(&self) -> BodyCopy {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 

@@ -17,9 +17,10 @@ mod size_limit;
 mod table;
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
+use parking_lot::RwLock;
 use pontoon_discovery::dns::request::{self, Unanswerable};
 use pontoon_discovery::dns::{DnsResponse, DnsTransport, OtherDomain, Respond};
 use tokio::sync::watch;
@@ -72,7 +73,7 @@ impl DnsResponder {
                 let began = Instant::now();
                 table.update(&latest_rows, &self.zone);
                 let table = Some(Arc::new(table.clone()));
-                *self.table.write().unwrap_or_else(PoisonError::into_inner) = table;
+                *self.table.write() = table;
                 // Limits the load to half a CPU, however often rows change.
                 tokio::time::sleep(began.elapsed()).await;
             }
@@ -83,7 +84,7 @@ impl DnsResponder {
     }
 
     fn table(&self) -> Option<Arc<DnsTable>> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.table.read().clone()
     }
 
     /// The encoded response; `None` if it does not fit, and the client gets no response.

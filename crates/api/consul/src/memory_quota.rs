@@ -4,13 +4,14 @@
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::Response;
 use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -43,7 +44,7 @@ pub(crate) struct MemoryQuotas(Mutex<HashMap<String, Arc<MemoryQuota>>>);
 impl MemoryQuotas {
     /// The quota of a node's clients.
     pub(crate) fn of(&self, node: &str) -> Arc<MemoryQuota> {
-        let mut quotas = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut quotas = self.0.lock();
         if let Some(quota) = quotas.get(node) {
             return Arc::clone(quota);
         }
@@ -103,7 +104,7 @@ impl MemoryQuota {
         if body.len() <= CHUNK_BYTES {
             return Ok(Response::from_parts(head, ConsulResponseBody::from(body)));
         }
-        let mut responses = self.responses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut responses = self.responses.lock();
         let key = (body.as_ptr().addr(), body.len());
         let reservation = match responses.get(&key).and_then(Weak::upgrade) {
             Some(reservation) => reservation,

@@ -28,13 +28,14 @@ mod txn_catalog;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use ::http::{HeaderMap, Request, StatusCode};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
+use parking_lot::Mutex;
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -143,7 +144,7 @@ impl MockCluster {
 
     /// Sets the health of the second node in the catalog, at this revision of the store.
     fn set_second_node(&self, status: CheckStatus, revision: u64) {
-        *self.catalog.lock().unwrap() = Arc::new(two_nodes(status, revision));
+        *self.catalog.lock() = Arc::new(two_nodes(status, revision));
         self.changes.send_replace(revision);
     }
 }
@@ -200,7 +201,7 @@ impl ClusterBackend for MockCluster {
     }
 
     fn catalog(&self, _: u64) -> BoxFuture<'_, Result<Arc<ClusterCatalog>, String>> {
-        Box::pin(async move { Ok(Arc::clone(&self.catalog.lock().unwrap())) })
+        Box::pin(async move { Ok(Arc::clone(&self.catalog.lock())) })
     }
 
     fn catalog_changes(&self) -> watch::Receiver<u64> {
@@ -208,11 +209,11 @@ impl ClusterBackend for MockCluster {
     }
 
     fn coordinates(&self) -> BoxFuture<'_, BTreeMap<String, Coordinate>> {
-        Box::pin(async move { self.node_coordinates.lock().unwrap().clone() })
+        Box::pin(async move { self.node_coordinates.lock().clone() })
     }
 
     fn audit(&self, write: &AuditedWrite) {
-        self.writes.lock().unwrap().push(write.clone());
+        self.writes.lock().push(write.clone());
     }
 
     fn audits_reads(&self) -> bool {

@@ -1,8 +1,8 @@
 //! A port that a dialect opens before the member starts, and serves afterwards.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use pontoon_cluster::listen::{self, ListenError};
 use tokio::net::TcpListener;
 
@@ -20,6 +20,6 @@ impl OpenPort {
 
     /// The listener; `None` from the second call on.
     pub fn take(&self) -> Option<TcpListener> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }

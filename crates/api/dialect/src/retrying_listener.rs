@@ -3,9 +3,9 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +40,7 @@ impl RetryingListener {
 
     /// Why it is not open, as a message for the user.
     pub fn problem(&self) -> Option<String> {
-        self.problem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.problem.lock().clone()
     }
 
     /// Opens the address with `bind`, and retries until that succeeds. `None` if the listener is
@@ -72,7 +72,7 @@ impl RetryingListener {
 
     /// Updates the problem. Only the first one is logged.
     fn set_problem(&self, problem: Option<String>) {
-        let mut current = self.problem.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.problem.lock();
         if let Some(message) = problem.as_ref().filter(|_| current.is_none()) {
             tracing::warn!("{message}");
         }

@@ -2,8 +2,6 @@
 //! make all tasks of a service run the same image. A loaded image has no digest there, and clients
 //! send its name, which is the same image on all nodes.
 
-use std::sync::PoisonError;
-
 use http::{HeaderValue, Method, Response};
 use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, LOADED_IMAGE_HEADER};
@@ -63,14 +61,14 @@ async fn describe(
 pub(crate) fn note_push(server: &DockerServer, reference: &ImageReference) {
     let Some(image) = server.host.image_store().get_any_platform(reference) else { return };
 
-    let mut pushes = server.last_pushes.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut pushes = server.last_pushes.lock();
     pushes.push_front((image.reference.clone(), image.digest));
     pushes.truncate(PUSHES_MAX);
 }
 
 fn was_pushed(server: &DockerServer, reference: &ImageReference) -> bool {
     let image = server.host.image_store().get_any_platform(reference);
-    let pushes = server.last_pushes.lock().unwrap_or_else(PoisonError::into_inner);
+    let pushes = server.last_pushes.lock();
     image.is_some_and(|image| pushes.contains(&(image.reference.clone(), image.digest)))
 }
 

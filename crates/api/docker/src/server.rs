@@ -1,10 +1,11 @@
 //! [`DockerServer`]: what all parts of the API share.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Response;
+use parking_lot::Mutex;
 use pontoon_builder::Builder;
 use pontoon_docker_swarm::{ClusterAccess, SwarmMembership, SwarmState};
 use pontoon_docker_types::call::DockerCall;

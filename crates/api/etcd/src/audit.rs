@@ -128,7 +128,8 @@ pub(crate) fn status_code(response: &HttpResponse) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -143,7 +144,7 @@ mod tests {
             let entries = Arc::new(Mutex::new(Vec::new()));
             let recorded = Arc::clone(&entries);
             let report = move |call: &AuditedCall<'_>| {
-                recorded.lock().unwrap().push((call.method, call.key.to_vec(), call.status));
+                recorded.lock().push((call.method, call.key.to_vec(), call.status));
             };
             let audit = Audit { report: Arc::new(report), reads };
             for path in ["KV/Put", "KV/Range", "KV/Txn", "Lease/LeaseKeepAlive"] {
@@ -152,7 +153,7 @@ mod tests {
             let mut txn = EtcdAuditEntry::begin(Some(&audit), "/etcdserverpb.KV/Txn");
             (txn.key, txn.status) = (Bytes::from_static(b"a"), Some(0));
             drop(txn);
-            std::mem::take(&mut *entries.lock().unwrap())
+            std::mem::take(&mut *entries.lock())
         };
         // The first transaction writes no key, so it only reads.
         let put: LoggedCall = ("Put", Vec::new(), None);

@@ -2,13 +2,14 @@
 //! WebSocket, because browsers cannot set that header. That of a service account is valid while the
 //! account and the object that it is bound to exist. Any other must be from the OIDC issuer.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue};
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_apiserver::Objects;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
@@ -93,7 +94,7 @@ impl TokenVerifier {
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentTokens> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 }
 

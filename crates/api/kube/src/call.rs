@@ -1,10 +1,11 @@
 //! [`ResourceCall`]: a parsed request for a resource.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use http::{HeaderMap, Method, Uri};
 use hyper::upgrade::OnUpgrade;
+use parking_lot::Mutex;
 use pontoon_apiserver::{ObjectRef, Objects, Operation};
 use pontoon_model::defaults;
 use pontoon_model::status::Status;
@@ -79,7 +80,7 @@ impl ResourceCall {
 
     /// Takes the body, without reading it.
     pub(crate) fn take_body(&mut self) -> RequestBody {
-        std::mem::take(self.body.get_mut().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(self.body.get_mut())
     }
 
     /// Takes the body and decodes it.

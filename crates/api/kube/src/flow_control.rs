@@ -11,11 +11,12 @@ mod queues;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use http::{HeaderName, Method, Request, Response};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use pontoon_apiserver::{Informer, InformerUpdate, Objects};
 use pontoon_http::Body;
 use pontoon_model::flow_control::{CATCH_ALL, EXEMPT, FlowRequest};
@@ -106,7 +107,7 @@ impl FlowControl {
         let mut seats = self.lock();
         let seated = seats.queues.configure(&limits);
         seats.wake(seated);
-        *self.schemas.write().unwrap_or_else(PoisonError::into_inner) = schemas;
+        *self.schemas.write() = schemas;
     }
 
     /// The flow of a request.
@@ -121,7 +122,7 @@ impl FlowControl {
         let (user, groups, api_group) = (&identity.user, &identity.groups, group);
         let request =
             FlowRequest { user, groups, verb, api_group, resource, subresource, namespace, path };
-        let schemas = self.schemas.read().unwrap_or_else(PoisonError::into_inner);
+        let schemas = self.schemas.read();
         let schema = schemas.iter().find(|schema| request.matches(&schema.spec));
         let schema = schema.or_else(|| schemas.iter().find(|schema| &*schema.name == CATCH_ALL));
         let flow = schema.map(|schema| (&schema.name, request.distinguisher(&schema.spec)));
@@ -171,7 +172,7 @@ impl FlowControl {
     }
 
     fn lock(&self) -> MutexGuard<'_, Seats> {
-        self.seats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seats.lock()
     }
 }
 

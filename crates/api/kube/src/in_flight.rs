@@ -6,8 +6,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pontoon_model::status::Status;
 
 /// The limits of one client.
@@ -61,7 +62,7 @@ impl RequestsInFlight {
         class: RequestClass,
     ) -> Result<InFlightGuard, Status> {
         let client: ClientKey = (user.into(), address);
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let entry = counts.entry(client.clone()).or_default();
         let (count, limit) = match class {
             RequestClass::Short => (&mut entry.short, self.limits.requests),
@@ -79,7 +80,7 @@ impl RequestsInFlight {
     }
 
     fn leave(&self, client: &ClientKey, class: RequestClass) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let Some(entry) = counts.get_mut(client) else { return };
         match class {
             RequestClass::Short => entry.short = entry.short.saturating_sub(1),
@@ -130,6 +131,6 @@ mod tests {
         drop(first);
         drop(enter("admin", script, RequestClass::Short).ok().unwrap());
         drop(counted_apart);
-        assert!(in_flight.counts.lock().unwrap().is_empty());
+        assert!(in_flight.counts.lock().is_empty());
     }
 }

@@ -2,10 +2,11 @@
 //! milliseconds on every manager; no request reads the store for it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use pontoon_apiserver::{Informer, InformerUpdate, ListOptions, ObjectChange, Objects};
 use pontoon_model::resource::{
     CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, Resource,
@@ -54,7 +55,7 @@ impl Roles {
                     (key, meta.resource_version)
                 })
                 .collect();
-            let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+            let versions = self.versions.lock();
             let mut deleted = 0;
             for (key, known) in versions.iter().filter(|(key, _)| key.0 == resource.plural) {
                 match stored.remove(key) {
@@ -88,7 +89,7 @@ impl Roles {
 
     /// Locks the index for reading. Hold the guard briefly, and never across an await.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, RoleIndex> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 }
 
@@ -106,7 +107,7 @@ async fn follow(
                 apply(&index, &change);
                 let ObjectChange { resource, namespace, name, object, .. } = change;
                 let key = (resource.plural, namespace, name);
-                let mut versions = versions.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut versions = versions.lock();
                 match object {
                     Some(object) => versions.insert(key, object.meta.resource_version),
                     None => versions.remove(&key),
@@ -120,7 +121,7 @@ async fn follow(
 }
 
 fn apply(index: &RwLock<RoleIndex>, change: &ObjectChange) {
-    let mut index = index.write().unwrap_or_else(PoisonError::into_inner);
+    let mut index = index.write();
     let ObjectChange { resource, namespace, name, object, .. } = change;
     if let Err(error) = index.apply(resource, namespace.as_deref(), name, object.as_ref()) {
         tracing::warn!(%error, name, "a role or binding that cannot be decoded grants nothing");

@@ -8,7 +8,7 @@ mod routing;
 use std::error::Error;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use http::header::ALLOW;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
+use parking_lot::Mutex;
 use pontoon_apiserver::{ClientRequest, ListOptions, Objects};
 use pontoon_audit::RequestUser;
 use pontoon_dialect::{ClientAddress, ConnectionCancellation};

@@ -3,10 +3,11 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, Put, Range, Read, Store, Txn};
@@ -252,7 +253,7 @@ impl Sessions {
     }
 
     fn state(&self) -> MutexGuard<'_, SessionsState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use pontoon_http::Body;
 use pontoon_image::headroom::Meter;
 use pontoon_image::{BlobInfo, BlobPin, Digest, ImageStore, Scratch};
@@ -36,10 +36,6 @@ impl Default for Uploads {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn too_many(what: &str) -> RegistryError {
     let why = format!("this manager has too many {what}; try again later");
     RegistryError::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", why)
@@ -56,12 +52,12 @@ impl Uploads {
     /// Takes an upload for one request, so that its parts arrive in turn.
     pub(crate) fn take(&self, repository: &str, id: &str) -> Option<Upload> {
         let key = (repository.to_owned(), id.to_owned());
-        locked(&self.waiting).remove(&key).map(|(upload, _)| upload)
+        self.waiting.lock().remove(&key).map(|(upload, _)| upload)
     }
 
     pub(crate) fn keep(&self, repository: &str, upload: Upload) {
         let key = (repository.to_owned(), upload.id.clone());
-        locked(&self.waiting).insert(key, (upload, Instant::now()));
+        self.waiting.lock().insert(key, (upload, Instant::now()));
     }
 
     /// Keeps a blob for the manifest that will refer to it.
@@ -71,7 +67,7 @@ impl Uploads {
         digest: Digest,
         pin: BlobPin,
     ) -> RegistryResult<()> {
-        let mut blobs = locked(&self.blobs);
+        let mut blobs = self.blobs.lock();
         if blobs.len() >= BLOBS_MAX {
             return Err(too_many("blobs of the last hour"));
         }
@@ -80,16 +76,16 @@ impl Uploads {
     }
 
     pub(crate) fn holds(&self, repository: &str, digest: Digest) -> bool {
-        locked(&self.blobs).contains_key(&(repository.to_owned(), digest))
+        self.blobs.lock().contains_key(&(repository.to_owned(), digest))
     }
 
     pub(crate) fn release(&self, repository: &str, digest: Digest) -> bool {
-        locked(&self.blobs).remove(&(repository.to_owned(), digest)).is_some()
+        self.blobs.lock().remove(&(repository.to_owned(), digest)).is_some()
     }
 
     pub(crate) fn expire(&self) {
-        locked(&self.blobs).retain(|_, (_, since)| since.elapsed() < BLOB_LIFETIME);
-        locked(&self.waiting).retain(|_, (_, since)| since.elapsed() < UPLOAD_LIFETIME);
+        self.blobs.lock().retain(|_, (_, since)| since.elapsed() < BLOB_LIFETIME);
+        self.waiting.lock().retain(|_, (_, since)| since.elapsed() < UPLOAD_LIFETIME);
     }
 }
 

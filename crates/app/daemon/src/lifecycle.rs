@@ -65,13 +65,13 @@ pub(crate) struct Lifecycle {
     /// The running member. Locked for writing during a change, so that changes do not overlap.
     member: RwLock<Option<ClusterMember>>,
     /// The membership while its member does not run, for `pontoon status`.
-    failed_membership: std::sync::Mutex<Option<FailedMembership>>,
+    failed_membership: parking_lot::Mutex<Option<FailedMembership>>,
     /// Given to the member, which sends commands to `commands::run`.
     commands: mpsc::Sender<MemberCommand>,
     /// Changes in progress, which must run to completion.
     changes: TaskTracker,
     /// The agent while no member runs.
-    standalone: std::sync::Mutex<Option<Arc<standalone::Standalone>>>,
+    standalone: parking_lot::Mutex<Option<Arc<standalone::Standalone>>>,
     /// Notified when an agent starts or stops.
     pub agent_changed: Notify,
 }
@@ -90,7 +90,7 @@ impl Lifecycle {
         }
         let (commands, inbox) = mpsc::channel(4);
         let (member, changes) = (RwLock::new(None), TaskTracker::new());
-        let failed_membership = std::sync::Mutex::default();
+        let failed_membership = parking_lot::Mutex::default();
         let lifecycle = Arc::new(Self {
             config,
             images,
@@ -99,7 +99,7 @@ impl Lifecycle {
             failed_membership,
             commands,
             changes,
-            standalone: std::sync::Mutex::default(),
+            standalone: parking_lot::Mutex::default(),
             agent_changed: Notify::new(),
         });
         if let Some(membership) = membership {

@@ -37,11 +37,12 @@ mod tunnel;
 mod usage;
 mod volumes;
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use http::Method;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent::{Agent, RemovalScope};
 use pontoon_agent_state::Assignments;
 use pontoon_api_docker::DockerServer;
@@ -417,15 +418,15 @@ impl ClusterMember {
     pub(crate) fn problem(&self) -> Option<String> {
         [&self.inner.problems.dates, &self.inner.problems.address]
             .into_iter()
-            .find_map(|problem| problem.lock().unwrap_or_else(PoisonError::into_inner).clone())
+            .find_map(|problem| problem.lock().clone())
     }
 
     fn set_dates_problem(&self, problem: Option<String>) {
-        *self.inner.problems.dates.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.inner.problems.dates.lock() = problem;
     }
 
     fn set_problem(&self, problem: Option<String>) {
-        *self.inner.problems.address.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.inner.problems.address.lock() = problem;
     }
 
     /// Called when an authenticated manager says that this node was removed. The daemon does the
@@ -454,7 +455,7 @@ impl ClusterMember {
     }
 
     fn lock_membership(&self) -> MutexGuard<'_, Membership> {
-        self.inner.membership.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.membership.lock()
     }
 
     /// Saves the newest membership.

@@ -8,10 +8,10 @@ mod history;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::history::History;
@@ -32,7 +32,7 @@ static JUMPS: Notify = Notify::const_new();
 pub fn start(file: PathBuf) -> impl Future<Output = ()> + Send {
     let stored = std::fs::read(&file).ok().and_then(|json| serde_json::from_slice(&json).ok());
     let history = stored.unwrap_or_else(|| History::new(Timestamp::now()));
-    *HISTORY.lock().unwrap_or_else(PoisonError::into_inner) = Some((history, Instant::now()));
+    *HISTORY.lock() = Some((history, Instant::now()));
 
     async move {
         let mut saved_at: Option<Timestamp> = None;
@@ -75,7 +75,7 @@ pub fn jumped() -> impl Future<Output = ()> + Send {
 /// Reads the clock, and returns the history up to now. Every caller takes a reading of its own, so
 /// that none acts on a jump before the history has it.
 fn read() -> History {
-    let mut state = HISTORY.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = HISTORY.lock();
     let (now, instant) = (Timestamp::now(), Instant::now());
     let Some((history, read_at)) = state.as_mut() else { return History::new(now) };
 

@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Held while a private file is written: two writers of the same file would share the temporary
 /// file.
@@ -17,7 +18,7 @@ static WRITING: Mutex<()> = Mutex::new(());
 pub fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(parent)?;
-    let _guard = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = WRITING.lock();
     let partial = path.with_extension("partial");
     // One that exists may have another owner or mode.
     match fs::remove_file(&partial) {

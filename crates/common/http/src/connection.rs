@@ -6,8 +6,8 @@
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures::future::BoxFuture;
@@ -15,6 +15,7 @@ use futures::stream::FuturesUnordered;
 use futures::task::AtomicWaker;
 use futures::{FutureExt, Stream};
 use hyper::rt::Executor;
+use parking_lot::Mutex;
 use tokio::task::unconstrained;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -31,7 +32,7 @@ pub struct NewRequests(Arc<Mutex<Vec<RequestFuture>>>);
 
 impl NewRequests {
     fn take(&self) -> Vec<RequestFuture> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
@@ -45,7 +46,7 @@ where
         // Otherwise the requests would use up tokio's budget for this task: with many watches,
         // nothing would be left for reading and writing the connection.
         let request = Box::pin(unconstrained(request));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+        self.0.lock().push(request);
     }
 }
 
@@ -234,12 +235,12 @@ mod tests {
         let (io_waker, polls) = (Arc::new(Mutex::new(None::<Waker>)), AtomicUsize::new(0));
         let of_io = Arc::clone(&io_waker);
         new_requests.execute(async move {
-            if let Some(waker) = of_io.lock().unwrap().take() {
+            if let Some(waker) = of_io.lock().take() {
                 waker.wake();
             }
         });
         let io = poll_fn(|context| {
-            *io_waker.lock().unwrap() = Some(context.waker().clone());
+            *io_waker.lock() = Some(context.waker().clone());
             polls.fetch_add(1, Ordering::Relaxed);
             Poll::<()>::Pending
         });
@@ -251,7 +252,7 @@ mod tests {
         assert_eq!(polls.load(Ordering::Relaxed), 2, "it reads the request, and writes");
         assert_eq!(counter.0.load(Ordering::Relaxed), 0);
         // Between two polls, the connection future wakes the task, as when a request arrives.
-        io_waker.lock().unwrap().take().unwrap().wake();
+        io_waker.lock().take().unwrap().wake();
         assert_eq!(counter.0.load(Ordering::Relaxed), 1);
     }
 

@@ -1,7 +1,8 @@
 //! The results of health checks, as `/metrics/slis` of Kubernetes' components has them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process;
 use crate::series::Output;
@@ -27,7 +28,7 @@ impl HealthChecks {
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<Check, Results>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts one run of a check.

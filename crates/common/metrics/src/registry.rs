@@ -1,7 +1,9 @@
 //! The metrics of this process. Each part registers a function that writes its metrics, for one of
 //! the endpoints. No series is in two, so that scraping all counts nothing twice.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::series::{self, Output};
 
@@ -27,7 +29,7 @@ struct Entry {
 static ENTRIES: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 
 fn entries() -> MutexGuard<'static, Vec<Entry>> {
-    ENTRIES.lock().unwrap_or_else(PoisonError::into_inner)
+    ENTRIES.lock()
 }
 
 /// Keeps a part's metrics in the registry until it is dropped.

@@ -2,10 +2,11 @@
 //! end.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -80,7 +81,7 @@ impl Activity {
 
     /// Records that something was sent or received.
     pub(crate) fn record(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     /// Returns when the connection has been idle for too long.
@@ -95,7 +96,7 @@ impl Activity {
     }
 
     fn deadline(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) + IDLE_TIMEOUT
+        *self.0.lock() + IDLE_TIMEOUT
     }
 }
 

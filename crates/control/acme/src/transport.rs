@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_dial::tls::Trust;
 use pontoon_egress::{Route, retry_after};
 use pontoon_http::BoxedStream;
@@ -68,7 +69,7 @@ impl Transport {
     }
 
     fn last(&self) -> MutexGuard<'_, Option<Answer>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock()
     }
 
     pub(crate) async fn send(

@@ -1,10 +1,11 @@
 //! The one index that all readers on a manager share. It is built for the first reader, and dropped
 //! a while after the last.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -64,7 +65,7 @@ impl SharedIndex {
 
     /// The index outlives the reader by `linger`.
     pub fn read(self: &Arc<Self>, need: Need, linger: Duration) -> Reader {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         self.demand.send_modify(|demand| demand.readers[need as usize] += 1);
 
         // However the task of an index has ended, the next reader starts another.
@@ -85,7 +86,7 @@ impl SharedIndex {
     }
 
     pub fn is_running(&self) -> bool {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).tables.is_some()
+        self.state.lock().tables.is_some()
     }
 
     fn start(self: &Arc<Self>) -> watch::Receiver<Tables> {
@@ -107,7 +108,7 @@ impl SharedIndex {
         loop {
             sleep(UNUSED_CHECK).await;
 
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             let is_read = self.demand.borrow().has(Need::Objects);
             if !is_read && state.kept_until <= Some(Instant::now()) {
                 state.tables = None;
@@ -119,7 +120,7 @@ impl SharedIndex {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        let mut state = self.index.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.index.state.lock();
         state.kept_until = state.kept_until.max(Some(Instant::now() + self.linger));
         self.index.demand.send_modify(|demand| demand.readers[self.need as usize] -= 1);
     }

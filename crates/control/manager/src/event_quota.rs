@@ -2,8 +2,9 @@
 //! compromised.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The burst: enough for a full node that starts all its pods at once, with a few events each.
 const BURST: u32 = 1_000;
@@ -22,7 +23,7 @@ struct Bucket {
 impl EventQuota {
     /// Takes a token for one event. False if the node has none left.
     pub fn allow(&self, node: &str, now: Instant) -> bool {
-        let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.0.lock();
         // Drop full buckets, so that the map holds active nodes only.
         buckets.retain(|_, bucket| now.duration_since(bucket.refilled_at) < REFILL * BURST);
         let bucket =

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
+use parking_lot::Mutex;
 use pontoon_apiserver::{Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_controllers::EventType;
 use pontoon_model::resource;
@@ -118,7 +118,7 @@ impl Recorder {
 
     /// Queues an event, unless its component has just recorded one about the object in this way.
     pub(crate) fn record_throttled(&self, regarding: ObjectReference, details: EventDetails) {
-        let mut throttle = self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut throttle = self.throttle.lock();
         if throttle.admits(Instant::now(), details.component, &regarding) {
             self.record(regarding, details);
         }

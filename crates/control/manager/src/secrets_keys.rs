@@ -5,11 +5,12 @@
 //! Secrets only when all managers have it. So every manager can read all Secrets.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use http::{Method, StatusCode};
+use parking_lot::Mutex;
 use pontoon_apiserver::{Objects, SecretsEncryption, SecretsKey};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
@@ -108,7 +109,7 @@ impl SecretsKeys {
 
     /// All keys, the oldest first.
     pub fn all(&self) -> Vec<SecretsKey> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.keys.lock().clone()
     }
 
     /// Adds keys; durable when this returns.
@@ -130,7 +131,7 @@ impl SecretsKeys {
     /// Changes the keys here and in the file. An administrator may have replaced the file by a copy
     /// or deleted it, so both first get the keys of the other.
     fn change(&self, change: impl FnOnce(&mut Vec<SecretsKey>)) -> Result<(), RpcError> {
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.keys.lock();
         let saved = load(&self.file)?;
         let mut changed = keys.clone();
         merge(&mut changed, saved.clone());

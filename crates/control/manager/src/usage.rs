@@ -10,12 +10,13 @@ mod pod_cache;
 mod pods;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use http::Response;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::NodeRecord;
@@ -69,7 +70,7 @@ impl ClusterUsage {
     }
 
     fn table(&self) -> MutexGuard<'_, NodeTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Takes the report of a node.

@@ -5,8 +5,9 @@ mod node_changes;
 mod policies;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use pontoon_apiserver::{Informer, InformerUpdate, List, ListOptions, ObjectChange, Objects};
 use pontoon_cache::{Cache, CacheChange, CachedObject, ClusterSettings, InvalidObject, Key};
 use pontoon_discovery::policy::Policies;
@@ -51,7 +52,7 @@ impl View {
 
     /// Locks the cache for reading. Hold the guard briefly, and never across an await.
     pub fn read(&self) -> RwLockReadGuard<'_, Cache> {
-        self.cache.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.cache.read()
     }
 
     /// Subscribes to changes from now on.
@@ -286,7 +287,7 @@ impl View {
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Cache> {
-        self.cache.write().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.cache.write()
     }
 }
 

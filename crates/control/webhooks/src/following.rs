@@ -2,7 +2,7 @@
 //! on every manager, and no request reads the store for it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -124,7 +124,7 @@ async fn follow_roles(mut informer: Informer, sender: watch::Sender<Option<Share
     let roles = SharedRoles::default();
     while let Some(update) = informer.next().await {
         if let InformerUpdate::Change(change) = &update {
-            let mut index = roles.write().unwrap_or_else(PoisonError::into_inner);
+            let mut index = roles.write();
             let ObjectChange { resource, namespace, name, object, .. } = change;
             // What cannot be decoded grants nothing, and the Kubernetes API logs that.
             index.apply(resource, namespace.as_deref(), name, object.as_ref()).ok();

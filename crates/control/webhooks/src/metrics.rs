@@ -1,9 +1,10 @@
 //! The metrics of the calls of webhooks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_admission::Operation;
 use pontoon_metrics::instruments::Durations;
 use pontoon_metrics::registry::{self, Endpoint, Registration};
@@ -54,13 +55,13 @@ impl Metrics {
     pub(crate) fn register() -> Self {
         let calls = Arc::<Mutex<Calls>>::default();
         let written = Arc::clone(&calls);
-        let write = move |out: &mut Output<'_>| lock(&written).write(out);
+        let write = move |out: &mut Output<'_>| written.lock().write(out);
         Self { calls, _registration: registry::register(Endpoint::Manager, "webhooks", write) }
     }
 
     /// Counts a call, and returns whether it is the first of a row that fails.
     pub(crate) fn note_admission(&self, webhook: &str, call: &EndedCall) -> bool {
-        let all = &mut lock(&self.calls).admission;
+        let all = &mut self.calls.lock().admission;
         let name = if all.len() < MAX_WEBHOOKS || all.contains_key(webhook) { webhook } else { "" };
         let calls = all.entry(name.to_owned()).or_default();
         let labels = (call.phase, call.operation, call.is_rejected);
@@ -70,12 +71,8 @@ impl Metrics {
     }
 
     pub(crate) fn note_conversion(&self, duration: Duration, is_answered: bool) {
-        lock(&self.calls).conversion.entry(is_answered).or_default().observe(duration);
+        self.calls.lock().conversion.entry(is_answered).or_default().observe(duration);
     }
-}
-
-fn lock(calls: &Mutex<Calls>) -> MutexGuard<'_, Calls> {
-    calls.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Calls {
@@ -139,7 +136,7 @@ mod tests {
             [true, false, false, true]
         );
         (0..=MAX_WEBHOOKS).for_each(|i| _ = note(&i.to_string(), true));
-        let text = pontoon_metrics::series::text(move |out| lock(&metrics.calls).write(out));
+        let text = pontoon_metrics::series::text(move |out| metrics.calls.lock().write(out));
         for line in [
             r#"_count{name="a",type="admit",operation="CREATE",rejected="false"} 4"#,
             r#"pontoon_admission_webhook_failures_total{name="a"} 3"#,

@@ -1,7 +1,8 @@
 //! CEL's `authorizer`, which asks the cluster's roles.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use pontoon_cel::{AccessCheck, AccessTarget, Authorizer, Decision};
 use pontoon_rbac::{AccessRequest, Identity, RoleIndex};
 
@@ -57,7 +58,7 @@ fn grant(
     if user.is_master() {
         return Some(String::new());
     }
-    let roles = roles.read().unwrap_or_else(PoisonError::into_inner);
+    let roles = roles.read();
     let binding = roles.granting_binding(&user.user, &user.groups, namespace, request)?;
     Some(format!("RBAC: allowed by {binding}"))
 }

@@ -2,13 +2,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 
@@ -185,7 +185,7 @@ pub(crate) async fn last_lines(engine: &DockerEngine, task: &str, count: u32) ->
         let text = String::from_utf8_lossy(bytes);
         let shown =
             |line: &str| format!("  {}", String::from_iter(line.chars().take(LINE_CHARS_MAX)));
-        let mut lines = lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = lines.lock();
         lines.extend(text.lines().map(shown));
         let excess = lines.len().saturating_sub(count as usize);
         lines.drain(..excess);
@@ -199,7 +199,7 @@ pub(crate) async fn last_lines(engine: &DockerEngine, task: &str, count: u32) ->
     };
 
     drop(tokio::time::timeout(LAST_LINES_TIMEOUT, reading).await);
-    lines.into_inner().unwrap_or_else(PoisonError::into_inner)
+    lines.into_inner()
 }
 
 struct StackLogReader<'l> {

@@ -2,10 +2,11 @@
 //! removes the services when the stack is deleted.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use parking_lot::Mutex;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
 use pontoon_compose::{DockerEngine, Rollout, StackEvent};
@@ -196,8 +197,7 @@ impl Keeper {
             versions.flat_map(|version| version.builds.values()).map(|built| built.image.clone()),
         );
 
-        let earlier =
-            std::mem::take(&mut *self.unused.lock().unwrap_or_else(PoisonError::into_inner));
+        let earlier = std::mem::take(&mut *self.unused.lock());
         for name in self.images().await?.into_iter().filter(|name| !used.contains(name)) {
             let since = earlier.get(&name).copied().unwrap_or_else(Instant::now);
             let has_it = |one: &&StackDeployment| {
@@ -206,7 +206,7 @@ impl Keeper {
             if since.elapsed() >= BUILD_LIFETIME || expired.iter().any(has_it) {
                 self.remove_image(&name).await;
             } else {
-                self.unused.lock().unwrap_or_else(PoisonError::into_inner).insert(name, since);
+                self.unused.lock().insert(name, since);
             }
         }
 
@@ -247,14 +247,14 @@ impl Keeper {
         if !has(FINALIZER_ORPHAN) && stack.status.latest > 0 {
             let notice = Mutex::new(String::new());
             let note = |event| {
-                if let (StackEvent::Notice(text), Ok(mut last)) = (event, notice.lock()) {
-                    *last = text;
+                if let StackEvent::Notice(text) = event {
+                    *notice.lock() = text;
                 }
             };
             if let Err(error) =
                 pontoon_compose::remove(&self.engine().await?, &self.name, &note).await
             {
-                let cause = format!("{error}: {}", notice.into_inner().unwrap_or_default());
+                let cause = format!("{error}: {}", notice.into_inner());
                 patch_status(self.objects(), STACKS, &self.name, json!({ "cause": cause })).await?;
                 return Err(Status::internal(cause));
             }

@@ -5,11 +5,12 @@ use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Peers;
@@ -98,7 +99,7 @@ pub(crate) struct BusyClaim {
 
 impl Drop for BusyClaim {
     fn drop(&mut self) {
-        lock(&self.volumes.busy).remove(&self.key);
+        self.volumes.busy.lock().remove(&self.key);
     }
 }
 
@@ -130,7 +131,7 @@ impl LocalVolumes {
             let work = tokio::task::spawn_blocking(move || {
                 let directories = &volumes.directories;
                 directories.clean_up(|path| {
-                    lock(&volumes.busy).iter().any(|(claim, _)| directories.is_of(path, claim))
+                    volumes.busy.lock().iter().any(|(claim, _)| directories.is_of(path, claim))
                 });
             });
             // A panic was logged, and is not a reason to stop.
@@ -160,7 +161,7 @@ impl LocalVolumes {
         incoming: IncomingTree,
     ) -> Result<BusyClaim, RpcError> {
         let key = (claim.clone(), incoming);
-        if !lock(&self.busy).insert(key.clone()) {
+        if !self.busy.lock().insert(key.clone()) {
             return Err(RpcError::conflict(format!(
                 "node {} is already copying the volume of {claim}; try again when that is done",
                 self.node
@@ -187,7 +188,7 @@ impl LocalVolumes {
         };
         let ticket = Uuid::new_v4().simple().to_string();
         let (reader, used) = (request.reader.clone(), Instant::now());
-        let mut tickets = lock(&self.tickets);
+        let mut tickets = self.tickets.lock();
         tickets.retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
         tickets.insert(ticket.clone(), Ticket { tree, user: request.user, reader, used });
         Ok(ticket)
@@ -195,7 +196,7 @@ impl LocalVolumes {
 
     /// The tree that this node may read with the ticket.
     pub(crate) fn redeem_ticket(&self, ticket: &str, reader: &str) -> Option<LocalSource> {
-        let mut tickets = lock(&self.tickets);
+        let mut tickets = self.tickets.lock();
         let ticket = tickets.get_mut(ticket).filter(|ticket| ticket.reader == reader)?;
         ticket.used = Instant::now();
         let (tree, user) = (ticket.tree.clone(), ticket.user);
@@ -327,7 +328,7 @@ impl LocalVolumes {
             false => Duration::from_secs(request.seconds),
         };
         let id = Uuid::new_v4().simple().to_string();
-        lock(&self.paused).insert(id.clone(), paused);
+        self.paused.lock().insert(id.clone(), paused);
         let (volumes, pause) = (Arc::clone(self), id.clone());
         let resuming = async move {
             volumes.stop.run_until_cancelled(tokio::time::sleep(limit)).await;
@@ -341,7 +342,7 @@ impl LocalVolumes {
     /// pause.
     pub(crate) fn resume(&self, pause: &str) -> bool {
         // Drop the pods after the lock is released: resuming them can take time.
-        let paused = lock(&self.paused).remove(pause);
+        let paused = self.paused.lock().remove(pause);
         paused.is_some_and(|paused| paused.is_complete())
     }
 
@@ -385,9 +386,4 @@ impl LocalVolumes {
         self.has_removals.notify_one();
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless: every change is a single operation.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

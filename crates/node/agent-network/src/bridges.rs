@@ -4,9 +4,10 @@
 mod keeper;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_discovery::dns::NetworkNames;
 use pontoon_network::bridges::{BridgePort, BridgeSet, HostBridge, HostBridges, PodAccess};
 use pontoon_network::{HostPortForward, Netns, NetworkError, ServiceRules, ServiceTable};
@@ -67,7 +68,7 @@ impl NodeBridges {
 
     fn members(&self) -> MutexGuard<'_, BTreeMap<String, DockerNetworking>> {
         // Each change is a single operation, so a panic leaves the map consistent.
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
     pub(crate) async fn set(&self, bridges: Vec<Bridge>) -> Result<Failures, PodNetworkError> {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, FutureExt};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_discovery::dns::{
     ClusterZone, DnsClient, DnsServer, EmbeddedResolver, Resolver, SocketSource,
 };
@@ -59,7 +60,7 @@ impl DockerNetworks {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, DockerPod>> {
         // Each change is a single assignment, so a panic leaves the map consistent.
-        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pods.lock()
     }
 
     /// Announces the bridge networks of a pod, and updates their names.

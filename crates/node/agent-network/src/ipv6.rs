@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ipnet::Ipv4Net;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_network::{ForwardGuard, Ipv6Links, Network, NetworkError, OverlayPeer};
 
@@ -40,7 +40,7 @@ impl Ipv6Network {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The cluster's prefix at the last [`Self::ensure`], even if that has failed.

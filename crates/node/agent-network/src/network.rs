@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use fnv::FnvHasher;
 use futures::future::BoxFuture;
 use ipnet::Ipv4Net;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::Assignments;
 use pontoon_model::tunnel;
 use pontoon_network::{
@@ -134,7 +134,7 @@ impl NodeNetwork {
 
     fn lock(&self) -> MutexGuard<'_, PodAddresses> {
         // Each change of the state is a single assignment, so a panic leaves it consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Reserves the address of a pod that an earlier daemon started.

@@ -10,10 +10,11 @@ mod segment_services;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::NetworkZones;
 use pontoon_ip_family::Ipv6Prefix;
@@ -128,7 +129,7 @@ impl NodeNetworks {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PodConnections>> {
         // Each change is a single operation, so a panic leaves the map consistent.
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock()
     }
 
     /// Attaches a pod to a network, once its segment is set up.

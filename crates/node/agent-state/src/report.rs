@@ -3,12 +3,12 @@
 mod urgent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{NodeStatus, ObjectReference, PodStatus};
+use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::pod_state::PodPhase;
@@ -289,9 +289,9 @@ impl ReportQueue {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, PendingReports> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, PendingReports> {
         // Each change is a single insertion, so a panic leaves the maps consistent.
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// Delivers reports to the managers until `shutdown`, then makes a last attempt.
@@ -509,12 +509,12 @@ mod tests {
     impl Reports for AwayManagers {
         fn report(&self, reports: Vec<Report>) -> BoxFuture<'_, Result<(), ReportError>> {
             Box::pin(async move {
-                let mut failures_left = self.failures_left.lock().unwrap();
+                let mut failures_left = self.failures_left.lock();
                 if *failures_left > 0 {
                     *failures_left -= 1;
                     return Err(ReportError("away".into()));
                 }
-                self.delivered.lock().unwrap().extend(reports);
+                self.delivered.lock().extend(reports);
                 self.shutdown.cancel();
                 Ok(())
             })
@@ -526,7 +526,7 @@ mod tests {
         let (report_queue, managers) = (ReportQueue::default(), AwayManagers::new(3));
         report_queue.put(status("Running"));
         report_queue.run(&managers, &Problems::default(), managers.shutdown.clone()).await;
-        assert_eq!(*managers.delivered.lock().unwrap(), [status("Running")]);
+        assert_eq!(*managers.delivered.lock(), [status("Running")]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,13 +18,14 @@ mod sampling;
 mod shutdown;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_network::{NetworkRun, Networking, NetworkingError};
 use pontoon_agent_state::pod_spec::{PodId, is_docker_container, uses_host_network};
 use pontoon_agent_state::{
@@ -365,7 +366,7 @@ impl Agent {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, PodHandle>> {
         // Each change is a single map operation, so a panic leaves the map consistent.
-        self.inner.pods.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.pods.lock()
     }
 
     /// Starts and stops pods by the newest assignments, and sends each pod worker what has changed

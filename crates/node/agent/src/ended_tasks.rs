@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use pontoon_agent_state::Assignments;
 use pontoon_agent_state::pod_spec::containers;
 use pontoon_files::is_safe_file_name;
@@ -104,7 +105,7 @@ impl EndedTasks {
         let slot: u64 = task_slot(&pod.metadata).and_then(|slot| slot.parse().ok()).unwrap_or(0);
         let place = format!("{slot}.{service}");
 
-        let _guard = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = CHANGING.lock();
         let number = self.entries().first().map_or(0, |newest| newest.number.saturating_add(1));
         let directory = self.0.join(format!("{number}.{id}.{streams}.{place}"));
         fs::create_dir_all(&directory)?;
@@ -135,7 +136,7 @@ impl EndedTasks {
             let newest = assignments.borrow().clone();
             let (tasks, is_full, now) = (self.clone(), is_disk_full(), Instant::now());
             let work = move || {
-                let _guard = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+                let _guard = CHANGING.lock();
                 let entries = tasks.entries();
                 let gone_since = gone_services(&entries, &newest, &gone_since, now);
                 let has_expired = |since: &Instant| now - *since >= KEEP_WITHOUT_PODS;

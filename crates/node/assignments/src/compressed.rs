@@ -5,13 +5,14 @@
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use flate2::{Compression, Crc};
+use parking_lot::Mutex;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::{LINE_BYTES_MAX, decode_line};
 use serde_json::value::RawValue;
@@ -39,7 +40,7 @@ impl ListCompressor {
         if events.len() < CHUNK_EVENTS {
             return events;
         }
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.0.lock();
         let (known, mut chunks, mut compressed) = (lock().clone(), HashMap::new(), Vec::new());
         let mut rest = &events[..];
         while !rest.is_empty() {

@@ -3,10 +3,11 @@
 //! daemon does not run.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::{Report, ReportError, Reports};
 use pontoon_container::lease;
 use pontoon_manager::leader::pod_leases::LEASE;
@@ -42,7 +43,7 @@ impl PodLease {
     }
 
     fn lock(&self) -> MutexGuard<'_, PodLeaseState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records that the assignments are current.

@@ -2,8 +2,9 @@
 //! manager fails, thousands of nodes ask for the same list, so the compressed one is reused until
 //! there is a change that nodes need to know.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pontoon_manager::view::{LISTED_FOR_ALL, View};
 
 use crate::compressed::ListCompressor;
@@ -34,7 +35,7 @@ impl SharedList {
         if !compress {
             return put_events(view, serves);
         }
-        let last = || self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = || self.last.lock();
         let made_for = (view.shared_generation(), serves);
         if let Some(list) = last().as_ref().filter(|list| list.made_for == made_for) {
             return list.events.clone();

@@ -5,9 +5,10 @@ mod bases;
 mod step;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use pontoon_dockerfile::{
     Action, CopyFiles, CopySource, HistoryEntry, MAIN_CONTEXT, Plan, Source, Stage, Step,
 };
@@ -58,7 +59,7 @@ impl Drop for Build<'_> {
     fn drop(&mut self) {
         self.disk.cancel();
         self.contexts.clear();
-        let mounted = self.mounted_caches.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let mounted = self.mounted_caches.get_mut();
         self.builder.trim_cache(std::mem::take(mounted));
     }
 }

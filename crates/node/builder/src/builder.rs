@@ -3,12 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use pontoon_docker_types::call::complete;
 use pontoon_docker_types::engine::image_architecture;
 use pontoon_dockerfile::ImageDocument;
@@ -235,7 +236,7 @@ impl Builder {
 
     /// Remembers a step that changes no files, and returns whether a recent build has had it.
     pub(crate) fn repeats_step(&self, key: Digest) -> bool {
-        let mut steps = self.0.plain_steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.0.plain_steps.lock();
         if steps.len() == DIGESTS_MAX {
             steps.clear();
         }
@@ -255,7 +256,7 @@ impl Builder {
     ) -> BuildResult<Digest> {
         let key =
             Digest::of(serde_json::json!([files.version(), selection]).to_string().as_bytes());
-        let digests = || self.0.digests.lock().unwrap_or_else(PoisonError::into_inner);
+        let digests = || self.0.digests.lock();
         if let Some(known) = digests().get(&key) {
             return Ok(*known);
         }

@@ -1,6 +1,5 @@
 //! A request of a Docker client, and its parts: path, query, body and upgrade.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +7,7 @@ use futures::FutureExt;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::OnUpgrade;
+use parking_lot::Mutex;
 use pontoon_go_compat::json as go_json;
 use pontoon_http::{Body, UrlQuery, percent};
 use serde::de::DeserializeOwned;
@@ -58,7 +58,7 @@ impl CallBody {
 
     /// Takes the body; `None` from the second time on.
     pub fn take(&mut self) -> Option<Body> {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.get_mut().take()
     }
 }
 

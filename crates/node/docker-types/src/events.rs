@@ -1,9 +1,10 @@
 //! The newest events of this node and the cluster, for `docker events`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::sync::broadcast;
 
@@ -126,7 +127,7 @@ impl EventLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<DockerEvent>>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest.lock()
     }
 }
 

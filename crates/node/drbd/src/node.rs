@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddrV4;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pontoon_agent_state::ReportQueue;
 use pontoon_network::ReplicationGuard;
 use tokio::sync::watch;
@@ -47,7 +48,7 @@ impl Node {
 
     /// Notes the port of a copy, or that it has none any more.
     pub(crate) fn set_port(&self, volume: &str, port: Option<u16>) {
-        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self.ports.lock();
         match port {
             Some(port) => ports.insert(volume.to_owned(), port),
             None => ports.remove(volume),
@@ -56,7 +57,7 @@ impl Node {
 
     /// The port for a new copy. Its device must not be one of the host's owner.
     pub(crate) fn choose_port(&self, volume: &str) -> io::Result<u16> {
-        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self.ports.lock();
         let is_free = |port: &u16| {
             !ports.values().any(|taken| taken == port) && matches!(status::read(*port), Ok(None))
         };

@@ -14,10 +14,11 @@ mod uploads;
 use std::collections::HashSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_tree::DeviceNodes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
@@ -401,7 +402,7 @@ impl ImageStore {
         let mut session = self.state.pins.session();
         session.pin(blob.digest);
         self.receive(blob, reader, &Progress::none()).await?;
-        let mut unfinished = self.state.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unfinished = self.state.unfinished.lock();
         if unfinished.len() >= MAX_UNFINISHED {
             unfinished.remove(0);
         }
@@ -421,7 +422,7 @@ impl ImageStore {
                 store.create_from_manifest(&naming, &manifest, &mut session, &Progress::none())
             })
             .await?;
-        let mut unfinished = self.state.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unfinished = self.state.unfinished.lock();
         unfinished.retain(|(digest, _)| !blobs.iter().any(|blob| blob.digest == *digest));
         Ok(image)
     }
@@ -465,11 +466,11 @@ impl ImageStore {
 
 impl StoreState {
     fn names(&self) -> MutexGuard<'_, ImageNames> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     fn unnamed_layers(&self) -> MutexGuard<'_, HashSet<PathBuf>> {
-        self.unnamed_layers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unnamed_layers.lock()
     }
 
     /// Collects the garbage that is certainly not mounted.

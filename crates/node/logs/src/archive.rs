@@ -7,10 +7,11 @@ mod eviction;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
 
 use crate::origin::{LogOrigin, is_meant};
 use crate::query::LogQuery;
@@ -81,7 +82,7 @@ impl LogArchive {
         let directory = self.root.join(&origin.namespace).join(&origin.app).join(&origin.pod);
         let target = directory.join(format!("{}.{}", file.first.as_nanosecond(), origin.container));
 
-        let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.changing.lock();
         fs::create_dir_all(&directory)?;
         match fs::hard_link(path, &target) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(()),
@@ -111,7 +112,7 @@ impl LogArchive {
     /// If a file cannot be removed.
     pub fn trim(&self, limits: ArchiveLimits, now: Timestamp) -> io::Result<()> {
         for file in eviction::choose(&self.all_files(), limits, now) {
-            let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _guard = self.changing.lock();
             match fs::remove_file(&file.path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}

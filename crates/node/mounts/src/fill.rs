@@ -9,9 +9,9 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_container::StoppedContainer;
 use pontoon_files::remove_tree;
 use pontoon_tree::{
@@ -206,7 +206,7 @@ impl FillLock {
         let stat = fstat(root)?;
         let id = (stat.st_dev, stat.st_ino);
         loop {
-            if BUSY.lock().unwrap_or_else(PoisonError::into_inner).insert(id) {
+            if BUSY.lock().insert(id) {
                 return Ok(Self(id));
             }
             proceed(0)?;
@@ -217,7 +217,7 @@ impl FillLock {
 
 impl Drop for FillLock {
     fn drop(&mut self) {
-        BUSY.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+        BUSY.lock().remove(&self.0);
     }
 }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_files::{sync_dir, write_private};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,7 @@ static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::ne
 /// Held while the files in a volume's directory are written or renamed.
 pub(crate) fn lock_directories() -> MutexGuard<'static, ()> {
     static LOCK: Mutex<()> = Mutex::new(());
-    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+    LOCK.lock()
 }
 
 /// A named volume.

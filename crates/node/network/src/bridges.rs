@@ -8,7 +8,9 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use pontoon_ip_family::IpFamily;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The device group of these bridges, by which rules recognize them whatever their names. Any
 /// number would do; this is the managers' port.
@@ -94,7 +96,7 @@ impl HostBridges {
         let Self { links, rules } = self.clone();
         network::blocking("set the bridges of containers", move || {
             links.remove_other_bridges(&set.bridges)?;
-            let mut both = rules.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut both = rules.lock();
             both.iter_mut().try_for_each(|rules| rules.set(set.clone()))
         })
         .await

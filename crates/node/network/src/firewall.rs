@@ -22,7 +22,9 @@ use remedy::{ChainLocation, Tool, TrafficKind};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use table::ForeignTable;
 
 /// An internet address, as the destination of simulated packets. Nothing is sent to it.
@@ -104,7 +106,7 @@ impl Firewall {
     pub async fn has(&self, table: &str) -> Result<bool> {
         let (inner, table) = (Arc::clone(&self.0), table.to_owned());
         network::blocking("look for a firewall's table", move || {
-            let mut socket = inner.socket.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut socket = inner.socket.lock();
             let chains = table::filter_chains(&mut socket)?;
             Ok(chains
                 .iter()
@@ -148,7 +150,7 @@ impl HostFirewallInner {
         let mut blocked = Vec::new();
         let indexes = self.netns.run_inside(|| device_indexes(needs))??;
         let traffic = SimulatedTraffic { needs, indexes };
-        let mut socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut socket = self.socket.lock();
         for chain in table::filter_chains(&mut socket)? {
             if chain.table.starts_with(&self.own_prefix) {
                 continue;

@@ -19,7 +19,8 @@ use crate::wireguard::KernelWireGuard;
 use crate::{Netns, NetworkError, Result};
 use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use host_bridge::set_default_route;
 pub(crate) use return_paths::RETURN_PATHS;
@@ -63,10 +64,9 @@ impl Links {
         })
     }
 
-    /// Locks the socket. Poisoning is harmless: late responses to an earlier request have another
-    /// sequence number.
+    /// Locks the socket.
     fn socket(&self) -> MutexGuard<'_, NetlinkSocket> {
-        self.socket.lock().unwrap_or_else(PoisonError::into_inner)
+        self.socket.lock()
     }
 
     pub(crate) fn netns(&self) -> &Netns {

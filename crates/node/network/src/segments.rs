@@ -16,7 +16,9 @@ use state::SegmentTable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// VXLAN identifiers have 24 bits.
 const VNI_END: u32 = 1 << 24;
@@ -160,15 +162,14 @@ impl Segments {
         self.lock(what, move |table| f(table, &id)).await
     }
 
-    /// Runs `f` on the runtime's blocking pool. Poisoning is harmless, since the next call corrects
-    /// what is incomplete.
+    /// Runs `f` on the runtime's blocking pool.
     fn lock<T: Send + 'static>(
         &self,
         what: &'static str,
         f: impl FnOnce(&mut SegmentTable) -> Result<T> + Send + 'static,
     ) -> impl Future<Output = Result<T>> {
         let table = Arc::clone(&self.0);
-        let locked = move || f(&mut table.lock().unwrap_or_else(PoisonError::into_inner));
+        let locked = move || f(&mut table.lock());
         network::blocking(what, locked)
     }
 }

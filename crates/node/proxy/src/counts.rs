@@ -5,9 +5,10 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_metrics::instruments::Durations;
 use pontoon_routes::table::{RequestHead, Route, RouteTable};
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,7 @@ impl SharedCounts {
     }
 
     fn lock(&self) -> MutexGuard<'_, (BTreeMap<CountKey, Requests>, Instant)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn take(&self, connections: usize) -> Counts {

@@ -1,10 +1,11 @@
 //! Passes a backend's interim responses, such as 103 Early Hints, to the client.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use http::header::CONTENT_LENGTH;
 use http::{Request, Response, StatusCode, Version};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::hop_by_hop::remove_hop_by_hop;
 
@@ -66,6 +67,6 @@ impl Responses {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

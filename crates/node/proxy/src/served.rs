@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use imbl::{OrdMap, OrdSet};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_routes::certificate::{CertificateInfo, describe};
 use pontoon_routes::table::{
     self, ANY_HOST, Certificate, HTTPS_PORT, Host, RouteTable, TableUpdate, split_host_key,
@@ -68,7 +69,7 @@ pub(crate) struct WorkerSlot {
 
 impl WorkerSlot {
     pub(crate) fn swept_at(&self) -> MutexGuard<'_, Instant> {
-        self.swept_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.swept_at.lock()
     }
 }
 

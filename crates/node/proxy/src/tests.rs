@@ -15,9 +15,10 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_routes::compiler::Compiler;
 use pontoon_routes::gateway::Served;
 use pontoon_routes::ingress::{ObjectMap, ServicePort};
@@ -255,7 +256,7 @@ fn echo() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let seen = paths.clone();
     let address = server(move |mut peer| {
         while let Some(request) = peer.read() {
-            seen.lock().unwrap().push(request.word(1).to_owned());
+            seen.lock().push(request.word(1).to_owned());
             peer.respond(200, "", &(request.head + &request.body));
         }
     });

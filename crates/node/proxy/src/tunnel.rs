@@ -4,7 +4,6 @@
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::PoisonError;
 use std::task::Poll;
 
 use http::StatusCode;
@@ -31,15 +30,14 @@ struct Passing<'s>(&'s Shared, Vec<u8>);
 impl<'s> Passing<'s> {
     fn begin(shared: &'s Shared, hello: &[u8]) -> Option<Self> {
         let id = hello.get(..HELLO_ID_BYTES)?.to_vec();
-        let is_new =
-            shared.hellos.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
+        let is_new = shared.hellos.lock().insert(id.clone());
         is_new.then(|| Self(shared, id))
     }
 }
 
 impl Drop for Passing<'_> {
     fn drop(&mut self) {
-        self.0.hellos.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+        self.0.hellos.lock().remove(&self.1);
     }
 }
 

@@ -5,12 +5,13 @@ mod spool;
 mod walk;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
 

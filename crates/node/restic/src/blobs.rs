@@ -2,15 +2,14 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Mutex;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
 use crate::cipher::hash;
 use crate::error::{Error, Result};
-use crate::halt::locked;
 use crate::index::{Index, Location};
 use crate::session::{Damage, Session};
 use crate::store::Store;
@@ -29,7 +28,7 @@ impl PackCache {
         let covers = |(id, start, content): &(Id, u64, Bytes)| {
             *id == pack && *start <= range.start && range.end <= start + content.len() as u64
         };
-        let mut windows = locked(&self.0);
+        let mut windows = self.0.lock();
         let cached = windows.iter().position(covers).and_then(|position| windows.remove(position));
         let (_, start, content) = match cached {
             Some(window) => window,

@@ -3,17 +3,18 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, process, thread};
 
+use parking_lot::Mutex;
 use rustix::process::{getpriority_process, setpriority_process};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Error, Result};
-use crate::halt::{Halt, catching, locked};
+use crate::halt::{Halt, catching};
 use crate::meter::Caller;
 use crate::protocol::{Answer, Event, Job, line};
 use crate::results::Progress;
@@ -113,12 +114,12 @@ struct Peer {
 
 impl Peer {
     fn send(&self, event: &Event) -> Result<()> {
-        locked(&self.socket).write_all(&line(event)?).map_err(Error::crashed)
+        self.socket.lock().write_all(&line(event)?).map_err(Error::crashed)
     }
 
     fn ask(&self, event: &Event) -> Result<bool> {
         self.send(event)?;
-        Ok(locked(&self.answers).recv().map_err(Error::crashed)?.0)
+        Ok(self.answers.lock().recv().map_err(Error::crashed)?.0)
     }
 
     /// Sets the priority of this thread, and so of those that it starts.

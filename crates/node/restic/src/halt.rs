@@ -1,7 +1,8 @@
 //! Stops all threads of a job.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::error::{Error, Result, shortened};
 
@@ -15,7 +16,7 @@ pub(crate) struct Halt {
 impl Halt {
     /// Halts the job, and returns the first reason: later errors are mostly its consequences.
     pub(crate) fn fail(&self, error: Error) -> Error {
-        let first = locked(&self.reason).get_or_insert(error).clone();
+        let first = self.reason.lock().get_or_insert(error).clone();
         self.changed.notify_all();
         first
     }
@@ -25,19 +26,14 @@ impl Halt {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        locked(&self.reason).clone().map_or(Ok(()), Err)
+        self.reason.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Waits for this long, or until the job halts.
     pub(crate) fn sleep(&self, time: Duration) -> Result<()> {
-        drop(self.changed.wait_timeout_while(locked(&self.reason), time, |why| why.is_none()));
+        self.changed.wait_while_for(&mut self.reason.lock(), |why| why.is_none(), time);
         self.check()
     }
-}
-
-/// Locks a mutex also after a panic, which halts the job anyway.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Turns a panic into an error.

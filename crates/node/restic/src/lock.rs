@@ -5,12 +5,13 @@
 //! snapshot, the holder checks that its file is still there.
 
 use std::fs;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 use rustic_core::Id;
 use rustix::io::Errno;
@@ -19,7 +20,6 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Reason, Result, shortened, unless_damaged};
-use crate::halt::locked;
 use crate::results::Phase;
 use crate::session::Session;
 use crate::store::Kind;
@@ -143,7 +143,7 @@ impl Lock {
 
     /// Releases the lock, and fails if that is not allowed.
     pub(crate) fn release(self) -> Result<()> {
-        let file = locked(&self.fence.file);
+        let file = self.fence.file.lock();
         self.fence.session.store.remove(Kind::Lock, *file)
     }
 }
@@ -159,7 +159,7 @@ impl Fence {
     /// Writes an index or a snapshot, and takes it back if the lock was lost: a prune may have
     /// removed what it refers to.
     pub(crate) fn publish(&self, kind: Kind, id: Id, content: &Bytes) -> Result<()> {
-        let _change = locked(&self.change);
+        let _change = self.change.lock();
         self.check()?;
         self.session.store.write(kind, id, content)?;
         self.check().inspect_err(|error| {
@@ -171,7 +171,7 @@ impl Fence {
 
     /// Removes an index, and puts it back if the lock was lost: a backup may have read it.
     pub(crate) fn withdraw(&self, kind: Kind, id: Id) -> Result<()> {
-        let (store, _change) = (&self.session.store, locked(&self.change));
+        let (store, _change) = (&self.session.store, self.change.lock());
         let Some(content) = store.read(kind, id)? else { return self.check() };
         self.check()?;
         store.remove(kind, id)?;
@@ -184,7 +184,7 @@ impl Fence {
 
     /// Fails unless the lock has been held all the time.
     pub(crate) fn check(&self) -> Result<()> {
-        self.verify(*locked(&self.file))
+        self.verify(*self.file.lock())
     }
 
     fn verify(&self, file: Id) -> Result<()> {
@@ -203,12 +203,12 @@ impl Fence {
                 store.halt.fail(error);
             }
         }
-        let _change = locked(&self.change);
-        store.discard(Kind::Lock, *locked(&self.file));
+        let _change = self.change.lock();
+        store.discard(Kind::Lock, *self.file.lock());
     }
 
     fn refresh(&self, access: Access) -> Result<()> {
-        let mut file = locked(&self.file);
+        let mut file = self.file.lock();
         let old = std::mem::replace(&mut *file, write(&self.session, &LockFile::new(access))?);
 
         // The job halts before the mutex is free, because the new file proves nothing by itself.

@@ -1,10 +1,11 @@
 //! What a job tells and asks its caller while it runs.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use crate::error::Result;
-use crate::halt::locked;
 use crate::results::{Phase, Progress};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,12 +35,12 @@ impl Meter {
 
     pub(crate) fn begin(&self, phase: Phase, total_bytes: Option<u64>) {
         let progress = Progress { phase, files: 0, bytes: 0, total_bytes };
-        *locked(&self.progress) = (progress, Instant::now());
+        *self.progress.lock() = (progress, Instant::now());
         self.caller.report(progress);
     }
 
     pub(crate) fn add(&self, files: u64, bytes: u64) {
-        let (progress, reported) = &mut *locked(&self.progress);
+        let (progress, reported) = &mut *self.progress.lock();
         progress.files += files;
         progress.bytes += bytes;
         if reported.elapsed() >= REPORT_INTERVAL {
@@ -49,6 +50,6 @@ impl Meter {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        locked(&self.progress).0.bytes
+        self.progress.lock().0.bytes
     }
 }

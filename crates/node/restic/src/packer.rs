@@ -2,11 +2,12 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
@@ -14,7 +15,6 @@ use crate::chunker::chunk_id;
 use crate::cipher::hash;
 use crate::entry::Part;
 use crate::error::{Error, Reason, Result};
-use crate::halt::locked;
 use crate::index::{Index, IndexFile, IndexedBlob, IndexedPack};
 use crate::lock::Fence;
 use crate::session::Session;
@@ -89,7 +89,7 @@ impl<'a> Packer<'a> {
     }
 
     fn save(&self, kind: BlobType, id: Id, content: &[u8]) -> Result<()> {
-        if self.index.find(kind, id).is_some() || !locked(&self.added).insert(id) {
+        if self.index.find(kind, id).is_some() || !self.added.lock().insert(id) {
             return Ok(());
         }
         let length = u32::try_from(content.len()).ok().filter(|length| *length < 1 << 31);
@@ -103,7 +103,7 @@ impl<'a> Packer<'a> {
         }
 
         let full_size = self.session.store.settings.pack_bytes;
-        let queue = &mut *locked(&self.queue);
+        let queue = &mut *self.queue.lock();
         queue.bytes += sealed.len() as u64;
         let pack = if kind == BlobType::Tree { &mut queue.trees } else { &mut queue.data };
         if pack.blobs.is_empty() {
@@ -123,12 +123,12 @@ impl<'a> Packer<'a> {
 
     /// By how many bytes the repository grows.
     pub(crate) fn added_bytes(&self) -> u64 {
-        locked(&self.queue).bytes
+        self.queue.lock().bytes
     }
 
     /// Returns once all blobs are durable and indexed.
     pub(crate) fn finish(&self) -> Result<()> {
-        let queue = &mut *locked(&self.queue);
+        let queue = &mut *self.queue.lock();
         for pack in [std::mem::take(&mut queue.data), std::mem::take(&mut queue.trees)] {
             if !pack.blobs.is_empty() {
                 self.upload(queue, pack)?;
@@ -140,7 +140,7 @@ impl<'a> Packer<'a> {
 
     /// Removes the packs that no index names. On a full target, even a prune needs their room.
     pub(crate) fn give_room_back(&self) {
-        let queue = &mut *locked(&self.queue);
+        let queue = &mut *self.queue.lock();
         let uploaded = queue.uploads.drain(..).filter_map(|upload| upload.join().ok()?.ok());
         for pack in queue.unindexed.drain(..).chain(uploaded) {
             self.session.store.discard(Kind::Pack, pack.id);

@@ -1,12 +1,13 @@
 //! Spreads work over threads, and keeps its order.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread;
 
+use parking_lot::Mutex;
+
 use crate::error::{Error, Result};
-use crate::halt::{Halt, catching, locked};
+use crate::halt::{Halt, catching};
 
 /// More threads would need more memory than their speed is worth.
 const WORKERS_MAX: usize = 4;
@@ -34,7 +35,7 @@ pub(crate) fn map_ordered<I: Send, T: Send>(
 
     let (sender, queue) = mpsc::channel::<(I, SyncSender<Result<T>>)>();
     let queue = Mutex::new(queue);
-    let next = || locked(&queue).recv().ok();
+    let next = || queue.lock().recv().ok();
     let worker = || {
         while let Some((item, result)) = next() {
             let done = halt.check().and_then(|()| catching(|| work(item)));

@@ -3,10 +3,11 @@
 //! them itself. A refresh compares revisions, and parses only the definitions that have changed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use pontoon_crd::Definition;
 use pontoon_model::resource::{
     CUSTOM_RESOURCE_DEFINITIONS, CustomKind, CustomNames, CustomResources, CustomVersion, Resource,
@@ -112,7 +113,7 @@ impl Definitions {
         let all = Range::prefix(CUSTOM_RESOURCE_DEFINITIONS.prefix(None));
         let stored = self.store.range(all, read).await.map_err(|e| read_error(&e))?;
         // While the lock is held, the registry may be older than the snapshot.
-        let is_current = self.snapshot().has(&stored.kvs) && self.resources.try_lock().is_ok();
+        let is_current = self.snapshot().has(&stored.kvs) && self.resources.try_lock().is_some();
         if !is_current {
             let this = Arc::clone(self);
             // At the start there may be hundreds of megabytes to scan.
@@ -148,11 +149,11 @@ impl Definitions {
     }
 
     fn snapshot(&self) -> Arc<Snapshot> {
-        Arc::clone(&self.snapshot.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.snapshot.read())
     }
 
     fn apply(&self, stored: &RangeResponse) {
-        let mut resources = self.resources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resources = self.resources.lock();
         let old = self.snapshot();
         if old.revision >= stored.revision {
             return;
@@ -162,7 +163,7 @@ impl Definitions {
             known => (kv.key.clone(), read(kv, known, &mut resources)),
         });
         let new = Arc::new(Snapshot { revision: stored.revision, by_key: entries.collect() });
-        *self.snapshot.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&new);
+        *self.snapshot.write() = Arc::clone(&new);
         if old.kinds().map(Arc::as_ptr).eq(new.kinds().map(Arc::as_ptr)) {
             return;
         }

@@ -3,8 +3,9 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -209,7 +210,7 @@ impl Admins {
             has_changed
         });
         if changed {
-            let mut connections = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut connections = self.0.connections.lock();
             connections.retain(|serial, close| {
                 let accepted = certificates.accepts(serial);
                 if !accepted {
@@ -241,7 +242,7 @@ impl Admins {
         if certificates.wait_for(Option::is_some).await.is_err() {
             return (None, manager_stops);
         }
-        let mut connections = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.0.connections.lock();
         // Check under the lock, so that a concurrent revocation also closes this connection.
         let current = certificates.borrow();
         if !current.as_ref().is_some_and(|current| current.accepts(&admin.serial)) {

@@ -15,10 +15,11 @@ mod tombstone;
 mod tunnel;
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::Ipv4Net;
+use parking_lot::Mutex;
 use pontoon_store::{Compare, Put, Range, Read, Store, StoreRole, Txn};
 use serde::{Deserialize, Serialize};
 
@@ -319,7 +320,7 @@ impl ClusterRecords {
             .range(Range::prefix(NODES_PREFIX), read)
             .await
             .map_err(|e| RpcError::internal(&e))?;
-        let mut decoded = self.decoded_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut decoded = self.decoded_nodes.lock();
         // Both are sorted by key.
         let mut known = std::mem::take(&mut *decoded).into_iter().peekable();
         for kv in &found.kvs {

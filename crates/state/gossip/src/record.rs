@@ -2,8 +2,9 @@
 //! metadata, requests to rejoin, and network coordinates.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::coordinate::Coordinate;
@@ -208,7 +209,7 @@ impl SharedRecords {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, GossipRecords> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

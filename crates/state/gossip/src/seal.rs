@@ -3,7 +3,9 @@
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 /// The largest datagram sent or opened, in bytes.
 pub(crate) const MAX_DATAGRAM: usize = 1400;
@@ -40,11 +42,11 @@ impl Keyring {
 
     /// Replaces the keys, of which there must be at least one.
     pub(crate) fn replace(&self, new: &[[u8; 32]]) {
-        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = cipher_keys(new);
+        *self.keys.write() = cipher_keys(new);
     }
 
     fn current_keys(&self) -> Arc<[LessSafeKey]> {
-        Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.keys.read())
     }
 
     /// Encrypts a message. `None` if the kernel provides no random bytes.

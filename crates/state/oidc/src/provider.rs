@@ -2,10 +2,11 @@
 //! all who wait, and no lock is held meanwhile.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 
 use crate::claims::{OidcUser, user_of};
@@ -63,7 +64,7 @@ impl CurrentProvider {
     /// The provider that these annotations of `kube-system` describe, if any.
     pub fn get(&self, annotations: &BTreeMap<String, String>) -> Option<Arc<Provider>> {
         let settings = OidcSettings::of(annotations);
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.lock();
         if current.as_ref().map(|provider| &provider.settings) != settings.as_ref() {
             let provider = |settings| Arc::new(Provider { settings, state: Mutex::default() });
             *current = settings.map(provider);
@@ -140,7 +141,7 @@ impl Provider {
     }
 
     fn state(&self) -> MutexGuard<'_, ProviderState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -6,10 +6,11 @@ mod target;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use backlog::{Backlog, BacklogItem, BacklogLimits};
 use backlog::{Budget, Charge};
@@ -195,7 +196,7 @@ impl Hub {
 
     /// The number of watchers; `None` while another thread holds the lock.
     pub(crate) fn try_watcher_count(&self) -> Option<usize> {
-        self.inner.try_lock().ok().map(|inner| inner.backlogs.len())
+        self.inner.try_lock().map(|inner| inner.backlogs.len())
     }
 
     /// Bytes held by the backlogs of all watchers.
@@ -205,7 +206,7 @@ impl Hub {
     }
 
     fn lock(&self) -> MutexGuard<'_, WatcherGroups> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

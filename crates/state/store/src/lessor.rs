@@ -4,8 +4,9 @@
 //! does not know the last keepalives, so it gives every lease its full TTL.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::lease::Lease;
 use crate::mvcc::LeaseChange;
@@ -120,7 +121,7 @@ impl Lessor {
     }
 
     fn lock(&self) -> MutexGuard<'_, LeaseTimers> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -22,10 +22,11 @@ mod tests;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub(crate) use disk::is_full;
@@ -186,7 +187,7 @@ impl RaftLog {
 
     /// The size of the log.
     pub(crate) fn size(&self) -> LogSize {
-        *self.shared.size.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.size.lock()
     }
 
     /// The directory of the segments.
@@ -198,7 +199,7 @@ impl RaftLog {
     pub(crate) fn close(&self) {
         self.shared.queue().stop = true;
         self.shared.wakeup.wake();
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {

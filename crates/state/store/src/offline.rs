@@ -3,9 +3,9 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 
 use crate::command::{CommandReply, StateCommand};
 use crate::config::{StoreConfig, StoreTuning};
@@ -134,7 +134,7 @@ impl DetachedState {
         snapshot::write(unfinished.path(), meta, &mut dump, &state)
             .and_then(|_| files.publish(&unfinished, SnapshotName { index, term }))
             .map_err(io_error("write a snapshot in", dir))?;
-        drop(state.into_inner().unwrap_or_else(PoisonError::into_inner));
+        drop(state.into_inner());
         let StoreTuning { segment_bytes, .. } = StoreTuning::default();
         let (log, _) = RaftLog::open(
             dir,

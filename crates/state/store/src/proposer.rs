@@ -2,9 +2,10 @@
 //! batches that are formed from it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::batch_queue::{BatchReceiver, BatchSender, batch_queue};
@@ -86,7 +87,7 @@ impl AwaitedSeq<'_> {
 
 impl Drop for AwaitedSeq<'_> {
     fn drop(&mut self) {
-        let mut awaited = self.proposer.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut awaited = self.proposer.awaited.lock();
         awaited.remove(&self.seq);
     }
 }
@@ -117,7 +118,7 @@ impl Proposer {
 
     /// The next sequence number.
     pub(crate) fn next_seq(&self) -> AwaitedSeq<'_> {
-        let mut awaited = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut awaited = self.awaited.lock();
         let seq = self.next_seq.fetch_add(1, Ordering::Relaxed);
         awaited.insert(seq);
         AwaitedSeq { proposer: self, seq }
@@ -125,7 +126,7 @@ impl Proposer {
 
     /// The lowest sequence number that a caller still waits for.
     pub(crate) fn floor(&self) -> u64 {
-        let awaited = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        let awaited = self.awaited.lock();
         awaited.first().copied().unwrap_or_else(|| self.next_seq.load(Ordering::Relaxed))
     }
 

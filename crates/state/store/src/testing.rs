@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use tokio::io::DuplexStream;
@@ -87,20 +88,20 @@ impl Transport for NetTransport {
 
 impl TestNetwork {
     fn connect(&self, from: MemberId, to: MemberId, port: u16) -> io::Result<BoxedStream> {
-        let moved_to = self.moved.lock().unwrap().get(&to).copied();
+        let moved_to = self.moved.lock().get(&to).copied();
         if port != moved_to.unwrap_or_else(|| member(to).address.port()) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        let partition = self.partition.lock().unwrap();
+        let partition = self.partition.lock();
         if partition.contains(&from) != partition.contains(&to) {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
         let (store, handle) =
-            self.hosts.lock().unwrap().get(&to).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
+            self.hosts.lock().get(&to).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
         let (near, mut near_end) = tokio::io::duplex(64 << 10);
         let (mut far_end, far): (DuplexStream, DuplexStream) = tokio::io::duplex(64 << 10);
         let severed = CancellationToken::new();
-        self.connections.lock().unwrap().push((from, to, severed.clone()));
+        self.connections.lock().push((from, to, severed.clone()));
         self.open.send_modify(|open| *open.entry((from, to)).or_default() += 1);
         let open = self.open.clone();
         tokio::spawn(async move {
@@ -116,8 +117,8 @@ impl TestNetwork {
 
     /// Partitions `members` from all others.
     pub(crate) fn partition(&self, members: &[MemberId]) {
-        *self.partition.lock().unwrap() = members.iter().copied().collect();
-        self.connections.lock().unwrap().retain(|(from, to, severed)| {
+        *self.partition.lock() = members.iter().copied().collect();
+        self.connections.lock().retain(|(from, to, severed)| {
             let keep = members.contains(from) == members.contains(to);
             if !keep {
                 severed.cancel();
@@ -135,7 +136,7 @@ impl TestNetwork {
 
     /// Moves a member to another port.
     pub(crate) fn move_to(&self, id: MemberId, port: u16) {
-        self.moved.lock().unwrap().insert(id, port);
+        self.moved.lock().insert(id, port);
     }
 
     /// Ends all partitions.
@@ -236,14 +237,14 @@ impl StoreCluster {
             }
         };
         let handle = runtime.handle().clone();
-        self.net.hosts.lock().unwrap().insert(id, (store.clone(), handle));
+        self.net.hosts.lock().insert(id, (store.clone(), handle));
         self.running.insert(id, RunningMember { store, runtime });
         Ok(())
     }
 
     /// Kills a member: its tasks end without a clean shutdown.
     pub(crate) async fn kill(&mut self, id: MemberId) {
-        self.net.hosts.lock().unwrap().remove(&id);
+        self.net.hosts.lock().remove(&id);
         let RunningMember { store, runtime } = self.running.remove(&id).expect("it runs");
         drop(store);
         tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TEST_TIMEOUT))
@@ -278,7 +279,7 @@ impl StoreCluster {
 
 impl Drop for StoreCluster {
     fn drop(&mut self) {
-        self.net.hosts.lock().unwrap().clear();
+        self.net.hosts.lock().clear();
         for (_, RunningMember { store, runtime }) in std::mem::take(&mut self.running) {
             drop(store);
             runtime.shutdown_background();

@@ -11,13 +11,14 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
 use http::Method;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::certificate::{CertificateRequest, NodeCredentials};
 use pontoon_cluster::identity::token::JoinToken;
@@ -77,7 +78,7 @@ enum ApiAnswer {
 
 impl NodeApis {
     fn set(&self, address: IpAddr, answer: ApiAnswer) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(address, answer);
+        self.0.lock().insert(address, answer);
     }
 
     async fn serve(self, listener: TcpListener) -> std::io::Result<()> {
@@ -89,7 +90,7 @@ impl NodeApis {
 
     async fn answer(self, mut connection: TcpStream) -> std::io::Result<()> {
         let address = connection.local_addr()?.ip();
-        let answer = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&address).cloned();
+        let answer = self.0.lock().get(&address).cloned();
         match answer {
             Some(ApiAnswer::Proof(proof)) => connection.write_all(proof.as_bytes()).await,
             Some(ApiAnswer::Handshake(tls)) => {

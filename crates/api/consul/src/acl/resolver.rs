@@ -5,10 +5,11 @@
 //! after catching up with the leader.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_store::{Range, Read, Store};
 
 use super::record::{ANONYMOUS_ACCESSOR, AclRole, AclToken, Grants, Policy};
@@ -69,7 +70,7 @@ impl AclResolver {
     }
 
     fn lock(&self) -> MutexGuard<'_, TokenCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     async fn acl_version(&self) -> Result<u64, ApiError> {

@@ -1,8 +1,9 @@
 //! The blocking queries of the catalog that wait at this server.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::Weak;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::response_cache::QueryKey;
@@ -30,7 +31,7 @@ pub(crate) struct BlockingQueries(Mutex<ResponseChannels>);
 
 impl BlockingQueries {
     pub(super) fn lock(&self) -> MutexGuard<'_, ResponseChannels> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The number of different queries.

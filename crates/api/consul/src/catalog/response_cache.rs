@@ -3,9 +3,9 @@
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::endpoint_authorizer::EndpointAuthorizer;
 use crate::error::ApiError;
@@ -104,7 +104,7 @@ impl ResponseCache {
         last_change: ChangeStamp,
         compute: impl FnOnce() -> Result<Vec<u8>, ApiError>,
     ) -> Result<CachedBody, ApiError> {
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.0.lock();
         if let Some((_, cached)) =
             lock().bodies.get(&key).filter(|(cached_change, _)| *cached_change == last_change)
         {

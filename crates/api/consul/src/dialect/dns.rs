@@ -4,8 +4,9 @@
 
 use std::any::Any;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use pontoon_dialect::RetryingListener;
 use pontoon_discovery::dns::{
     CachedDnsRecords, DnsDomain, DnsRecords, LatestDnsRecords, OtherDomain,
@@ -94,7 +95,7 @@ impl DnsDomain for ConsulDns {
     /// A batch of changes takes effect when it is complete.
     fn apply(&self, change: &RawValue) {
         let Some(change) = read(change) else { return };
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         if pending.apply(change) {
             self.rows.send_replace(Some(Arc::new(pending.clone())));
         }

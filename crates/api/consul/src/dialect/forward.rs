@@ -4,12 +4,13 @@
 //! no manager has a leader, the worker asks again with the header [`ALLOW_STALE`]. Managers then
 //! respond from their own copy of the state, if the request accepts that.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, Uri, Version, request};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Incoming};
+use parking_lot::Mutex;
 use pontoon_cluster::identity::ANY_MANAGER;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rpc::client::ManagerClient;
@@ -85,7 +86,7 @@ impl Connections {
 
     /// Reserves a slot on a connection. Opens a new connection if all are in use.
     fn slot(&self) -> (ManagerClient, OwnedSemaphorePermit) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         loop {
             let take = |connection: &PooledConnection| {
                 let slot = Arc::clone(&connection.slots).try_acquire_owned().ok()?;
@@ -409,13 +410,13 @@ mod tests {
         for _ in &all {
             begun_requests.recv().await.unwrap();
         }
-        assert_eq!(connections.open.lock().unwrap().len(), 2, "one connection is not enough");
+        assert_eq!(connections.open.lock().len(), 2, "one connection is not enough");
         all.iter().for_each(tokio::task::JoinHandle::abort);
         for _ in &all {
             ended_requests.recv().await.unwrap();
         }
         // The next request closes the connection that is not needed any more.
         drop(connections.slot());
-        assert_eq!(connections.open.lock().unwrap().len(), 1, "the second is closed");
+        assert_eq!(connections.open.lock().len(), 1, "the second is closed");
     }
 }

@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::mem;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::{Name, RData};
 use imbl::OrdMap;
+use parking_lot::Mutex;
 
 use super::name::{ConsulZone, host_name};
 use super::rows::{DnsRow, DnsRows, QueryRow, RowKey};
@@ -274,7 +275,7 @@ impl DnsTable {
         query: &QueryRow,
         zone: &ConsulZone,
     ) -> Arc<QueryInstances> {
-        let lock = || self.query_instances.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.query_instances.lock();
         if let Some(found) = lock().get(&query.id) {
             return Arc::clone(found);
         }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Mutex, PoisonError};
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 
 /// Whether each server is healthy, by its id, and since when that has not changed.
 #[derive(Default)]
@@ -18,7 +18,7 @@ impl HealthHistory {
         now: Timestamp,
         servers: impl Iterator<Item = (&'s str, bool)>,
     ) -> Vec<Timestamp> {
-        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.0.lock();
         let previous = mem::take(&mut *recorded);
         let since = |(id, is_healthy): (&str, bool)| {
             let unchanged = previous.get(id).filter(|(was_healthy, _)| *was_healthy == is_healthy);

@@ -15,7 +15,7 @@ use crate::caller::Caller;
 
 /// The writes that were audited since the last call: method, path and status of each.
 fn take_writes(fixture: &ConsulFixture) -> Vec<(Method, String, Option<u16>)> {
-    let writes = std::mem::take(&mut *fixture.cluster.writes.lock().unwrap());
+    let writes = std::mem::take(&mut *fixture.cluster.writes.lock());
     let summarize = |write: AuditedWrite| {
         let object = String::from_utf8(write.object.to_vec()).unwrap();
         (write.method, object, write.status)
@@ -60,7 +60,7 @@ async fn writes_are_audited_and_reads_are_not() {
     fixture.cluster.audits_reads.store(true, Ordering::Relaxed);
     fixture.request("GET", "/v1/kv/a", "").await;
     fixture.request("PUT", "/v1/txn", json!([get]).to_string()).await;
-    let reads = std::mem::take(&mut *fixture.cluster.writes.lock().unwrap());
+    let reads = std::mem::take(&mut *fixture.cluster.writes.lock());
     assert!(reads.len() == 2 && reads.iter().all(|read| read.is_read), "{reads:?}");
 }
 
@@ -72,7 +72,7 @@ async fn audit_entries_name_the_accessor() {
     for secret in [token["SecretID"].as_str().unwrap(), ""] {
         assert!(fixture.put(&format!("/v1/kv/a?token={secret}"), "1").await);
     }
-    let writes = std::mem::take(&mut *fixture.cluster.writes.lock().unwrap());
+    let writes = std::mem::take(&mut *fixture.cluster.writes.lock());
     let accessors: Vec<_> =
         writes.iter().map(|write| write.accessor.unwrap().to_string()).collect();
     let anonymous = "00000000-0000-0000-0000-000000000002";
@@ -95,7 +95,7 @@ async fn disconnected_clients_are_audited() {
     })
     .await;
     drop(response);
-    let writes = std::mem::take(&mut *fixture.cluster.writes.lock().unwrap());
+    let writes = std::mem::take(&mut *fixture.cluster.writes.lock());
     let [write] = &writes[..] else { panic!("{writes:?}") };
     assert_eq!((write.status, write.worker.as_deref()), (None, Some("two")));
     assert_eq!(write.address, Some([10, 0, 0, 7].into()));

@@ -346,7 +346,7 @@ async fn changed_coordinates_of_cluster_nodes_are_stored() {
     let set_coordinate = async |node: &str, ms: f64| {
         let mut coordinate = Coordinate { error: 0.1, ..Coordinate::default() };
         coordinate.vec[0] = ms / 1000.0;
-        fixture.cluster.node_coordinates.lock().unwrap().insert(node.to_owned(), coordinate);
+        fixture.cluster.node_coordinates.lock().insert(node.to_owned(), coordinate);
         fixture.server.write_coordinates().await.unwrap();
     };
     let stored_coordinates = async || {

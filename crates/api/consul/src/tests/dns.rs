@@ -3,13 +3,14 @@
 mod differential;
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use parking_lot::Mutex;
 use pontoon_store::{Put, Txn};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -271,7 +272,7 @@ impl DnsTokens {
 
 /// Gives the anonymous token all permissions. The write tells servers that ACLs have changed.
 async fn permit_anonymous(fixture: &ConsulFixture, tokens: &DnsTokens) {
-    *tokens.anonymous.lock().unwrap() = Arc::new(ManageAll);
+    *tokens.anonymous.lock() = Arc::new(ManageAll);
     fixture.store.txn(Txn::new().then(Put::new(ACL_VERSION, ""))).await.unwrap();
 }
 
@@ -282,7 +283,7 @@ impl TokenResolver for DnsTokens {
     ) -> BoxFuture<'a, Result<Option<Arc<dyn Authorizer>>, TokenResolveError>> {
         Box::pin(async move {
             let authz: Arc<dyn Authorizer> = match token {
-                "" => Arc::clone(&self.anonymous.lock().unwrap()),
+                "" => Arc::clone(&self.anonymous.lock()),
                 "app" => Arc::new(AppPrefixOnly),
                 "all" => Arc::new(ManageAll),
                 _ => return Err(TokenResolveError::AclNotFound),

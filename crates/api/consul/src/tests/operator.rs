@@ -93,7 +93,7 @@ async fn registrations_on_removed_nodes_are_deleted() {
     assert_eq!((count_records(&fixture).await, missing.len()), (3, 0));
     {
         // Removes the node `two` from the cluster.
-        let mut catalog = fixture.cluster.catalog.lock().unwrap();
+        let mut catalog = fixture.cluster.catalog.lock();
         let mut changed = ClusterCatalog { index: 9, ..ClusterCatalog::clone(&catalog) };
         assert!(changed.set("two", None));
         *catalog = std::sync::Arc::new(changed);

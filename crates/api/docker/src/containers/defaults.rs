@@ -1,7 +1,5 @@
 //! Reads the defaults that an image has for its containers.
 
-use std::sync::PoisonError;
-
 use pontoon_docker_types::error::DockerResult;
 use pontoon_engine::containers::ContainerConfig;
 use pontoon_go_compat::json as go_json;
@@ -16,7 +14,7 @@ pub(super) async fn image_defaults(
     image: &Image,
 ) -> DockerResult<ContainerConfig> {
     let last_image = &server.last_image;
-    let last = last_image.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let last = last_image.lock().clone();
     if let Some((id, config)) = last
         && id == image.id
     {
@@ -26,6 +24,6 @@ pub(super) async fn image_defaults(
     let config: ContainerConfig =
         go_json::decode(&mut document["config"].clone()).unwrap_or_default();
     let newest = Some((image.id, config.clone()));
-    *last_image.lock().unwrap_or_else(PoisonError::into_inner) = newest;
+    *last_image.lock() = newest;
     Ok(config)
 }

@@ -1,9 +1,10 @@
 //! The execs that this node knows, and their states.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent::ContainerKey;
 use pontoon_container::{Resizer, WindowSize};
 use pontoon_docker_types::error::{DockerError, DockerResult};
@@ -92,7 +93,7 @@ impl DockerExec {
     }
 
     fn terminal(&self) -> MutexGuard<'_, Option<Resizer>> {
-        self.terminal.lock().unwrap_or_else(PoisonError::into_inner)
+        self.terminal.lock()
     }
 }
 
@@ -132,7 +133,7 @@ pub(crate) struct ExecSessions(Mutex<VecDeque<(String, ExecLocation)>>);
 
 impl ExecSessions {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, ExecLocation)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Remembers an exec.

@@ -9,13 +9,14 @@ use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, TRANSFER_ENCODING, USER_AGENT};
 use http::{Method, Request, Response, StatusCode, Version};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_container::exec::has_unread_output;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
@@ -62,7 +63,7 @@ pub(super) struct StreamRequest {
 
 impl StreamNotice {
     fn expected(&self) -> MutexGuard<'_, Expected> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes a request; `None` unless it asks for a stream.

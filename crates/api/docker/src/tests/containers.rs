@@ -91,7 +91,7 @@ async fn clients_pull_an_image_that_is_missing() {
 #[tokio::test]
 async fn a_container_that_names_its_networks_is_in_no_other_even_without_a_cluster() {
     let Some(node) = with_image().await else { return };
-    node.host.membership.lock().unwrap().state = SwarmState::Inactive;
+    node.host.membership.lock().state = SwarmState::Inactive;
     let networks = json!({"EndpointsConfig": {"closed": {}}});
     create(&node, "web", json!({"Image": IMAGE, "NetworkingConfig": networks})).await;
     let shown = node.get("/containers/web/json").await["NetworkSettings"]["Networks"].take();
@@ -268,7 +268,7 @@ async fn files_are_not_mounted_twice() {
         .unwrap()
         .note(|record| record.run.phase = RunPhase::Exited);
     // It is unknown whether the last run still has them.
-    node.host.membership.lock().unwrap().state = SwarmState::Error;
+    node.host.membership.lock().state = SwarmState::Error;
     let refusal =
         node.refusal(Method::GET, "/containers/web/archive?path=/bin", &Value::Null).await;
     assert_eq!(refusal, (503, "this test has no agent".to_owned()));

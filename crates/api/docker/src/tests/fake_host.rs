@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,6 +13,7 @@ use http::response::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use pontoon_agent::Agent;
 use pontoon_agent_network::Bridge;
 use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
@@ -102,7 +103,7 @@ pub(crate) async fn manager() -> FakeNode {
     let uid = host.create(NODES, node_object("n1", true)).await.meta.uid.clone();
     let (name, is_leader) = ("n1".to_owned(), true);
     let manager = SwarmManager { name, uid: uid.clone(), address, is_leader, is_reachable: true };
-    *host.membership.lock().unwrap() = SwarmMembership {
+    *host.membership.lock() = SwarmMembership {
         state: SwarmState::Active,
         is_manager: true,
         node: "n1".to_owned(),
@@ -235,11 +236,11 @@ impl FakeHost {
 
     /// The requests since the last call.
     pub(crate) fn take_requests(&self) -> Vec<String> {
-        std::mem::take(&mut *self.requests.lock().unwrap())
+        std::mem::take(&mut *self.requests.lock())
     }
 
     fn note(&self, request: String) -> HostFuture<'_, ()> {
-        self.requests.lock().unwrap().push(request);
+        self.requests.lock().push(request);
         Box::pin(async { Ok(()) })
     }
 }
@@ -271,7 +272,7 @@ impl EngineHost for FakeHost {
     }
 
     fn set_bridges(&self, bridges: Vec<Bridge>) -> HostFuture<'_, BTreeMap<String, String>> {
-        *self.bridges.lock().unwrap() = bridges;
+        *self.bridges.lock() = bridges;
         Box::pin(async { Ok(BTreeMap::new()) })
     }
 
@@ -321,7 +322,7 @@ impl SwarmHost for FakeHost {
     }
 
     fn swarm_membership(&self) -> SwarmMembership {
-        self.membership.lock().unwrap().clone()
+        self.membership.lock().clone()
     }
 
     fn init_swarm(&self, init: SwarmInit) -> HostFuture<'_, ()> {

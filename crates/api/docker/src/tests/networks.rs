@@ -154,7 +154,7 @@ async fn bridge_networks_take_dockers_options_and_outlast_the_daemon() {
     let options = json!({"com.docker.network.bridge.name": "br-mail", "of.another.driver": "x"});
     let body = json!({"Name": "mail", "EnableIPv6": false, "IPAM": {"Config": ranges}, "Options": options});
     let id = create(&node, "networks", &body).await;
-    let bridges = node.host.bridges.lock().unwrap().clone();
+    let bridges = node.host.bridges.lock().clone();
     let devices: Vec<_> =
         bridges.iter().map(|one| format!("{} {}", one.device, one.address)).collect();
     assert_eq!(devices, ["br-mail 172.22.1.1/24"]);

@@ -36,7 +36,7 @@ async fn the_cluster_is_shown_and_changed_as_in_docker() {
 #[tokio::test]
 async fn a_node_outside_of_a_cluster_creates_or_joins_one() {
     let node = manager().await;
-    let member = std::mem::take(&mut *node.host.membership.lock().unwrap());
+    let member = std::mem::take(&mut *node.host.membership.lock());
     for (method, target) in [(Method::GET, "/swarm"), (Method::GET, "/nodes")] {
         let (status, message) = node.refusal(method, target, &Value::Null).await;
         let expected = "This node is not a swarm manager. Use \"docker swarm init\"";
@@ -49,14 +49,14 @@ async fn a_node_outside_of_a_cluster_creates_or_joins_one() {
     let membership = &node.host.membership;
     let create = async {
         let requested = async {
-            while node.host.requests.lock().unwrap().is_empty() {
+            while node.host.requests.lock().is_empty() {
                 tokio::task::yield_now().await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), requested)
             .await
             .expect("the host gets the request");
-        *membership.lock().unwrap() = member.clone();
+        *membership.lock() = member.clone();
     };
     let (answer, ()) =
         tokio::join!(node.send(Method::POST, "/v1.41/swarm/init", &init.request), create);
@@ -69,7 +69,7 @@ async fn a_node_outside_of_a_cluster_creates_or_joins_one() {
 #[tokio::test]
 async fn a_join_that_takes_long_goes_on_in_the_background() {
     let node = manager().await;
-    let member = std::mem::take(&mut *node.host.membership.lock().unwrap());
+    let member = std::mem::take(&mut *node.host.membership.lock());
     tokio::time::pause();
     let managers = ["192.0.2.1:2377"];
     let body = json!({"RemoteAddrs": managers, "JoinToken": "x", "Availability": "drain"});
@@ -77,10 +77,10 @@ async fn a_join_that_takes_long_goes_on_in_the_background() {
     assert!(status == 503 && message.contains("will continue in the background"), "{message}");
     assert_eq!(node.host.take_requests(), ["join 192.0.2.1:2377"]);
     // Now the managers know the node.
-    *node.host.membership.lock().unwrap() = member;
+    *node.host.membership.lock() = member;
     let pause = Duration::from_millis(10);
     let ended = async {
-        while node.host.requests.lock().unwrap().is_empty() {
+        while node.host.requests.lock().is_empty() {
             tokio::time::sleep(pause).await;
         }
     };
@@ -93,7 +93,7 @@ async fn workers_and_managers_answer_differently() {
     let node = manager().await;
     let (status, message) = node.refusal(Method::POST, "/swarm/leave", &Value::Null).await;
     assert!(status == 503 && message.contains("erases all current state"), "{message}");
-    *node.host.membership.lock().unwrap() =
+    *node.host.membership.lock() =
         SwarmMembership { state: SwarmState::Active, ..SwarmMembership::default() };
     let (status, message) = node.refusal(Method::GET, "/swarm", &Value::Null).await;
     assert!(status == 503 && message.contains("Worker nodes can't be used"), "{message}");
@@ -106,7 +106,7 @@ async fn without_a_quorum_only_changes_are_refused() {
     let node = manager().await;
     node.host.create(NETWORKS, json!({"metadata": {"name": "front"}})).await;
     let problem = "2 managers, 1 reachable; 2 are needed for a quorum";
-    node.host.membership.lock().unwrap().error = problem.to_owned();
+    node.host.membership.lock().error = problem.to_owned();
     for (method, target) in [
         (Method::POST, "/services/create"),
         (Method::POST, "/v1.41/nodes/n1/update?version=1"),
@@ -121,7 +121,7 @@ async fn without_a_quorum_only_changes_are_refused() {
 #[tokio::test]
 async fn options_without_a_counterpart_are_refused() {
     let node = manager().await;
-    *node.host.membership.lock().unwrap() = SwarmMembership::default();
+    *node.host.membership.lock() = SwarmMembership::default();
     for (body, option) in [
         (json!({"AutoLockManagers": true}), "autolock"),
         (json!({"DataPathAddr": "192.0.2.9"}), "--data-path-addr"),

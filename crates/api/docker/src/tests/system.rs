@@ -30,7 +30,7 @@ async fn the_engine_answers_as_dockerd_does() {
     assert_eq!((&info["Name"], &info["Swarm"]["Nodes"]), (&json!("n1"), &json!(1)));
     exceptions.push("Swarm.Cluster.DefaultAddrPool");
     assert_like(&recorded("info_manager").response, &info, &exceptions);
-    *node.host.membership.lock().unwrap() = SwarmMembership::default();
+    *node.host.membership.lock() = SwarmMembership::default();
     exceptions.pop();
     assert_like(&recorded("info_inactive").response, &node.get("/info").await, &exceptions);
 }
@@ -106,7 +106,7 @@ async fn a_new_leader_is_an_event_of_both_managers() {
     let node = manager().await;
     let (notify, leadership) = watch::channel(());
     let change = async {
-        let managers = &mut node.host.membership.lock().unwrap().managers;
+        let managers = &mut node.host.membership.lock().managers;
         let next = SwarmManager { name: "n2".to_owned(), ..managers[0].clone() };
         managers[0].is_leader = false;
         managers.push(next);

@@ -65,7 +65,7 @@ async fn the_disk_usage_has_dockers_form() {
 async fn volumes_are_kept_while_it_is_unknown_which_pods_run() {
     let node = manager().await;
     node.send(Method::POST, "/volumes/create", &json!({"Name": "data1"})).await;
-    node.host.membership.lock().unwrap().state = SwarmState::Error;
+    node.host.membership.lock().state = SwarmState::Error;
     for (method, target) in
         [(Method::DELETE, "/volumes/data1"), (Method::POST, "/v1.41/volumes/prune")]
     {
@@ -80,7 +80,7 @@ async fn what_services_may_use_is_kept_with_a_container_removed() {
     let Some(node) = with_image().await else { return };
     let host = json!({"Binds": ["/data"]});
     create(&node, "web", json!({"Image": IMAGE, "HostConfig": host})).await;
-    node.host.membership.lock().unwrap().state = SwarmState::Error;
+    node.host.membership.lock().state = SwarmState::Error;
     let target = format!("/images/{IMAGE}?force=1");
     for (method, target) in [(Method::DELETE, &*target), (Method::POST, "/images/prune")] {
         let (status, why) = node.refusal(method, target, &Value::Null).await;
@@ -88,7 +88,7 @@ async fn what_services_may_use_is_kept_with_a_container_removed() {
     }
     let removed = node.send(Method::DELETE, "/containers/web?v=1", &Value::Null).await;
     assert_eq!(removed.0, StatusCode::NO_CONTENT);
-    node.host.membership.lock().unwrap().state = SwarmState::Active;
+    node.host.membership.lock().state = SwarmState::Active;
     let pruned = node.send(Method::POST, "/volumes/prune", &Value::Null).await.1;
     assert_eq!(pruned["VolumesDeleted"].as_array().unwrap().len(), 1);
 }

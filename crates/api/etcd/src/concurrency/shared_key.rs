@@ -10,11 +10,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_store::{Store, WriteError};
 
 use super::waiter::delete_if_unmodified;
@@ -62,7 +63,7 @@ impl SharedKeys {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, Weak<SharedKey>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

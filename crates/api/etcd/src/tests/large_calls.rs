@@ -1,10 +1,11 @@
 //! Tests that a large call, such as a read of many keys, does not block the other calls of its
 //! connection.
 
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use pontoon_grpc::unary_spawn_large;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -39,7 +40,7 @@ async fn serve(
             let mut response = RangeResponse { count: 1, ..RangeResponse::default() };
             if kv::range_is_large(&request) {
                 started.notify_one();
-                let unblocked = unblock.lock().unwrap().recv_timeout(BLOCK_TIMEOUT);
+                let unblocked = unblock.lock().recv_timeout(BLOCK_TIMEOUT);
                 response.count = if unblocked.is_ok() { 2 } else { 0 };
             }
             Ok(response)

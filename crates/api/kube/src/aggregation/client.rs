@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use pontoon_apiserver::Objects;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_dial::tls::{self, Trust};
@@ -144,7 +145,7 @@ impl Client {
     async fn certificate(&self) -> io::Result<Arc<SingleCertAndKey>> {
         let cas = self.records.proxy_cas().await.map_err(|e| io::Error::other(e.message))?;
         let bundle = cas.bundle();
-        let mut own = self.certificate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = self.certificate.lock();
         let is_new = |own: &Certificate| own.issued.elapsed().is_ok_and(|age| age < RENEW_AFTER);
         if let Some(own) = own.as_ref().filter(|own| own.bundle == bundle && is_new(own)) {
             return Ok(Arc::clone(&own.key));

@@ -1,8 +1,9 @@
 //! What a manager knows of the aggregated APIs.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_model::conditions::ConditionExt;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -151,6 +152,6 @@ impl Checked {
     }
 
     pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.findings.lock()
     }
 }

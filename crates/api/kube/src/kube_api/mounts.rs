@@ -1,12 +1,13 @@
 //! The other APIs on the port of the Kubernetes API, which have its users.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use pontoon_audit::{AuditedBody, RequestUser};
 use pontoon_cluster::listen::AnonymousLimits;
 use pontoon_dialect::MountedApi;
@@ -21,7 +22,7 @@ pub(super) struct Mounts(Mutex<Vec<(&'static str, Weak<dyn MountedApi>)>>);
 
 impl Mounts {
     pub(super) fn add(&self, prefix: &'static str, api: Weak<dyn MountedApi>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((prefix, api));
+        self.0.lock().push((prefix, api));
     }
 
     pub(super) fn find(&self, path: &str) -> Option<Arc<dyn MountedApi>> {
@@ -29,7 +30,7 @@ impl Mounts {
         if path.starts_with("/api") {
             return None;
         }
-        let mounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mounts = self.0.lock();
         mounts
             .iter()
             .filter(|(prefix, _)| path.starts_with(prefix))

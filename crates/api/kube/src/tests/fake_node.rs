@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine;
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use pontoon_http::{BoxedStream, NodeProxy};
 use pontoon_streaming::{
     CommandClient, CommandHandshake, ConnectPort, ForwardHandshake, RequestedStreams,
@@ -48,10 +49,10 @@ impl NodeProxy for FakeNodes {
             open.send_modify(|count| *count += 1);
             tokio::spawn(async move {
                 let service = service_fn(move |request: Request<Incoming>| {
-                    requests.lock().unwrap().push(request.uri().to_string());
+                    requests.lock().push(request.uri().to_string());
                     let response = respond(request, refuses_upgrades);
                     if let Some(protocol) = response.headers().get("upgrade") {
-                        upgrades.lock().unwrap().push(protocol.to_str().unwrap().to_owned());
+                        upgrades.lock().push(protocol.to_str().unwrap().to_owned());
                     }
                     std::future::ready(Ok::<_, io::Error>(response))
                 });

@@ -234,7 +234,7 @@ async fn logs_come_from_the_node() {
         kubectl.ok("logs -f p -c main --tail=5 --timestamps --since=10s").await,
         "one\ntwo\n"
     );
-    let requests = kubectl.cluster.nodes.requests.lock().unwrap().clone();
+    let requests = kubectl.cluster.nodes.requests.lock().clone();
     assert_eq!(requests[0], "/logs/default/p/main");
     assert_eq!(
         requests[1],

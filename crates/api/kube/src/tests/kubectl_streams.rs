@@ -36,13 +36,13 @@ async fn commands_run_on_the_node() {
     run_pod_on(&kubectl, "p", "n1", "Running").await;
     for (websockets, protocol) in PROTOCOLS {
         kubectl.websockets = websockets;
-        kubectl.cluster.nodes.upgrades.lock().unwrap().clear();
+        kubectl.cluster.nodes.upgrades.lock().clear();
         assert_eq!(kubectl.ok("exec p -- hostname").await, "hello from the node\n");
         assert_eq!(kubectl.ok_with("exec -i p -- cat", "to and fro").await, "to and fro");
         let failed = kubectl.fails("exec p -- fail").await;
         assert_eq!(failed, "command terminated with exit code 7\n");
         assert_eq!(kubectl.ok_with("attach -q -i p", "to and fro").await, "to and fro");
-        assert_eq!(*kubectl.cluster.nodes.upgrades.lock().unwrap(), [protocol; 4]);
+        assert_eq!(*kubectl.cluster.nodes.upgrades.lock(), [protocol; 4]);
     }
     let (node_without_exec, outdated_node) = ("n3", "n4");
     run_pod_on(&kubectl, "refusing", node_without_exec, "Running").await;
@@ -61,14 +61,14 @@ async fn ports_are_forwarded() {
     run_pod_on(&kubectl, "p", "n1", "Running").await;
     for (websockets, protocol) in PROTOCOLS {
         kubectl.websockets = websockets;
-        kubectl.cluster.nodes.upgrades.lock().unwrap().clear();
+        kubectl.cluster.nodes.upgrades.lock().clear();
         let mut forwarding = kubectl.spawn("port-forward --address=127.0.0.1 p :8080");
         let address = printed_address(&mut forwarding).await;
         for path in ["/one", "/two"] {
             let response = http_get(&address, path).await;
             assert!(response.contains(&format!("127.0.0.1:8080 GET {path}\n")), "{response}");
         }
-        assert_eq!(*kubectl.cluster.nodes.upgrades.lock().unwrap(), [protocol]);
+        assert_eq!(*kubectl.cluster.nodes.upgrades.lock(), [protocol]);
         // On port 1 a pod refuses connections.
         let mut forwarding = kubectl.spawn("port-forward --address=127.0.0.1 p :1");
         let address = printed_address(&mut forwarding).await;

@@ -129,7 +129,7 @@ async fn a_failed_upgrade_leaves_no_connection_to_the_node() {
     let mut rest = String::new();
     stream.read_to_string(&mut rest).await.unwrap();
     assert!(rest.contains("HTTP/1.1 404 "), "{rest}");
-    let requests = cluster.nodes.requests.lock().unwrap().clone();
+    let requests = cluster.nodes.requests.lock().clone();
     assert_eq!(requests, ["/exec/default/p/main?command=sh&stdout=true"]);
 }
 
@@ -152,7 +152,7 @@ async fn only_websockets_and_spdy_are_upgraded() {
         let (head, _) = upgrade(&cluster, &format!("{PODS}/p/{bad}"), "websocket").await;
         assert!(head.starts_with("HTTP/1.1 400 "), "{bad}: {head}");
     }
-    assert!(cluster.nodes.requests.lock().unwrap().is_empty());
+    assert!(cluster.nodes.requests.lock().is_empty());
     let (head, mut stream) = upgrade(&cluster, &exec, "websocket").await;
     assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
     // The first bytes of a WebSocket frame: its type, its length and its content.
@@ -161,7 +161,7 @@ async fn only_websockets_and_spdy_are_upgraded() {
     assert_eq!((frame_type, channel), (binary, stdout));
     let (head, _) = upgrade(&cluster, &exec, "SPDY/3.1").await;
     assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
-    assert_eq!(*cluster.nodes.upgrades.lock().unwrap(), ["websocket", "SPDY/3.1"]);
+    assert_eq!(*cluster.nodes.upgrades.lock(), ["websocket", "SPDY/3.1"]);
 }
 
 #[tokio::test]

@@ -239,7 +239,7 @@ async fn only_health_pods_and_metrics_of_a_node_are_served() {
     for identity in [Identity::new("eve", []), Identity::node("n1")] {
         assert_eq!(cluster.send_as(identity, request()).await.error_code(), 403);
     }
-    assert_eq!(*cluster.nodes.requests.lock().unwrap(), served);
+    assert_eq!(*cluster.nodes.requests.lock(), served);
 }
 
 #[tokio::test]

@@ -1,10 +1,11 @@
 //! The open streams of a manager, and the samples that they share.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_index::{Need, Reader, SharedIndex};
 use pontoon_manager::view::View;
 use pontoon_model::status::Status;
@@ -74,7 +75,7 @@ impl Hub {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn seat(self: &Arc<Self>, user: &Arc<str>, is_admin: bool) -> Result<Seat, Status> {

@@ -3,9 +3,10 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_diagnosis::Sight;
 use pontoon_index::fields::{Amount, CopyFields, Fields, NodeFields, PodFields};
 use pontoon_index::row::Row;
@@ -113,7 +114,7 @@ impl Sampler {
     }
 
     pub(super) fn wishes<T>(&self, access: impl FnOnce(&mut Wishes) -> T) -> T {
-        access(&mut self.wishes.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.wishes.lock())
     }
 
     fn publish(&self, change: impl FnOnce(&mut Samples)) {

@@ -1,8 +1,9 @@
 //! The scheduler's snapshot for `fit`. It takes long to make, so all tabs share one.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pontoon_controllers::volumes::prepare_scheduling;
 use pontoon_index::row::Row;
 use pontoon_manager::view::View;
@@ -39,7 +40,7 @@ impl SharedSnapshot {
     ) -> (Vec<Arc<Row>>, Versions) {
         let pod = fit::pending_pod(&view.read(), &subject.namespace, &subject.name);
         let Some(pod) = pod else { return (Vec::new(), versions) };
-        let mut made = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.0.lock();
         made.take_if(|made| made.versions != versions && made.rested <= Instant::now());
         let made = made.get_or_insert_with(|| {
             let (start, inputs) = (Instant::now(), fit::Inputs::of(&view.read()));
@@ -52,7 +53,7 @@ impl SharedSnapshot {
 
     /// Frees the memory of an old one. It does not wait for one that is in use.
     pub(super) fn expire(&self) {
-        if let Ok(mut made) = self.0.try_lock() {
+        if let Some(mut made) = self.0.try_lock() {
             made.take_if(|made| made.rested.elapsed() > KEPT);
         }
     }

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
@@ -52,7 +53,7 @@ impl Places {
     }
 
     fn of_address(&self, client: Option<IpAddr>) -> Arc<Semaphore> {
-        let mut all = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_address.lock();
         all.get(&client).and_then(Weak::upgrade).unwrap_or_else(|| {
             all.retain(|_, places| places.strong_count() > 0);
             let places = Arc::new(Semaphore::new(PLACES_OF_ADDRESS));

@@ -1,7 +1,7 @@
 //! Handles a membership whose member cannot start, such as with a damaged log or an occupied port.
 //! The daemon keeps running, reports the problem, retries, and lets the node leave.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_backoff::Schedule;
@@ -18,11 +18,11 @@ impl Lifecycle {
     /// The membership whose member failed to start, if any.
     #[must_use]
     pub(crate) fn failed_membership(&self) -> Option<FailedMembership> {
-        self.failed_membership.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failed_membership.lock().clone()
     }
 
     pub(super) fn set_failed_membership(&self, failed_membership: Option<FailedMembership>) {
-        *self.failed_membership.lock().unwrap_or_else(PoisonError::into_inner) = failed_membership;
+        *self.failed_membership.lock() = failed_membership;
         // A member has stopped for good, or started again.
         self.agent_changed.notify_one();
     }

@@ -2,10 +2,11 @@
 //! its own. It runs the containers of `docker run`, and is started only for them. A member's agent
 //! adopts them, as after a restart of the daemon.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
 
 use futures::FutureExt;
+use parking_lot::MutexGuard;
 use pontoon_agent::Agent;
 use pontoon_api_docker::DockerServer;
 use pontoon_cluster::rpc::RpcError;
@@ -27,7 +28,7 @@ pub(crate) struct Standalone {
 
 impl Lifecycle {
     fn lock_standalone(&self) -> MutexGuard<'_, Option<Arc<Standalone>>> {
-        self.standalone.lock().unwrap_or_else(PoisonError::into_inner)
+        self.standalone.lock()
     }
 
     /// The agent that runs now, if there is one.

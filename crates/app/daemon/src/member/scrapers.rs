@@ -3,11 +3,11 @@
 //! remembers it.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_api_kube::KubeApi;
 use pontoon_cluster::admins::Admins;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
@@ -172,7 +172,7 @@ impl Scrapers {
     }
 
     fn decisions(&self) -> MutexGuard<'_, Decisions> {
-        self.decisions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.decisions.lock()
     }
 
     /// Authorizes a client with a user's certificate, or with a token in these headers.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use pontoon_compose::{
     DeployOptions, DockerEngine, LocalFiles, ProjectOptions, Stack, StackEvent, StackLogOptions,
 };
@@ -152,13 +152,13 @@ async fn logs(engine: &DockerEngine, name: &str, options: &StackLogOptions) -> a
         let line = [output::one_line(task).as_bytes(), b" | ", line, end].concat();
         Stdout.write_all(&line).map_err(|error| {
             let kind = error.kind();
-            *failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+            *failure.lock() = Some(error);
             kind.into()
         })
     };
     let result = pontoon_compose::logs(engine, name, options, &receive).await;
     // Its caller knows whether the reader has only seen enough.
-    match failure.into_inner().unwrap_or_else(PoisonError::into_inner) {
+    match failure.into_inner() {
         Some(error) => Err(error.into()),
         None => Ok(result?),
     }

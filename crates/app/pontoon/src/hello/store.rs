@@ -6,13 +6,14 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use pontoon_files::LockedFile;
 use serde_json::{Value, json};
 
@@ -45,7 +46,7 @@ async fn respond(
         return json_response(StatusCode::PAYLOAD_TOO_LARGE, &json!("the value is too large"));
     };
     let list = parts.uri.path().trim_matches('/');
-    let mut store = store.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut store = store.lock();
     match store.apply(&parts.method, list, &body.to_bytes()) {
         Ok((status, value)) => json_response(status, &value),
         Err(error) => json_response(StatusCode::INTERNAL_SERVER_ERROR, &json!(error.to_string())),

@@ -4,13 +4,14 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::client::conn::http1::SendRequest;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -101,7 +102,7 @@ impl<Server: Clone + Eq + Hash> Pool<Server> {
         let idle_time = self.settings.idle_time;
         loop {
             tokio::time::sleep(idle_time).await;
-            lock(&self.idle).retain(|_, connections| {
+            self.idle.lock().retain(|_, connections| {
                 connections.retain(|(since, _)| since.elapsed() < idle_time);
                 !connections.is_empty()
             });
@@ -109,7 +110,7 @@ impl<Server: Clone + Eq + Hash> Pool<Server> {
     }
 
     fn semaphore(&self, server: &Server) -> Arc<Semaphore> {
-        let mut turns = lock(&self.turns);
+        let mut turns = self.turns.lock();
         turns.get(server).and_then(Weak::upgrade).unwrap_or_else(|| {
             turns.retain(|_, semaphore| semaphore.strong_count() > 0);
             let semaphore = Arc::new(Semaphore::new(self.settings.requests_max));
@@ -120,7 +121,7 @@ impl<Server: Clone + Eq + Hash> Pool<Server> {
 
     /// The usable connection that was used last.
     fn take(&self, server: &Server) -> Option<Connection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let connections = idle.get_mut(server)?;
         while let Some((since, connection)) = connections.pop() {
             if since.elapsed() < self.settings.idle_time && !connection.sender.is_closed() {
@@ -131,14 +132,10 @@ impl<Server: Clone + Eq + Hash> Pool<Server> {
     }
 
     fn put(&self, server: &Server, connection: Connection) {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let connections = idle.entry(server.clone()).or_default();
         if connections.len() < self.settings.idle_max {
             connections.push((Instant::now(), connection));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! The open streams of a SPDY connection.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +38,7 @@ impl Drop for OpenStream {
 impl OpenStreams {
     fn lock(&self) -> MutexGuard<'_, HashMap<u32, StreamState>> {
         // Each change is a single map operation, so a panic leaves the map consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a stream; `None` if too many are open.

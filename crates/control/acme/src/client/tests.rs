@@ -2,7 +2,7 @@
 //! answers that no CA should give.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use http::Response;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -63,7 +64,7 @@ async fn answer(
     let signed: Value = serde_json::from_slice(&body).unwrap_or_default();
     let payload = BASE64_URL_SAFE_NO_PAD.decode(signed["payload"].as_str().unwrap_or_default());
     let payload = serde_json::from_slice(&payload.unwrap()).unwrap_or_default();
-    let mut state = state.lock().unwrap();
+    let mut state = state.lock();
     if ["/dir", "/nonce", "/account"].contains(&path.as_str()) {
         return Ok(reply(200, None, &state.directory));
     }
@@ -111,12 +112,12 @@ impl StandIn {
 
     /// A client, whose next requests get these replies.
     async fn client(&self, replies: impl IntoIterator<Item = Reply>) -> Client {
-        self.state.lock().unwrap().replies = Vec::from_iter(replies);
+        self.state.lock().replies = Vec::from_iter(replies);
         Client::connect(&self.config, &self.register().await.unwrap()).await.unwrap()
     }
 
     fn take_requests(&self) -> Vec<(String, Value)> {
-        std::mem::take(&mut self.state.lock().unwrap().requests)
+        std::mem::take(&mut self.state.lock().requests)
     }
 
     fn url(&self, path: &str) -> String {
@@ -146,9 +147,9 @@ async fn the_stored_key_is_registered_if_the_profile_is_offered() {
 #[tokio::test]
 async fn a_server_must_be_trusted_and_have_a_valid_directory() {
     let (mut ca, other) = (StandIn::start().await, StandIn::start().await);
-    ca.state.lock().unwrap().directory["newNonce"] = json!("not a URL");
+    ca.state.lock().directory["newNonce"] = json!("not a URL");
     assert!(ca.register().await.unwrap_err().message.contains("invalid URL"));
-    ca.state.lock().unwrap().directory["newNonce"] = json!("http://127.0.0.1:9/");
+    ca.state.lock().directory["newNonce"] = json!("http://127.0.0.1:9/");
     assert!(ca.register().await.unwrap_err().message.contains("not an https:// URL"));
     ca.config.server_roots = other.config.server_roots;
     assert!(ca.register().await.unwrap_err().message.contains("invalid peer certificate"));
@@ -224,7 +225,7 @@ async fn the_renewal_window_is_asked_for_twice_a_day_or_as_the_ca_says() {
     }
     let reversed = json!({"suggestedWindow": {"start": end, "end": start}});
     ca.client([reply(200, None, &reversed)]).await.renewal_window("a.b").await.unwrap_err();
-    ca.state.lock().unwrap().directory["renewalInfo"] = Value::Null;
+    ca.state.lock().directory["renewalInfo"] = Value::Null;
     assert_eq!(ca.client([]).await.renewal_window("a.b").await.unwrap().0, None);
 }
 

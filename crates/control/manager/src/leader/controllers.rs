@@ -6,10 +6,10 @@ mod users;
 mod workers;
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_apiserver::{DeleteOptions, EvictOptions, Patch, WriteOptions};
 use pontoon_cache::Key;
 use pontoon_controllers::{
@@ -50,7 +50,7 @@ impl Runner {
     }
 
     fn lock_inbox(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inbox.lock()
     }
 
     pub(super) fn enqueue(&self, keys: Vec<Key>) {

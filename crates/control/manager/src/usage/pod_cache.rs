@@ -1,9 +1,10 @@
 //! The nodes' responses about their pods, and the requests for them that callers share.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_metrics::usage::PodUsage;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -74,7 +75,7 @@ impl Default for PodCache {
 
 impl PodCache {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// The slot of a node. Its current response is missing, unless that is still good.

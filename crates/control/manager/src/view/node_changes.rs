@@ -2,11 +2,12 @@
 //! its Node object, so that a change of a pod costs the same however many nodes there are.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
+use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject};
 use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::NAMESPACE_SYSTEM;
@@ -90,7 +91,7 @@ impl NodeSenders {
     pub(super) fn subscribe(&self, node: &str) -> NodeChanges {
         let (sender, own) = mpsc::channel(OWN_BUFFERED);
         let shared = self.shared.subscribe();
-        let mut senders = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut senders = self.own.lock();
         let senders = senders.entry(node.to_owned()).or_default();
         senders.retain(|sender| !sender.is_closed());
         senders.push(sender);
@@ -134,7 +135,7 @@ impl NodeSenders {
     }
 
     fn send_to(&self, node: &str, change: &Arc<CacheChange>) {
-        let mut all = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.own.lock();
         let Some(senders) = all.get_mut(node) else { return };
         // The channel of a node that has disconnected or is too slow closes.
         senders.retain(|sender| sender.try_send(Arc::clone(change)).is_ok());

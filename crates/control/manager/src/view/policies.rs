@@ -1,9 +1,8 @@
 //! Keeps the index of NetworkPolicies up to date with the watch cache.
 
-use std::sync::{Mutex, PoisonError};
-
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
+use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange};
 use pontoon_discovery::policy::{PodSource, Policies, PolicyIndex};
 use pontoon_model::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
@@ -32,7 +31,7 @@ impl IndexedPolicies {
     /// Applies a change that the cache has already.
     pub(super) fn apply(&self, change: &CacheChange, cache: &Cache) {
         let (key, pods) = (&change.key, CachedPods(cache));
-        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.lock();
         let has_changed = if key.is(PODS) {
             let [old, new] = [&change.old, &change.new].map(|one| one.as_ref()?.get::<Pod>());
             index.change_pod(old.map(AsRef::as_ref), new.map(AsRef::as_ref))

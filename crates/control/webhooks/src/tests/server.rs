@@ -1,7 +1,7 @@
 //! A webhook over HTTPS on loopback, whose behaviour depends on the path.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
@@ -78,7 +79,7 @@ impl TestWebhook {
 
     /// The paths and the requests since the last time.
     pub(super) fn take_calls(&self) -> Vec<(String, Value)> {
-        std::mem::take(&mut self.state.calls.lock().unwrap())
+        std::mem::take(&mut self.state.calls.lock())
     }
 
     pub(super) fn accepted_connections(&self) -> usize {
@@ -86,7 +87,7 @@ impl TestWebhook {
     }
 
     pub(super) fn close_connections(&self) {
-        self.state.connections.lock().unwrap().abort_all();
+        self.state.connections.lock().abort_all();
     }
 }
 
@@ -95,7 +96,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, state: Arc<State>) 
         stream.set_nodelay(true).unwrap();
         state.accepted.fetch_add(1, Ordering::SeqCst);
         let (accepting, shared) = (acceptor.accept(stream), Arc::clone(&state));
-        state.connections.lock().unwrap().spawn(async move {
+        state.connections.lock().spawn(async move {
             let Ok(stream) = accepting.await else { return };
             let service =
                 hyper::service::service_fn(move |request| respond(Arc::clone(&shared), request));
@@ -111,7 +112,7 @@ async fn respond(
     let path = request.uri().path()[1..].to_owned();
     let mut review: Value = serde_json::from_slice(&request.collect().await?.to_bytes()).unwrap();
     let request = review["request"].take();
-    state.calls.lock().unwrap().push((path.clone(), request.clone()));
+    state.calls.lock().push((path.clone(), request.clone()));
     let (behaviour, argument) = path.split_once('/').unwrap_or((&path, ""));
     match behaviour {
         "hang" => std::future::pending().await,

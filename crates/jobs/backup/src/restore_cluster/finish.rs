@@ -5,9 +5,9 @@ mod pass;
 mod survey;
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_volumes::VolumeCoordinator;
@@ -93,7 +93,7 @@ async fn run_pass(
     };
 
     let (outcome, ()) = tokio::join!(working, publishing);
-    *progress = pass.progress.into_inner().unwrap_or_else(PoisonError::into_inner);
+    *progress = pass.progress.into_inner();
     outcome.unwrap_or_else(|error: RpcError| Outcome::Done {
         problems: vec![error.message],
         has_failures: true,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use http::Method;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::mock_engine::{EngineChange, MockEngine};
@@ -50,9 +50,9 @@ async fn try_run(
     name: &str,
 ) -> (Result<(), ComposeError>, Vec<StackEvent>) {
     let events = Mutex::new(Vec::new());
-    let report = |event| events.lock().unwrap().push(event);
+    let report = |event| events.lock().push(event);
     let result = deploy(engine, &stack_in(directory, name), OPTIONS, &report).await;
-    (result, events.into_inner().unwrap())
+    (result, events.into_inner())
 }
 
 /// Requests by path and name, without what depends on the engine: the ids of secrets and configs.

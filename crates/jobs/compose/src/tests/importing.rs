@@ -1,8 +1,8 @@
 //! Imports from a Swarm, whose answers are those of a real dockerd.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::json_file;
@@ -22,10 +22,10 @@ async fn run(
     let events = Mutex::new(Vec::new());
     let report = |event| {
         let (StackEvent::Done(text) | StackEvent::Notice(text) | StackEvent::Waiting(text)) = event;
-        events.lock().unwrap().push(text);
+        events.lock().push(text);
     };
     let result = import(swarm, engine, options, &report).await;
-    (result, events.into_inner().unwrap())
+    (result, events.into_inner())
 }
 
 fn options(secrets: &[(&str, &str)]) -> ImportOptions {

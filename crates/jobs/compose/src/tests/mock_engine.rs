@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use pontoon_http::percent;
 use serde_json::{Value, json};
 use tokio::net::UnixListener;
@@ -63,7 +64,7 @@ impl MockEngine {
 
     /// Takes the changes that were asked for since the last time.
     pub(super) fn take_changes(&self) -> Vec<EngineChange> {
-        std::mem::take(&mut self.0.lock().unwrap().changes)
+        std::mem::take(&mut self.0.lock().changes)
     }
 
     async fn handle(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
@@ -75,9 +76,9 @@ impl MockEngine {
         };
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
-        let answer = self.0.lock().unwrap().answer(&method, &path, &body);
+        let answer = self.0.lock().answer(&method, &path, &body);
         if method != Method::GET {
-            self.0.lock().unwrap().changes.push((method, path, body));
+            self.0.lock().changes.push((method, path, body));
         }
         let (status, answer) = match answer {
             Some(answer) => (StatusCode::OK, answer),

@@ -1,10 +1,11 @@
 //! What the node's proxy has counted: the totals for Prometheus, and the last hour of each host.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_metrics::hosts::{HostHistories, HostSteps};
 use pontoon_metrics::registry::{self, Endpoint, Registration};
 use pontoon_metrics::series::Output;
@@ -41,7 +42,7 @@ pub(super) fn until_next_count() -> Duration {
 
 impl IngressTraffic {
     fn lock(&self) -> MutexGuard<'_, Traffic> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn of_host(&self, host: &str) -> HostSteps {

@@ -33,7 +33,7 @@ impl FakeKernel {
     }
 
     fn segments(&self) -> MutexGuard<'_, BTreeMap<String, BTreeMap<String, Ipv4Addr>>> {
-        self.segments.lock().unwrap()
+        self.segments.lock()
     }
 
     /// Waits until there was this call after the first `skipped` ones.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_model::volumes::claim_names;
 use pontoon_mounts::users;
 
@@ -40,7 +41,7 @@ pub(super) struct Pauses(Mutex<BTreeMap<String, Arc<()>>>);
 
 impl Pauses {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //! scheduler keeps their pods away from it. A restart of the daemon forgets them.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_image::Digest;
 
 /// The most names; a further one replaces the oldest.
@@ -36,7 +36,7 @@ impl ForeignImages {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Option<Digest>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

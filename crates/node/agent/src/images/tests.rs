@@ -3,8 +3,7 @@
 //! Every pull fails here. So if `ensure` tries one, it returns either an error, or the local image
 //! with the reason in `EnsuredImage::stale`.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use pontoon_image::{ImportChanges, Progress, RegistryCredentials};
 
 use super::*;
@@ -37,7 +36,7 @@ impl ImageSource for FailingImageSource {
         keychain: &'a Keychain,
     ) -> BoxFuture<'a, Result<Arc<Image>, ImageError>> {
         Box::pin(async move {
-            self.keychains.lock().unwrap().push(keychain.clone());
+            self.keychains.lock().push(keychain.clone());
             Err((self.error)(reference.clone()))
         })
     }
@@ -103,7 +102,7 @@ async fn images_are_pulled_with_the_pods_credentials() {
     let mut keychain = Keychain::default();
     keychain.add("r.example", RegistryCredentials { username: "u".into(), password: "p".into() });
     images.ensure("r.example/other:1", PullPolicy::IfNotPresent, &keychain).await.unwrap_err();
-    assert_eq!(*source.keychains.lock().unwrap(), [keychain]);
+    assert_eq!(*source.keychains.lock(), [keychain]);
 }
 
 #[tokio::test]

@@ -35,11 +35,12 @@ mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use parking_lot::Mutex;
 use pontoon_agent_state::pod_spec::{PodId, all_containers, ephemeral_containers};
 use pontoon_agent_state::{Assignments, Report, StartFailure};
 use pontoon_model::volumes::{Sharing, claim_names};
@@ -117,12 +118,12 @@ pub(crate) struct PodHandle {
 impl PodHandle {
     /// The newest snapshot; `None` until the worker has published one.
     pub(crate) fn snapshot(&self) -> Option<PodSnapshot> {
-        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.snapshot.lock().clone()
     }
 
     /// The recorded pod, until the worker has a snapshot. A silent shim delays that.
     pub(crate) fn recovering(&self) -> Option<Arc<Pod>> {
-        let snapshot = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        let snapshot = self.snapshot.lock();
         self.recorded.clone().filter(|_| snapshot.is_none() && !self.is_finished())
     }
 
@@ -484,7 +485,7 @@ impl PodWorker {
             let start_failure = container_state.start_failure.clone();
             (name.clone(), ContainerSnapshot { restarts, running_id, health, start_failure })
         });
-        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(PodSnapshot {
+        *self.snapshot.lock() = Some(PodSnapshot {
             pod: self.pod.clone(),
             status: status.clone(),
             sandbox: self.sandbox.clone(),

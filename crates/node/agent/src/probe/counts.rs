@@ -2,9 +2,10 @@
 //! restarts of its containers, and end with its worker.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use pontoon_metrics::instruments::Durations;
 use pontoon_metrics::process;
 use pontoon_metrics::series::Output;
@@ -28,10 +29,6 @@ pub(crate) struct PodProbeCounts {
 /// The result of a probe that could not be run.
 const UNKNOWN: &str = "unknown";
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ProbeCounts {
     /// Adds a pod, until the result is dropped.
     pub(crate) fn add_pod(&self, pod: &Pod) -> Arc<PodProbeCounts> {
@@ -40,7 +37,7 @@ impl ProbeCounts {
             [&meta.namespace, &meta.name, &meta.uid].map(|text| text.clone().unwrap_or_default());
         let counts = Arc::new(PodProbeCounts { namespace, name, uid, runs: Mutex::default() });
 
-        let mut pods = lock(&self.0);
+        let mut pods = self.0.lock();
         pods.retain(|pod| pod.strong_count() > 0);
         pods.push(Arc::downgrade(&counts));
         counts
@@ -48,8 +45,8 @@ impl ProbeCounts {
 
     /// Writes the metrics `prober_*`.
     pub(crate) fn write(&self, out: &mut Output<'_>) {
-        let pods = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade));
-        let pods = Vec::from_iter(pods.iter().map(|pod| (pod, lock(&pod.runs).clone())));
+        let pods = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
+        let pods = Vec::from_iter(pods.iter().map(|pod| (pod, pod.runs.lock().clone())));
         // Durations have no uid, so a pod that still stops shares them with its successor.
         let mut durations: BTreeMap<_, Durations> = BTreeMap::new();
 
@@ -86,7 +83,7 @@ impl PodProbeCounts {
             Some(_) => "failed",
         };
         let key = (container.to_owned(), run.kind.name(), result);
-        lock(&self.runs).entry(key).or_default().observe(run.duration);
+        self.runs.lock().entry(key).or_default().observe(run.duration);
     }
 }
 

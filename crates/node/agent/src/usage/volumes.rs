@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::Assignments;
 use pontoon_agent_state::pod_spec::spec;
 use pontoon_model::volumes::claim_name;
@@ -47,7 +48,7 @@ pub(crate) struct VolumeSamples {
 
 impl VolumeSamples {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeKey, VolumeSample>> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+        self.samples.lock()
     }
 
     /// The volumes of a pod, with their names.

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use pontoon_docker_types::id;
 use pontoon_docker_types::spec::TaskMount;
@@ -176,7 +176,7 @@ impl Build<'_> {
             }
         }
 
-        self.mounted_caches.lock().unwrap_or_else(PoisonError::into_inner).push(directory.key);
+        self.mounted_caches.lock().push(directory.key);
         command.mounts.push(bind(directory.path(), &mount.target, mount.is_read_only));
         command.writable.push(directory.path().to_owned());
         command.borrowed.push(Box::new(directory));

@@ -5,7 +5,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::{SandboxRuntime, hierarchies};
 use crate::cgroup::{Cgroup, Hierarchies};
@@ -48,7 +49,7 @@ impl SandboxRuntime {
         let parent = parent.ok_or_else(|| Refusal::InvalidSpec(invalid()))?;
         write(self.run_dir(&spec.id).join(PARENT_FILE), &parent)?;
 
-        let _guard = PARENTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = PARENTS.lock();
         let (hierarchies, mut own) = (hierarchies()?, self.own_parents());
         let mut group = self.cgroup_parent().trim_matches('/').to_owned();
         for part in parent.split_terminator('/') {
@@ -66,7 +67,7 @@ impl SandboxRuntime {
 
     /// Removes the parents that the runtime has created and no sandbox uses. Blocks.
     pub(super) fn remove_unused_parents(&self, hierarchies: &Hierarchies) -> Result<()> {
-        let _guard = PARENTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = PARENTS.lock();
         let mut own = self.own_parents();
         if own.is_empty() {
             return Ok(());

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_files::remove_tree;
 
 use super::{SandboxRuntime, hierarchies};
@@ -23,8 +23,7 @@ pub(super) struct Leftovers {
 
 impl Leftovers {
     fn reasons(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        // Poisoning is harmless: every change is a single operation on the map.
-        self.reasons.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reasons.lock()
     }
 
     fn contains(&self, id: &str) -> bool {

@@ -4,9 +4,9 @@
 //! for the disk. Its containers keep running, and the other sandboxes do not wait for it.
 
 use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use tokio::task::JoinSet;
 
 use super::SandboxRuntime;
@@ -93,7 +93,6 @@ impl SandboxRuntime {
     }
 
     fn lock_silent(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        // Poisoning is harmless: every change is a single operation on the set.
-        self.inner.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.silent.lock()
     }
 }

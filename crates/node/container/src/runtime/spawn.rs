@@ -8,9 +8,9 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -106,7 +106,7 @@ impl Spawner {
     /// Has the spawner fork a shim, and returns the connection to it.
     fn fork_shim(&self) -> io::Result<UnixStream> {
         let (connection, shim_end) = UnixStream::pair()?;
-        let mut socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut socket = self.socket.lock();
         let is_sent =
             socket.as_ref().is_some_and(|socket| send_connection(socket, &shim_end).is_ok());
         if !is_sent {

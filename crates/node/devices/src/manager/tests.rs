@@ -25,7 +25,7 @@ impl FakePlugin {
     async fn handle(self: Arc<Self>, call: GrpcCall) -> HttpResponse {
         let path = call.uri().path().to_owned();
         let note = |method: &str, ids: &[String]| {
-            self.calls.lock().unwrap().push(format!("{method} {}", ids.concat()));
+            self.calls.lock().push(format!("{method} {}", ids.concat()));
         };
         if self.hangs.load(Ordering::Relaxed) {
             note("hangs", &[]);
@@ -161,7 +161,7 @@ async fn pods_get_healthy_devices_and_keep_them_across_daemons() {
 
     assert_eq!(node.take("one", GPU).await, "b");
     assert_eq!(node.take("one", GPU).await, "b");
-    assert_eq!(*plugin.calls.lock().unwrap(), ["allocate b", "start b", "start b"]);
+    assert_eq!(*plugin.calls.lock(), ["allocate b", "start b", "start b"]);
     assert_eq!(node.take("two", GPU).await, "a");
     assert!(node.take("three", GPU).await.contains("has 0 that are healthy and free"));
     assert_eq!(node.take("three", "example.com/license").await, "no device");
@@ -207,7 +207,7 @@ async fn a_plugin_that_hangs_delays_only_its_own_pods() {
     plugin.hangs.store(true, Ordering::Relaxed);
 
     let others = async {
-        until(|| !plugin.calls.lock().unwrap().is_empty()).await;
+        until(|| !plugin.calls.lock().is_empty()).await;
         assert_eq!(node.take("two", "example.com/stick").await, "z");
         tokio::time::pause();
     };

@@ -1,14 +1,15 @@
 //! Keeps the records of containers up to date with what the agent reports about their pods.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use parking_lot::MutexGuard;
 use pontoon_agent::Agent;
 use pontoon_agent_state::Report;
 use pontoon_backoff::Schedule;
@@ -289,7 +290,7 @@ fn note_restarts(engine: &Engine, lost: &BTreeSet<String>) {
 }
 
 fn to_restart(engine: &Engine) -> MutexGuard<'_, BTreeSet<String>> {
-    engine.containers.to_restart.lock().unwrap_or_else(PoisonError::into_inner)
+    engine.containers.to_restart.lock()
 }
 
 /// Starts the noted containers, in the order of their creation.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_ports::{self, is_ipv6};
@@ -30,7 +30,7 @@ pub(super) struct StartingPorts(Mutex<BTreeMap<String, AllocatedPorts>>);
 
 impl StartingPorts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, AllocatedPorts>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Chooses the ports of a container's next run, in the format of Kubernetes. `pods` returns

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent::{Agent, ContainerDirectory};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_files::{remove_tree, write_private};
@@ -98,7 +99,7 @@ impl DockerContainer {
     /// Writes the record. The record of a container with `--rm` is not synced to the disk, since it
     /// need not survive a power failure.
     fn write(&self) -> io::Result<()> {
-        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.writing.lock();
         let record = self.record();
         if record.is_removed {
             return Ok(());
@@ -117,7 +118,7 @@ impl DockerContainer {
     /// Removes the record of a container that has left the table, so that the next daemon does not
     /// bring the container back. Blocks while the record is written.
     pub(super) fn remove_record(&self) -> io::Result<()> {
-        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.writing.lock();
         unless_missing(fs::remove_file(self.directory.path().join(RECORD)))
     }
 
@@ -228,7 +229,7 @@ impl ContainerTable {
 
     /// While this is held, no container gets a pod or an address.
     pub(crate) fn lock_starts(&self) -> MutexGuard<'_, ()> {
-        self.starts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.starts.lock()
     }
 
     /// Checks that all containers are known, before something is removed that none of them uses.
@@ -248,7 +249,7 @@ impl ContainerTable {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<DockerContainer>>> {
         // Each change is a single map operation.
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.containers.lock()
     }
 
     /// The containers, the oldest first.
@@ -427,7 +428,7 @@ pub(super) mod tests {
         let mut removal = Box::pin(remove(&engine, &found, false, false));
 
         {
-            let _slow_write = container.writing.lock().unwrap();
+            let _slow_write = container.writing.lock();
             assert!((&mut removal).now_or_never().is_none());
         }
         removal.await.unwrap();

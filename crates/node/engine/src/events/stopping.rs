@@ -1,7 +1,9 @@
 //! Tells the events of a container that is being stopped from those of one that ends by itself.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The IDs of the containers that are being stopped. Their exit has the event `stop`.
 #[derive(Clone, Default)]
@@ -19,6 +21,6 @@ impl StoppingContainers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

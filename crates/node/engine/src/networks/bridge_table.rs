@@ -6,10 +6,11 @@ use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_network::Bridge;
 use pontoon_docker_types::error::DockerError;
 use pontoon_docker_types::names::Labels;
@@ -115,7 +116,7 @@ impl BridgeTable {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<BridgeNetwork>>> {
         // Each change is a single map operation.
-        self.networks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.networks.lock()
     }
 
     /// All networks, the default one included once it was used.

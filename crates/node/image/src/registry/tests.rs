@@ -10,11 +10,11 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -73,7 +73,7 @@ impl FakeRegistry {
     /// Makes the next requests for a token or a manifest fail with these responses, the last one
     /// first.
     fn failing(self, failures: &[(&'static str, &'static str)]) -> Self {
-        *self.fail_next.lock().unwrap() = failures.to_vec();
+        *self.fail_next.lock() = failures.to_vec();
         self
     }
 
@@ -110,7 +110,7 @@ impl FakeRegistry {
             false => "Basic realm=\"x\"".to_owned(),
         };
         // If this response is the next failure, it gets that failure's header.
-        let failure = self.fail_next.lock().unwrap().pop_if(|(failure, _)| *failure == status);
+        let failure = self.fail_next.lock().pop_if(|(failure, _)| *failure == status);
         let extra = failure.map_or_else(String::new, |(_, header)| format!("{header}\r\n"));
         let text = format!(
             "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nWWW-Authenticate: {challenge}\r\n{extra}Connection: close\r\n\r\n"
@@ -130,7 +130,7 @@ impl FakeRegistry {
         let is_for_token = path.starts_with("/token");
         if is_for_token || path.contains("/manifests/") {
             self.request_count.fetch_add(1, Ordering::Relaxed);
-            if let Some((status, _)) = self.fail_next.lock().unwrap().last() {
+            if let Some((status, _)) = self.fail_next.lock().last() {
                 return (status, Vec::new(), 0);
             }
         }
@@ -166,7 +166,7 @@ impl FakeRegistry {
         let Some(mut body) = body else { return ("404 Not Found", Vec::new(), 0) };
         let length = body.len();
         if path.contains("/blobs/") {
-            match self.corrupt_next.lock().unwrap().take() {
+            match self.corrupt_next.lock().take() {
                 Some(Corruption::FlipBit) => body[length / 2] ^= 1,
                 Some(Corruption::CutOff) => body.truncate(length / 2),
                 None => {}
@@ -235,7 +235,7 @@ async fn corrupt_downloads_are_discarded_and_retried() {
     let Some(fixture) = fixture() else { return };
     for corruption in [Corruption::FlipBit, Corruption::CutOff] {
         let server = Arc::new(FakeRegistry::new(&Sample::small(&"text ".repeat(3000))));
-        *server.corrupt_next.lock().unwrap() = Some(corruption);
+        *server.corrupt_next.lock() = Some(corruption);
         let address = server.clone().start().await;
         // The download is retried, at once or by the next pull. Corrupt content is never accepted.
         let first = fixture.store.pull(&app(address), &plain(address), Progress::none()).await;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use parking_lot::MutexGuard;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
@@ -255,7 +255,7 @@ impl StoreState {
     }
 
     fn cache(&self) -> Result<MutexGuard<'_, CacheIndex>> {
-        let mut index = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.cache.lock();
         let directory = self.files.file("cache");
         if !index.is_read && directory.exists() {
             for (key, path) in entries_by_digest(&directory)? {

@@ -2,7 +2,9 @@
 //! a lock per digest.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use crate::digest::Digest;
 
@@ -20,13 +22,13 @@ impl Pins {
     }
 
     pub(crate) fn is_pinned(&self, digest: &Digest) -> bool {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner).contains_key(digest)
+        self.counts.lock().contains_key(digest)
     }
 
     /// The lock for writing this digest's blob or layer. After waiting for it, check whether
     /// another operation has already written that.
     pub(crate) fn lock_of(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         if let Some(lock) = locks.get(digest).and_then(Weak::upgrade) {
             return lock;
         }
@@ -47,20 +49,14 @@ impl PinSession {
     /// Protects this digest from garbage collection. Call it before checking whether the digest
     /// exists.
     pub(crate) fn pin(&mut self, digest: Digest) {
-        *self
-            .pins
-            .counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(digest)
-            .or_default() += 1;
+        *self.pins.counts.lock().entry(digest).or_default() += 1;
         self.pinned.push(digest);
     }
 }
 
 impl Drop for PinSession {
     fn drop(&mut self) {
-        let mut counts = self.pins.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.pins.counts.lock();
         for digest in &self.pinned {
             if let Some(count) = counts.get_mut(digest) {
                 *count -= 1;

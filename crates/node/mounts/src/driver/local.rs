@@ -10,10 +10,10 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
+use parking_lot::Mutex;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
@@ -132,7 +132,7 @@ fn stage(volume: &LocalVolume) -> Result<(), Cause> {
 /// Mounts a tmpfs on the volume's directory, unless one is mounted already. All pods on the node
 /// that use the volume share it.
 fn mount_memory(directory: &Path, options: &str) -> io::Result<()> {
-    let _guard = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = MOUNTING.lock();
     let parent = directory.parent().unwrap_or(directory);
     if fs::metadata(directory)?.dev() != fs::metadata(parent)?.dev() {
         return Ok(());
@@ -156,7 +156,7 @@ fn unmount_unused(data_dir: &Path, run_dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         real => real?,
     };
-    let _guard = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = MOUNTING.lock();
     let named = NamedVolumes::new(data_dir);
     for mounted in host_mounts::below(&real)? {
         // Other mounts belong to the administrator, such as a disk for the volumes.

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Mutex;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
+use parking_lot::Mutex;
 use pontoon_test_support::is_root;
 use serde_json::{Value, json};
 
@@ -215,12 +215,12 @@ struct FakeDriver {
 
 impl FakeDriver {
     fn answer<T: Send + 'static>(&self, call: &'static str, result: T) -> BoxFuture<'_, T> {
-        self.calls.lock().unwrap().push(call);
+        self.calls.lock().push(call);
         Box::pin(async { result })
     }
 
     fn take_calls(&self) -> String {
-        std::mem::take(&mut *self.calls.lock().unwrap()).join(" ")
+        std::mem::take(&mut *self.calls.lock()).join(" ")
     }
 }
 
@@ -255,7 +255,7 @@ impl VolumeDriver for FakeDriver {
     }
 
     fn unpublish<'a>(&'a self, _target: &'a Path) -> BoxFuture<'a, io::Result<()>> {
-        let is_busy = *self.is_busy.lock().unwrap();
+        let is_busy = *self.is_busy.lock();
         self.answer("unpublish", if is_busy { Err(io::Error::other("busy")) } else { Ok(()) })
     }
 
@@ -275,7 +275,7 @@ async fn nothing_is_deleted_while_a_volume_is_published() {
 
     let file = pod.prepared()["v"].path.join("file");
     for is_busy in [true, false] {
-        *driver.is_busy.lock().unwrap() = is_busy;
+        *driver.is_busy.lock() = is_busy;
         node.pod("u").remove_pod(&unknown_claim()).await;
         assert_eq!(driver.take_calls(), "recover unpublish unstage");
         assert_eq!(file.exists(), is_busy);
@@ -291,7 +291,7 @@ async fn the_volumes_of_an_abandoned_pod_are_unpublished_first() {
 
     let (data_dir, run_dir) = (node.path("data"), node.path("run"));
     for is_busy in [true, false] {
-        *driver.is_busy.lock().unwrap() = is_busy;
+        *driver.is_busy.lock() = is_busy;
         let dirs = PodDirs::new(&data_dir, &run_dir, "u");
         assert_eq!(node.manager.remove_abandoned_pod(dirs).await.is_err(), is_busy);
         assert_eq!(driver.take_calls(), "recover unpublish");

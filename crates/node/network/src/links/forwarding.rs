@@ -11,7 +11,6 @@ use crate::sysctl::{self, Setting};
 use crate::{HostForwarding, NetworkError, Result};
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::PoisonError;
 
 const HOST: &str = "ipv4/ip_forward";
 /// The directory of the links' settings, those of `all`, and the `default` of new links.
@@ -51,7 +50,7 @@ impl Links {
     /// Where forwarding was enabled by something other than a node.
     pub(crate) fn host_forwarding(&self) -> Result<HostForwarding> {
         let links = self.links()?;
-        let mut guard = self.host_forwards_from.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.host_forwards_from.lock();
         let known = &mut *guard;
         self.run_inside(|| {
             if is_router() {

@@ -12,7 +12,6 @@ use crate::rtnl::{link, route};
 use crate::{OverlayPeer, Result, mac};
 use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 
 /// The priority of the rules, of which there is one for each peer.
 pub(crate) const RETURN_PATHS: u32 = 2377;
@@ -93,7 +92,7 @@ impl Links {
 
     /// Runs `f` with the table of marks, which is opened in this namespace by the first call.
     fn with_return_marks<T>(&self, f: impl FnOnce(&mut ReturnMarks) -> Result<T>) -> Result<T> {
-        let mut slot = self.return_marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.return_marks.lock();
         let table = match slot.take() {
             Some(table) => table,
             None => self.run_inside(|| ReturnMarks::new(&format!("{}-return", self.owner)))??,

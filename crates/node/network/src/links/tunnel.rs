@@ -1,7 +1,5 @@
 //! The device of the tunnel between nodes: the kernel's WireGuard, or the tun device of a process.
 
-use std::sync::PoisonError;
-
 use ipnet::Ipv4Net;
 
 use super::bridge::LOOSE_REVERSE_PATH;
@@ -41,7 +39,7 @@ impl Links {
         &self,
         f: impl FnOnce(&mut KernelWireGuard) -> Result<T>,
     ) -> Result<T> {
-        let mut slot = self.wireguard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.wireguard.lock();
         let mut kernel = match slot.take() {
             Some(kernel) => kernel,
             None => self.run_inside(KernelWireGuard::open)??,

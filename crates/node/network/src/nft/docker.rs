@@ -8,7 +8,9 @@ use super::rule::{PacketEnd, RuleVerdict};
 use crate::Result;
 use crate::firewall::expression::{self, Expression, PacketField};
 use crate::netlink::{NetlinkMessage, attributes, be_u64, nfta, text};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 const TABLE: &str = "filter";
 const CHAIN: &str = "DOCKER-USER";

@@ -11,7 +11,9 @@ use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::metadata::METADATA;
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
 use std::net::Ipv6Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 pub(super) const HOOK: Hook = Hook {
     chain: "forward",

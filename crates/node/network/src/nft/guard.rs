@@ -11,7 +11,9 @@ use crate::bridges::GROUP;
 use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Its priority is that of `raw`: it runs before all other input filters. Packets are already
 /// defragmented there.

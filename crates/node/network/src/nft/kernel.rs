@@ -5,7 +5,9 @@ use crate::Result;
 use crate::netlink::{self, NetlinkMessage, NetlinkSocket, attributes, be_u32, be_u64, nfta};
 use crate::{NetworkError, network};
 use pontoon_ip_family::Stack;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 const SUBSYSTEM: u16 = libc::NFNL_SUBSYS_NFTABLES as u16;
 /// nftables' own limit is far higher; this leaves room for prefixes and suffixes.
@@ -106,7 +108,7 @@ pub(super) fn with_lock<S: Send + 'static, T: Send + 'static>(
     f: impl FnOnce(&mut S) -> Result<T> + Send + 'static,
 ) -> impl Future<Output = Result<T>> {
     let state = Arc::clone(state);
-    network::blocking(what, move || f(&mut state.lock().unwrap_or_else(PoisonError::into_inner)))
+    network::blocking(what, move || f(&mut state.lock()))
 }
 
 /// Whether a filter has failed because the kernel has no IPv6. Pods have none there either.

@@ -5,7 +5,9 @@ use super::kernel::{NetfilterSocket, check_name, with_lock};
 use super::rule::PacketEnd;
 use crate::Result;
 use ipnet::Ipv4Net;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 const HOOK: Hook = Hook {
     chain: "postrouting",

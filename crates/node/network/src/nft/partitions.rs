@@ -8,7 +8,9 @@ use super::rule::{KEY, RuleVerdict, SetRef};
 use crate::Result;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// `NF_BR_FORWARD`, before all other filters.
 const HOOK: Hook = Hook { chain: "forward", kind: "filter", number: 2, priority: -300 };

@@ -13,7 +13,9 @@ use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack, octets};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 const INPUT: Hook = Hook { priority: libc::NF_IP_PRI_FILTER, ..guard::HOOK };
 const DNS_PORT: u16 = 53;

@@ -10,7 +10,9 @@ use crate::Result;
 use pontoon_ip_family::{Ipv6Prefix, Stack};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// `NF_BR_PRE_ROUTING`, before the FDB learns from a frame, and before all other filters.
 pub(super) const HOOK: Hook =

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::batch::{MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, destination};

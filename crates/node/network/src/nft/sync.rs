@@ -12,8 +12,10 @@ use ipnet::IpNet;
 use pontoon_ip_family::IpFamily;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The shortest time between two transactions. The kernel keeps two generations of rules. A packet
 /// that is processed during two transactions in quick succession can meet rules whose sets are not

@@ -1,9 +1,10 @@
 //! The filter that keeps the tunnel's packets inside it, also while its device or a route is
 //! missing and the default route would take them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use parking_lot::Mutex;
 
 use super::batch::{Hook, NftBatch, TableFamily};
 use super::filter::{FilterTable, SetMembers};

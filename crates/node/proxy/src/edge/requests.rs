@@ -4,9 +4,10 @@
 //! To find the heads, it follows the framing of valid requests. hyper refuses all others, and then
 //! closes the connection.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use http::Response;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Mender, Step, first_line};
 use crate::limits::HEAD_BYTES_MAX;
@@ -79,7 +80,7 @@ impl Outlet {
     }
 
     fn lock(&self) -> MutexGuard<'_, Signals> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use md5::{Digest, Md5};
+use parking_lot::Mutex;
 use pontoon_routes::table::BasicAuth;
 use ring::{digest, hmac};
 use sha_crypt::{PasswordVerifier, ShaCrypt};
@@ -78,7 +79,7 @@ impl PasswordChecker {
 
     /// What the requests of a client wait at for its place.
     fn gate(&self, client: IpAddr) -> Arc<Semaphore> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         clients.retain(|_, gate| gate.strong_count() > 0);
         let known = clients.entry(subscriber(client)).or_default();
         let gate = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(1)));
@@ -94,7 +95,7 @@ impl PasswordChecker {
     ) -> Result<bool, Refusal> {
         let tag =
             hmac::sign(&self.key, &[hash.as_bytes(), b":", &password].concat()).as_ref().to_vec();
-        let right = || self.right.lock().unwrap_or_else(PoisonError::into_inner);
+        let right = || self.right.lock();
         if right().contains(&tag) {
             return Ok(true);
         }

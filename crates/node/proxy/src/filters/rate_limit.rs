@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use pontoon_routes::table::RateLimit;
 
 /// The most clients in a generation.
@@ -34,7 +34,7 @@ impl RateLimiter {
 
     fn admits_at(&self, now: Instant, key: u64, limit: RateLimit) -> bool {
         let interval = limit.interval;
-        let [newer, older] = &mut *self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        let [newer, older] = &mut *self.generations.lock();
         if newer.len() >= CLIENTS_MAX {
             *older = std::mem::take(newer);
         }

@@ -47,7 +47,7 @@ fn no_request_hides_in_another() {
             }
         }
     }
-    assert!(paths.lock().unwrap().iter().all(|path| path == "/"));
+    assert!(paths.lock().iter().all(|path| path == "/"));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn an_upgrade_that_the_backend_declines_opens_no_tunnel() {
         assert!(client.read().is_none_or(|response| response.status() == 403));
     }
     assert_eq!(proxy.send("CONNECT a.test:80 HTTP/1.1\r\nHost: a.test\r\n\r\n").status(), 405);
-    assert_eq!(*paths.lock().unwrap(), ["/", "/"]);
+    assert_eq!(*paths.lock(), ["/", "/"]);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn no_spelling_of_a_path_passes_its_rules() {
         let status = proxy.get(path, "").status();
         assert!([400, 403].contains(&status), "{path}: {status}");
     }
-    assert!(paths.lock().unwrap().is_empty());
+    assert!(paths.lock().is_empty());
     for (sent, got) in [
         ("/a/../b//c/./d?e=/../admin", "/a/../b//c/./d?e=/../admin"),
         ("/files/a/..%2Fb", "/files/a/..%2Fb"),
@@ -116,7 +116,7 @@ fn no_spelling_of_a_path_leaves_what_is_published() {
     for path in ["/admin/../public", "/public/..%2Fadmin", "/public/..;/admin", "//public/admin"] {
         assert_eq!(proxy.get(path, "").status(), 400, "{path}");
     }
-    assert!(paths.lock().unwrap().is_empty());
+    assert!(paths.lock().is_empty());
     assert_eq!(proxy.get("/public//a/../b", "").echoed().word(1), "/public//a/../b");
 }
 
@@ -147,7 +147,7 @@ fn an_external_name_leads_to_no_other_tenant() {
     for name in ["127.0.0.1", "::ffff:127.0.0.1"] {
         assert_eq!(status(name, &owned_by("other")), 502);
     }
-    assert!(paths.lock().unwrap().is_empty());
+    assert!(paths.lock().is_empty());
     assert_eq!(status("127.0.0.1", &owned_by("default")), 200);
     assert_eq!(status("127.0.0.1", &|settings| settings.borders.are_open = true), 200);
 }
@@ -192,7 +192,7 @@ fn a_backend_cannot_be_the_host_itself() {
     let mut setup = Setup::plain(backend, &[("proxy-connect-timeout", "1")]);
     setup.settings.pod_range = None;
     assert_eq!(setup.start().get("/", "").status(), 502);
-    assert!(paths.lock().unwrap().is_empty());
+    assert!(paths.lock().is_empty());
 }
 
 #[test]

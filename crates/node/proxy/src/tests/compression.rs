@@ -1,8 +1,9 @@
 //! Compressed responses, as a client reads them.
 
 use std::io::{self, Read};
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 
+use parking_lot::Mutex;
 use pontoon_routes::ingress::own::names::COMPRESS;
 
 use super::{Message, Peer, Proxy, Setup, server};
@@ -82,7 +83,7 @@ fn a_stream_is_not_held_back_and_its_failure_is_not_hidden() {
         peer.write(&format!("HTTP/1.1 200 OK\r\n{HTML}Transfer-Encoding: chunked\r\n\r\n"));
         for part in ["one", "two"] {
             peer.write(&format!("3\r\n{part}\r\n"));
-            waiting.lock().unwrap().recv().unwrap()
+            waiting.lock().recv().unwrap()
         }
     });
     let proxy = Setup::plain(backend, &[(COMPRESS, "true")]).start();

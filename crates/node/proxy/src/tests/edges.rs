@@ -2,9 +2,10 @@
 //! and interim responses.
 
 use std::io::{Read, Write};
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 
 use http::Request;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::protocols::connect_tls;
@@ -102,7 +103,7 @@ fn odd_targets_pass_with_http2() {
             let length = u16::from_be_bytes([header[1], header[2]]);
             client.0.read_exact(&mut vec![0; length.into()]).unwrap();
         }
-        assert_eq!(paths.lock().unwrap().pop().as_deref(), Some(expected));
+        assert_eq!(paths.lock().pop().as_deref(), Some(expected));
     }
 }
 
@@ -113,7 +114,7 @@ fn early_hints_arrive_before_the_response_exists() {
     let backend = server(move |mut peer| {
         while peer.read().is_some() {
             peer.write(HINTS);
-            told.lock().unwrap().recv().unwrap();
+            told.lock().recv().unwrap();
             peer.write(&format!("{HINTS}HTTP/1.1  200 OK\r\nContent-Length: 2\r\n\r\nok"));
         }
     });

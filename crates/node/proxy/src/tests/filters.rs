@@ -132,7 +132,7 @@ fn only_allowed_origins_get_the_headers_of_cors() {
         proxy.send("OPTIONS / HTTP/1.1\r\nHost: a.test\r\nOrigin: https://a.b.test\r\n\r\n");
     assert_eq!(preflight.status(), 204);
     assert_eq!(preflight.headers("access-control-allow-origin"), ["https://a.b.test"]);
-    assert!(paths.lock().unwrap().is_empty());
+    assert!(paths.lock().is_empty());
     let other = proxy.get("/", "Origin: https://a.b.test.c.test\r\n");
     assert!(other.status() == 200 && other.headers("access-control-allow-origin").is_empty());
 }

@@ -115,7 +115,7 @@ fn a_mirror_gets_a_copy() {
     let proxy = start(backend, json!({"filters": [mirror(0), mirror(100)]}));
     let response = proxy.send("POST /a HTTP/1.1\r\nHost: a.test\r\nContent-Length: 2\r\n\r\nhi");
     assert_eq!(response.echoed().body, "hi");
-    eventually(|| (*paths.lock().unwrap() == ["/a", "/a"]).then_some(()));
+    eventually(|| (*paths.lock() == ["/a", "/a"]).then_some(()));
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::io::{ErrorKind, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustic_core::Id;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
@@ -17,7 +17,6 @@ use super::walk::{Pair, Root};
 use crate::chunker::{Chunker, chunk_id};
 use crate::entry::{Earlier, Entry, Part};
 use crate::error::Result;
-use crate::halt::locked;
 use crate::packer::Packer;
 use crate::parallel::map_ordered;
 use crate::session::Session;
@@ -175,7 +174,7 @@ impl Passes<'_> {
     fn save(&self, entry: &Entry, content: impl Read, length: u64) -> Result<Vec<Part>> {
         let failed = |cause| self.roots[entry.source].error(&entry.about.path, cause);
         let chunks = self.chunker.chunks(content, length).map(|chunk| chunk.map_err(failed));
-        let helpers = (length >= LARGE_BYTES).then(|| self.helpers.try_lock().ok()).flatten();
+        let helpers = (length >= LARGE_BYTES).then(|| self.helpers.try_lock()).flatten();
         self.map_pieces(helpers, chunks, |chunk| {
             self.read_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             self.packer.save_data(&chunk)
@@ -206,7 +205,7 @@ impl Passes<'_> {
         });
 
         // A large file waits for its turn. Otherwise the largest could be left with one thread.
-        let helpers = (size >= LARGE_BYTES).then(|| locked(&self.helpers));
+        let helpers = (size >= LARGE_BYTES).then(|| self.helpers.lock());
         let is_sparse = entry.about.allocated < size;
         let parts = self.map_pieces(helpers, pieces, |(range, id): (Range<u64>, Option<Id>)| {
             if is_sparse && is_hole(&file, &range) {

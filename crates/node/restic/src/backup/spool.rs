@@ -6,15 +6,15 @@ use std::fs::{DirBuilder, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use rustix::fs::{fstatvfs, ioctl_ficlone};
 
 use crate::chunker::is_zero;
 use crate::entry::{Entry, Part};
 use crate::error::{Error, Result};
-use crate::halt::locked;
 
 /// Like a copy of a volume, the spool leaves this much free, or a fifth of a smaller disk.
 const RESERVED_BYTES: u64 = 4 << 30;
@@ -116,21 +116,21 @@ impl<'a> Spool<'a> {
             let cause = "they would fill the disk; make room, or back up when less is written";
             return Err(failed(self.directory, cause));
         }
-        let file = Arc::clone(&locked(&self.files)[0]);
+        let file = Arc::clone(&self.files.lock()[0]);
         file.write_all_at(content, offset).map_err(|cause| failed(self.directory, cause))?;
         Ok(Part::Spooled { file: 0, offset, length })
     }
 
     /// Shares the blocks of a whole file, if the file system can.
     pub(super) fn add_clone(&self, original: &File) -> Option<Part> {
-        if locked(&self.files).len() > CLONES_MAX {
+        if self.files.lock().len() > CLONES_MAX {
             return None;
         }
         let clone = create(self.directory).ok()?;
         ioctl_ficlone(&clone, original).ok()?;
         let length = clone.metadata().ok()?.len();
 
-        let mut files = locked(&self.files);
+        let mut files = self.files.lock();
         files.push(Arc::new(clone));
         Some(Part::Spooled { file: files.len() - 1, offset: 0, length })
     }
@@ -158,7 +158,7 @@ impl Read for PartReader<'_> {
         let count = (part.length() - self.done).min(buffer.len() as u64) as usize;
         match *part {
             Part::Spooled { file, offset, .. } => {
-                let file = Arc::clone(&locked(self.files)[file]);
+                let file = Arc::clone(&self.files.lock()[file]);
                 file.read_exact_at(&mut buffer[..count], offset + self.done)?;
             }
             Part::Zeros { .. } => buffer[..count].fill(0),

@@ -1,10 +1,10 @@
 //! The limit on the rate of uploads.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use crate::error::{Error, Reason, Result};
-use crate::halt::locked;
 
 /// Uploads take turns in pieces of this size, so that a lock does not wait behind a pack.
 pub(super) const PIECE: usize = 16 << 10;
@@ -32,7 +32,7 @@ impl Pace {
     /// How long to wait before these bytes are sent.
     pub(super) fn delay(&self, bytes: usize, now: Instant) -> Duration {
         let Some(rate) = self.bytes_per_second else { return Duration::ZERO };
-        let mut free = locked(&self.free);
+        let mut free = self.free.lock();
         let start = (*free).max(now.checked_sub(BURST).unwrap_or(now));
         *free = start + Duration::from_secs_f64(bytes as f64 / rate as f64);
         free.saturating_duration_since(now)

@@ -2,7 +2,6 @@
 
 use std::error::Error as _;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use super::pace::Pace;
@@ -18,7 +18,6 @@ use super::refusal::{Failure, is_region};
 use super::transport::Transport;
 use super::{Listed, Storage};
 use crate::error::{Error, Reason, Result, shortened};
-use crate::halt::locked;
 use crate::repository::Repository;
 use crate::target::{AMAZON, Bucket};
 
@@ -67,7 +66,7 @@ impl S3 {
         let key = Path::parse(format!("{}/{path}", self.bucket.prefix));
         let key = key.map_err(|why| Error::new(Reason::Invalid, format!("the target: {why}")))?;
         let attempt = || {
-            let store = locked(&self.store).clone();
+            let store = self.store.lock().clone();
             self.runtime.block_on(send(store, key.clone())).map_err(|error| failure_of(&error))
         };
 
@@ -75,7 +74,7 @@ impl S3 {
         if let Err(Failure::Refused { status: 301 | 307 | 400, region: Some(region), .. }) = &result
             && self.repository.region.is_none()
         {
-            *locked(&self.store) = build(&self.repository, &self.bucket, &self.transport, region)?;
+            *self.store.lock() = build(&self.repository, &self.bucket, &self.transport, region)?;
             result = attempt();
         }
 

@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use parking_lot::Mutex;
 use pontoon_dial::tls::{Trust, client_config};
 use pontoon_egress::{Reach, client_builder, is_forbidden, retry_after};
 use reqwest::{Body, Response};
@@ -26,7 +27,6 @@ use super::READ_BYTES_MAX;
 use super::pace::{PIECE, Pace};
 use super::refusal::{Failure, check_listing};
 use crate::error::{Error, Reason, Result, shortened};
-use crate::halt::locked;
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(20);
 /// The client and the kernel buffer about this much of an upload, which leaves without our notice.
@@ -116,7 +116,7 @@ impl Transport {
 
         let mut response = pin!(request.headers(head.headers).send());
         loop {
-            let deadline = *locked(&moved) + allowed;
+            let deadline = *moved.lock() + allowed;
             if deadline <= Instant::now() {
                 return Err(Failure::Stalled(allowed.as_secs()));
             }
@@ -132,7 +132,7 @@ impl Transport {
         Body::wrap_stream(futures::stream::unfold(content, move |mut rest| {
             let piece = rest.split_to(rest.len().min(PIECE));
             let delay = pace.delay(piece.len(), Instant::now());
-            *locked(&moved) = Instant::now() + delay;
+            *moved.lock() = Instant::now() + delay;
             async move {
                 if !delay.is_zero() {
                     sleep(delay).await;

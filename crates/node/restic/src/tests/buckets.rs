@@ -2,11 +2,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::{Client, Credentials, Reason, Repository, storage};
 
@@ -32,7 +33,7 @@ fn serve(answers: Vec<String>) -> (Repository, Requests) {
             let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
             stream.read_exact(&mut body).unwrap();
 
-            seen.lock().unwrap().push((head, body));
+            seen.lock().push((head, body));
             stream.get_mut().write_all(answer.as_bytes()).unwrap();
             connections.push(stream);
         }
@@ -86,7 +87,7 @@ async fn a_request_is_repeated_and_finds_its_region() {
     let error = Client::new(repository).in_process().open().await.unwrap_err();
     assert_eq!(error.reason, Reason::NoRepository, "{error}");
 
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert!(requests[1].0.contains("/us-east-1/s3/") && requests[2].0.contains("/garage/s3/"));
     assert!(requests[2].0.starts_with("get /bucket/some/prefix/config "));
     assert!(requests[2].0.contains(TOKEN));
@@ -98,7 +99,7 @@ fn without_credentials_nothing_is_signed() {
     repository.credentials = None;
     let read = storage::connect(&repository, TIME).unwrap().read("config", None);
     assert_eq!(read, Ok(Some(Bytes::from("content"))));
-    assert!(!requests.lock().unwrap()[0].0.contains("authorization"));
+    assert!(!requests.lock()[0].0.contains("authorization"));
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn a_creation_works_without_conditional_writes() {
     let content = Bytes::from(super::samples::noise(1, 100_000));
     storage::connect(&repository, TIME).unwrap().create("config", content.clone()).unwrap();
 
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert!(requests[0].0.contains("if-none-match: *") && !requests[2].0.contains("if-none-match"));
     assert_eq!(requests[2].1, content);
 }

@@ -4,9 +4,10 @@ use std::fs;
 use std::io::Write;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::faults::site_with_garbage;
@@ -33,7 +34,7 @@ fn interrupted(
     let seen = Arc::clone(&count);
     let result = site.run_hooked(task, move |request, path| {
         if request != Request::Look && !path.starts_with("locks/") {
-            let mut seen = seen.lock().unwrap();
+            let mut seen = seen.lock();
             *seen += 1;
             if *seen == at + 1 {
                 interruption();
@@ -41,7 +42,7 @@ fn interrupted(
         }
         Ok(())
     });
-    (*count.lock().unwrap() > at).then_some(result)
+    (*count.lock() > at).then_some(result)
 }
 
 fn bring_old_files_back(site: &Site) {
@@ -132,7 +133,7 @@ fn wait_for_refreshes_in(directory: &'static str) {
         if request == Request::Remove {
             sender.send(()).unwrap();
         } else if path.starts_with(directory) && writes.fetch_add(1, Ordering::SeqCst) == 0 {
-            let removals = removals.lock().unwrap();
+            let removals = removals.lock();
             while removals.try_recv().is_ok() {}
             (0..3).for_each(|_| removals.recv_timeout(DEADLINE).unwrap());
         }

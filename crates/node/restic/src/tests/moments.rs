@@ -2,12 +2,13 @@
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rustix::fs::{CWD, FileType, Mode, RenameFlags, mknodat, renameat_with};
 use tokio::sync::{Notify, OwnedMutexGuard};
 
@@ -46,7 +47,7 @@ impl Application {
             Ok(())
         };
         let saved = site.run_with(&site.backup_task(true), Box::new(hook), application.clone());
-        (saved, application.moments.lock().unwrap().clone())
+        (saved, application.moments.lock().clone())
     }
 }
 
@@ -54,7 +55,7 @@ impl Caller for Application {
     fn report(&self, _: Progress) {}
 
     fn pause(&self) -> Result<()> {
-        let mut moments = self.moments.lock().unwrap();
+        let mut moments = self.moments.lock();
         (self.write)(&self.site, moments.len() * 2);
         moments.push(self.site.source());
         self.is_paused.store(true, Ordering::SeqCst);
@@ -63,7 +64,7 @@ impl Caller for Application {
 
     fn resume(&self) -> Result<bool> {
         self.is_paused.store(false, Ordering::SeqCst);
-        let pauses = self.moments.lock().unwrap().len();
+        let pauses = self.moments.lock().len();
         (self.write)(&self.site, pauses * 2 - 1);
         Ok(pauses > self.short_pauses)
     }

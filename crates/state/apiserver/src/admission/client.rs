@@ -1,7 +1,8 @@
 //! [`ClientRequest`]: what admission has to say to a client, and to the audit log.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The most warnings of one request, and the most annotations. Further ones are dropped.
 const NOTES_MAX: usize = 256;
@@ -57,6 +58,6 @@ impl ClientRequest {
     }
 
     fn lock(&self) -> MutexGuard<'_, AdmissionNotes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.notes.lock()
     }
 }

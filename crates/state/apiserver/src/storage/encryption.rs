@@ -7,11 +7,12 @@
 //! the object's key in the store, so that a value cannot be moved to another object.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use parking_lot::RwLock;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::hkdf::{HKDF_SHA256, Prk};
@@ -124,13 +125,13 @@ impl SecretsKeyring {
             Some((key.id.clone(), Prk::new_less_safe(HKDF_SHA256, &key.bytes()?)))
         };
         let keys = keys.iter().filter_map(cipher_key).collect();
-        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.keys.write() = keys;
     }
 
     /// Whether this manager has the key with this ID.
     #[must_use]
     pub fn contains(&self, id: &str) -> bool {
-        self.keys.read().unwrap_or_else(PoisonError::into_inner).contains_key(id)
+        self.keys.read().contains_key(id)
     }
 
     /// Encrypts a value for the object with this key in the store.
@@ -174,7 +175,7 @@ impl SecretsKeyring {
 
     /// Derives the key of the value with this salt.
     fn value_key(&self, id: &str, salt: &[u8]) -> Result<LessSafeKey, EncryptionError> {
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.read();
         let key = keys.get(id).ok_or_else(|| EncryptionError::MissingKey(id.to_owned()))?;
         let info = [salt];
         let derived = key.expand(&info, &CHACHA20_POLY1305);

@@ -8,11 +8,12 @@ mod served;
 mod state;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_model::object::{Meta, Object};
 use pontoon_model::resource::Resource;
 use pontoon_store::{EventBatch, KeyValue, Store, StoreWatch, WatchError, WatchRequest};
@@ -48,7 +49,7 @@ impl WatchCaches {
         keyring: &SecretsKeyring,
     ) -> Arc<WatchCache> {
         let resource = resource.stored_as.unwrap_or(resource);
-        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.caches.lock();
         if let Some(cache) = started(&caches, resource) {
             return cache;
         }
@@ -56,14 +57,14 @@ impl WatchCaches {
         caches.retain(|_, cache| cache.strong_count() > 0);
         caches.insert(resource, Arc::downgrade(&cache));
         if !resource.is_custom {
-            self.built_in.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&cache));
+            self.built_in.lock().push(Arc::clone(&cache));
         }
         cache
     }
 
     /// The cache of a resource, if it was started.
     pub(crate) fn find(&self, resource: &'static Resource) -> Option<Arc<WatchCache>> {
-        started(&self.caches.lock().unwrap_or_else(PoisonError::into_inner), resource)
+        started(&self.caches.lock(), resource)
     }
 }
 
@@ -106,7 +107,7 @@ impl WatchCache {
     }
 
     fn state(&self) -> MutexGuard<'_, WatchCacheState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Subscribes to the changes after a revision; with `index_value` only to those of objects that

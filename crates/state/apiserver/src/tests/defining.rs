@@ -1,11 +1,12 @@
 //! Tests that the registry follows the stored definitions, and how custom objects are converted,
 //! listed and watched.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use k8s_openapi::api::admissionregistration::v1::WebhookClientConfig;
+use parking_lot::Mutex;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Resource};
 use pontoon_model::selector::FieldSelector;
@@ -41,11 +42,11 @@ struct Renamer {
 
 impl Renamer {
     fn take_reviews(&self) -> Vec<usize> {
-        std::mem::take(&mut self.reviews.lock().unwrap())
+        std::mem::take(&mut self.reviews.lock())
     }
 
     fn answer_with(&self, pointer: &'static str, value: Value) {
-        *self.fault.lock().unwrap() = Some((pointer, value));
+        *self.fault.lock() = Some((pointer, value));
     }
 }
 
@@ -61,7 +62,7 @@ impl ConversionWebhooks for Renamer {
         let (old, new) =
             if to == "example.com/v2" { ("color", "colour") } else { ("colour", "color") };
         let objects = request["objects"].as_array_mut().unwrap();
-        self.reviews.lock().unwrap().push(objects.len());
+        self.reviews.lock().push(objects.len());
         for object in objects {
             object["apiVersion"] = to.clone();
             object["spec"] = json!({new: object["spec"][old], "undeclared": 1});
@@ -71,7 +72,7 @@ impl ConversionWebhooks for Renamer {
         review["response"] = json!({
             "uid": request["uid"], "result": {"status": "Success"}, "convertedObjects": request["objects"],
         });
-        if let Some((pointer, value)) = &*self.fault.lock().unwrap() {
+        if let Some((pointer, value)) = &*self.fault.lock() {
             *review.pointer_mut(pointer).unwrap() = value.clone();
         }
         Box::pin(async move { Ok(review.to_string().into()) })
@@ -341,7 +342,7 @@ async fn a_change_is_converted_once_for_all_watchers_of_a_version() {
     fixture.remove(v1, "a", &DeleteOptions::default()).await.unwrap();
     assert_eq!(all.next().await.unwrap().unwrap_err().code, 500);
     assert!(all.next().await.is_none());
-    renamer.fault.lock().unwrap().take();
+    renamer.fault.lock().take();
     let resumed = WatchOptions { resource_version: Some(before), ..Default::default() };
     let mut resumed = fixture.watch(v2, None, resumed).await.unwrap();
     assert_eq!(next_event(&mut resumed).await.0, "deleted");

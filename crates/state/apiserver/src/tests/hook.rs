@@ -1,8 +1,9 @@
 //! A plugin for tests, which stands for a webhook and records what it is asked.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
@@ -43,11 +44,11 @@ impl Hook {
 
     /// The calls since the last time.
     pub(super) fn calls(&self) -> Vec<Value> {
-        std::mem::take(&mut *self.calls.lock().unwrap())
+        std::mem::take(&mut *self.calls.lock())
     }
 
     fn record(&self, request: &AdmissionRequest<'_>, object: Option<&Value>) {
-        self.calls.lock().unwrap().push(json!({
+        self.calls.lock().push(json!({
             "user": request.user.user, "operation": format!("{:?}", request.operation),
             "version": request.resource.version, "subresource": request.subresource,
             "name": request.name, "namespace": request.namespace, "dryRun": request.dry_run,

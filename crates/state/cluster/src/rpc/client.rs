@@ -2,7 +2,7 @@
 //! to the next. [`call_without_certificate`] sends a single request for a non-member node.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use http::header::ACCEPT;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use pontoon_dial::tls::is_unknown_ca;
 use pontoon_http::client::http2::{self, Http2Settings, KeepAlive, Sender};
 use pontoon_http::full;
@@ -267,8 +268,8 @@ impl ManagerClient {
         Err(error)
     }
 
-    fn lock_managers(&self) -> std::sync::MutexGuard<'_, Vec<ManagerAddress>> {
-        self.shared.managers.lock().expect("no holder of the lock panics")
+    fn lock_managers(&self) -> parking_lot::MutexGuard<'_, Vec<ManagerAddress>> {
+        self.shared.managers.lock()
     }
 }
 

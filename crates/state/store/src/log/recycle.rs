@@ -8,7 +8,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::disk::{self, StoreFile, sync_dir};
 
@@ -64,10 +66,6 @@ struct PoolState {
     generation: u64,
 }
 
-fn lock(pool: &Mutex<PoolState>) -> MutexGuard<'_, PoolState> {
-    pool.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl RecyclePool {
     /// A pool of up to `capacity` files of `bytes` bytes.
     pub(super) fn new(capacity: usize, bytes: u64) -> RecyclePool {
@@ -79,7 +77,7 @@ impl RecyclePool {
     /// remaining ones stay in `retired`, and calling this again continues.
     pub(super) fn retire(&self, dir: &Path, retired: &mut RetiredSegments) -> io::Result<()> {
         let needs_file = {
-            let pool = lock(&self.shared);
+            let pool = self.shared.lock();
             pool.busy == 0 && pool.files.len() < self.capacity
         };
         // Oldest first, so that the remaining segments are contiguous after a crash.
@@ -107,7 +105,7 @@ impl RecyclePool {
     /// Zeroes a file in the background, and then adds it to the pool.
     fn zero_and_add(&self, recycled: RecycledFile) -> io::Result<()> {
         let generation = {
-            let mut pool = lock(&self.shared);
+            let mut pool = self.shared.lock();
             pool.busy += 1;
             pool.generation
         };
@@ -116,13 +114,13 @@ impl RecyclePool {
             Some(Zeroing { recycled, bytes: self.bytes, at: 0, next: RecycleStep::SetLength });
         let work = move || {
             let Some(mut zeroing) = unfinished.take() else { return ControlFlow::Break(()) };
-            let is_wanted = lock(&shared).generation == generation;
+            let is_wanted = shared.lock().generation == generation;
             let result = if is_wanted { zeroing.step() } else { Ok(ControlFlow::Break(())) };
             if matches!(result, Ok(ControlFlow::Continue(()))) {
                 unfinished = Some(zeroing);
                 return ControlFlow::Continue(());
             }
-            let mut pool = lock(&shared);
+            let mut pool = shared.lock();
             pool.busy -= 1;
             match result {
                 Ok(_) if is_wanted && pool.generation == generation => {
@@ -137,27 +135,27 @@ impl RecyclePool {
             ControlFlow::Break(())
         };
         in_background("store-spare", work).or_else(|_| {
-            lock(&self.shared).busy -= 1;
+            self.shared.lock().busy -= 1;
             disk::remove_file(&path)
         })
     }
 
     /// Takes a recycled file from the pool.
     pub(super) fn take(&self) -> Option<RecycledFile> {
-        lock(&self.shared).files.pop()
+        self.shared.lock().files.pop()
     }
 
     /// Removes all files of the pool, because the disk is full or the log closes. This is not done
     /// on drop: by then the store may be open again, with files of the same names.
     pub(super) fn clear(&self) {
-        let mut pool = lock(&self.shared);
+        let mut pool = self.shared.lock();
         pool.generation += 1;
         pool.files.drain(..).for_each(|recycled| discard(&recycled.path));
     }
 
     #[cfg(test)]
     pub(super) fn ready(&self) -> usize {
-        lock(&self.shared).files.len()
+        self.shared.lock().files.len()
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::entries::EntryIndex;
 use super::job::WriterJob;
@@ -58,11 +59,11 @@ pub(super) struct WriterQueue {
 
 impl SharedLog {
     pub(super) fn queue(&self) -> MutexGuard<'_, WriterQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     pub(super) fn entries(&self) -> MutexGuard<'_, EntryIndex> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 
@@ -81,13 +82,12 @@ impl WriterWakeup {
         self.simulated_wake.notify_one();
     }
 
-    pub(super) fn wait(&self, queue: MutexGuard<'_, WriterQueue>) {
+    pub(super) fn wait(&self, mut queue: MutexGuard<'_, WriterQueue>) {
         let idle = |queue: &mut WriterQueue| queue.jobs.is_empty() && !queue.stop;
-        drop(self.condvar.wait_while(queue, idle).unwrap_or_else(PoisonError::into_inner));
+        self.condvar.wait_while(&mut queue, idle);
     }
 
-    pub(super) fn wait_for_space(&self, queue: MutexGuard<'_, WriterQueue>) {
-        let waited = self.condvar.wait_timeout_while(queue, RETRY, |queue| !queue.stop);
-        drop(waited.unwrap_or_else(PoisonError::into_inner));
+    pub(super) fn wait_for_space(&self, mut queue: MutexGuard<'_, WriterQueue>) {
+        self.condvar.wait_while_for(&mut queue, |queue| !queue.stop, RETRY);
     }
 }

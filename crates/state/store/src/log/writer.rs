@@ -3,7 +3,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::PoisonError;
 
 use bytes::Bytes;
 
@@ -397,7 +396,7 @@ impl Writer {
 
     fn update_size(&self, written: u64) {
         let bytes = self.segments.iter().map(|segment| segment.len).sum();
-        let mut size = self.shared.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = self.shared.size.lock();
         size.bytes = bytes;
         size.appended += written;
     }

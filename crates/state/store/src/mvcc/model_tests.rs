@@ -2,9 +2,9 @@
 //! are applied to both, and in between the state is dumped and restored, as for a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::RwLock;
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use proptest::prelude::*;
 
 use super::{Effects, ReplicatedState, RevisionChanges, StateBuilder};
@@ -334,10 +334,9 @@ fn dump_and_restore(state: ReplicatedState, later: &[RandomAction]) -> Replicate
     let state = RwLock::new(state);
     let mut restore = StateBuilder::new(dump.head.clone());
     for action in later {
-        let keys =
-            dump.keys().next(&state.read().unwrap(), 2).expect("the dump belongs to the state");
+        let keys = dump.keys().next(&state.read(), 2).expect("the dump belongs to the state");
         keys.into_iter().for_each(|key| restore.add_key(key));
-        let mut state = state.write().unwrap();
+        let mut state = state.write();
         for command in commands(action, state.revision()) {
             // Refused or not, the command must not affect the dump.
             let _outcome = state.execute(&command, &mut Effects::default());
@@ -345,8 +344,7 @@ fn dump_and_restore(state: ReplicatedState, later: &[RandomAction]) -> Replicate
         state.remove_compacted(usize::MAX);
     }
     loop {
-        let keys =
-            dump.keys().next(&state.read().unwrap(), 2).expect("the dump belongs to the state");
+        let keys = dump.keys().next(&state.read(), 2).expect("the dump belongs to the state");
         if keys.is_empty() {
             break;
         }

@@ -3,9 +3,10 @@
 //! there, so it runs on another thread.
 
 use std::io;
-use std::sync::{Arc, RwLockWriteGuard};
+use std::sync::Arc;
 
 use openraft::storage::ApplyResponder;
+use parking_lot::RwLockWriteGuard;
 
 use super::replica::Replica;
 use super::types::{EntryOutcomes, Types};

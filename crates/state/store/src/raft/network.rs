@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 
 use super::append::{AppendResult, AppendSession, IdleConnection};
@@ -83,7 +84,7 @@ impl PeerConnections {
 
     /// The peer for `member`. Its connections are kept until its address changes.
     pub(crate) fn peer(&self, member: &StoreMember) -> Arc<RaftPeer> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(&member.id)
             && peer.member == *member
         {
@@ -111,19 +112,19 @@ impl PeerConnections {
 
     /// Drops the peers that are not in `members`. A connection closes after its last call.
     pub(crate) fn retain(&self, members: &BTreeSet<MemberId>) {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         peers.retain(|id, _| members.contains(id));
-        lock(&self.reverted).retain(|id, _| members.contains(id));
+        self.reverted.lock().retain(|id, _| members.contains(id));
     }
 
     /// The first entry that the member acknowledged to this leader and then lost.
     pub(crate) fn reverted(&self, id: MemberId) -> Option<u64> {
-        lock(&self.reverted).get(&id).copied()
+        self.reverted.lock().get(&id).copied()
     }
 
     /// The same peer with its current address, which can change while a [`PeerLink`] exists.
     fn current(&self, peer: &Arc<RaftPeer>) -> Arc<RaftPeer> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         Arc::clone(peers.get(&peer.member.id).unwrap_or(peer))
     }
 }
@@ -149,7 +150,7 @@ impl RaftPeer {
 
     /// Logs that a snapshot could not be sent, but not for every retry.
     fn warn_unsent(&self, error: &io::Error) {
-        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warning = self.last_warning.lock();
         if last_warning.is_none_or(|last_warning| last_warning.elapsed() > WARN_INTERVAL) {
             *last_warning = Some(Instant::now());
             tracing::warn!(to = %self.member.name, %error, "a snapshot could not be sent");
@@ -168,14 +169,14 @@ impl RaftPeer {
 
     /// Begins to open the connections that this member needs if it wins the election.
     fn dial_early(&self) {
-        for dial in lock(&self.early_dials).iter_mut() {
+        for dial in self.early_dials.lock().iter_mut() {
             dial.start(&self.dialer, &self.member, ConnectionKind::Append);
         }
     }
 
     /// Takes one of these connections, if there is any.
     fn take_early_dial(&self) -> Dial {
-        let mut dials = lock(&self.early_dials);
+        let mut dials = self.early_dials.lock();
         dials.iter_mut().map(std::mem::take).find(Dial::is_fresh).unwrap_or_default()
     }
 
@@ -251,10 +252,6 @@ impl Acknowledged {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Backoff after this many consecutive failures. Short at first: a member that restarts is back
 /// within a fraction of a second.
 fn retry_delay(failures: u32) -> Duration {
@@ -290,7 +287,7 @@ impl RaftNetworkV2<Types> for PeerLink {
     {
         Box::pin(async move {
             self.peer = self.network.current(&self.peer);
-            let slot = self.append.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let slot = self.append.get_mut();
             let idle = match slot.take() {
                 Some(idle) => idle,
                 None => {
@@ -315,12 +312,12 @@ impl RaftNetworkV2<Types> for PeerLink {
             let (peer, reverted) = (Arc::clone(&self.peer), Arc::clone(&self.network.reverted));
             let request_peer = Arc::clone(&self.peer);
             let input = input
-                .inspect(move |request| lock(&request_peer.acknowledged).on_request(&request.vote));
+                .inspect(move |request| request_peer.acknowledged.lock().on_request(&request.vote));
             let session = AppendSession::new(slot, idle, input);
             let session: BoxStream<'s, AppendResult> = Box::pin(session.inspect(move |response| {
-                if let Some(first) = lock(&peer.acknowledged).on_response(response) {
+                if let Some(first) = peer.acknowledged.lock().on_response(response) {
                     peer.log_reverted(first);
-                    lock(&reverted).entry(peer.member.id).or_insert(first);
+                    reverted.lock().entry(peer.member.id).or_insert(first);
                 }
             }));
             Ok(session)

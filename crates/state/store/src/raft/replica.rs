@@ -1,7 +1,9 @@
 //! This member's copy of the state, and the lock on it.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::space::SpaceWaiters;
 use crate::hub::Hub;
@@ -47,17 +49,15 @@ impl Replica {
 
     /// Locks the state for reading.
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, ReplicatedState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     /// Like [`Replica::state`], for the tasks of the store. While a large entry is applied, they
     /// must not block the thread that they share with the engine.
     pub(crate) async fn state_when_free(&self) -> RwLockReadGuard<'_, ReplicatedState> {
         loop {
-            match self.state.try_read() {
-                Ok(state) => return state,
-                Err(TryLockError::Poisoned(poisoned)) => return poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => {}
+            if let Some(state) = self.state.try_read() {
+                return state;
             }
             runtime::sleep(BUSY_PAUSE).await;
         }
@@ -65,15 +65,11 @@ impl Replica {
 
     /// Locks the state for writing, unless another thread holds the lock.
     pub(super) fn try_state_mut(&self) -> Option<RwLockWriteGuard<'_, ReplicatedState>> {
-        match self.state.try_write() {
-            Ok(state) => Some(state),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.state.try_write()
     }
 
     pub(super) fn state_mut(&self) -> RwLockWriteGuard<'_, ReplicatedState> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Removes some compacted versions. Does not wait for the lock on the state, since the caller

@@ -129,11 +129,11 @@ impl RpcClient {
 /// Drives one connection until it breaks or has no callers left.
 async fn run(frames: Frames, mut queue: mpsc::Receiver<PendingCall>) {
     let (mut sink, mut stream) = frames.split();
-    let in_flight: Arc<std::sync::Mutex<CallsInFlight>> = Arc::default();
+    let in_flight: Arc<parking_lot::Mutex<CallsInFlight>> = Arc::default();
     let sent = Arc::clone(&in_flight);
     let write = async move {
         while let Some((frame, id, sender)) = queue.recv().await {
-            sent.lock().unwrap_or_else(std::sync::PoisonError::into_inner).add(id, sender);
+            sent.lock().add(id, sender);
             sink.feed(frame).await?;
             if queue.is_empty() {
                 sink.flush().await?;
@@ -144,8 +144,7 @@ async fn run(frames: Frames, mut queue: mpsc::Receiver<PendingCall>) {
     let read = async move {
         while let Some(frame) = stream.next().await {
             let ResponseFrame { id, result } = decode(&frame?)?;
-            let sender =
-                in_flight.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take(id);
+            let sender = in_flight.lock().take(id);
             if let Some(sender) = sender {
                 // The caller may have given up.
                 sender.send(result).ok();

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk;
 use crate::error::Shortage;
@@ -70,7 +71,7 @@ impl SpaceWaiters {
     }
 
     fn lock(&self) -> MutexGuard<'_, WaitingTasks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -383,8 +383,9 @@ async fn wait_for_space(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::RwLock;
     use std::sync::atomic::Ordering;
+
+    use parking_lot::RwLock;
 
     use super::super::types::log_id;
     use super::*;
@@ -397,7 +398,7 @@ mod tests {
         let last = Position { term: 1, index: 7 };
         let meta = SnapshotMeta { last_log_id: Some(log_id(last)), ..SnapshotMeta::default() };
         let (unfinished, state) = (files.begin(), RwLock::new(ReplicatedState::default()));
-        let mut dump = state.read().unwrap().dump();
+        let mut dump = state.read().dump();
         let encoded = postcard::to_stdvec(&meta).unwrap();
         snapshot::write(unfinished.path(), encoded, &mut dump, &state).unwrap();
         let file = Arc::new(StoreFile::open(unfinished.path()).unwrap());

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::dice::Dice;
 
@@ -210,7 +212,7 @@ impl Disk {
     }
 
     fn inner(&self) -> MutexGuard<'_, DiskState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Calls `kill`, which must kill the process, at its `changes`th change of the disk from now

@@ -5,14 +5,15 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::impls::TokioRuntime;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
@@ -77,7 +78,7 @@ impl DriftingClock {
     }
 
     fn periods(&self) -> MutexGuard<'_, Vec<SpeedPeriod>> {
-        self.periods.lock().unwrap_or_else(PoisonError::into_inner)
+        self.periods.lock()
     }
 
     fn last(&self) -> SpeedPeriod {
@@ -202,7 +203,7 @@ impl SimulatedHost {
     {
         let task = HostTask { host: Arc::clone(self), inner: Box::pin(future) };
         let handle = tokio::spawn(task);
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         if tasks.len() > 512 {
             tasks.retain(|task| !task.is_finished());
         }
@@ -217,7 +218,7 @@ impl SimulatedHost {
             return;
         }
         self.died.notify_waiters();
-        for task in self.tasks.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for task in self.tasks.lock().drain(..) {
             task.abort();
         }
         self.resume();
@@ -242,18 +243,18 @@ impl SimulatedHost {
 
     /// Pauses the process (SIGSTOP); its clock and connections continue.
     pub(crate) fn pause(&self) {
-        let mut paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paused = self.paused.lock();
         paused.get_or_insert_default();
     }
 
     /// Resumes the process (SIGCONT).
     pub(crate) fn resume(&self) {
-        let waiting = self.paused.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let waiting = self.paused.lock().take();
         waiting.into_iter().flatten().for_each(Waker::wake);
     }
 
     fn dice(&self) -> MutexGuard<'_, Dice> {
-        self.dice.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dice.lock()
     }
 }
 
@@ -282,9 +283,7 @@ impl<T> Future for HostTask<T> {
         if this.host.is_dead() {
             return Poll::Pending;
         }
-        if let Some(wakers) =
-            this.host.paused.lock().unwrap_or_else(PoisonError::into_inner).as_mut()
-        {
+        if let Some(wakers) = this.host.paused.lock().as_mut() {
             wakers.push(cx.waker().clone());
             return Poll::Pending;
         }

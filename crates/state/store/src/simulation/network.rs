@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
@@ -93,10 +94,6 @@ impl Pipe {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SimulatedNetwork {
     pub(crate) fn new(mut dice: Dice) -> Arc<SimulatedNetwork> {
         let delay = *dice.pick(&[(1, 5), (2, 30), (8, 120)]).expect("there are three delays");
@@ -114,18 +111,18 @@ impl SimulatedNetwork {
 
     /// Registers a host. It accepts connections once it has a store.
     pub(crate) fn register(&self, host: &Arc<SimulatedHost>, store: Option<Store>) {
-        lock(&self.inner).hosts.insert(host.id, (Arc::clone(host), store));
+        self.inner.lock().hosts.insert(host.id, (Arc::clone(host), store));
     }
 
     /// From now on a round trip takes this long, and one packet in a hundred is lost.
     pub(crate) fn slow_down(&self, round_trip: Duration) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         (inner.round_trip, inner.delay) = (round_trip, (2, 10));
     }
 
     /// Number of writes from one host to another.
     pub(crate) fn sent(&self, from: MemberId, to: MemberId) -> u64 {
-        lock(&self.inner).sent.get(&(from, to)).copied().unwrap_or(0)
+        self.inner.lock().sent.get(&(from, to)).copied().unwrap_or(0)
     }
 
     /// Breaks all connections of a host that was restarted, or died without losing power.
@@ -139,7 +136,7 @@ impl SimulatedNetwork {
 
     /// Breaks some connections.
     pub(crate) fn break_some(&self, percent: u64) {
-        let mut dice = lock(&self.inner).dice.fork();
+        let mut dice = self.inner.lock().dice.fork();
         self.each_pipe(|pipe| {
             if dice.chance(percent) {
                 pipe.break_off();
@@ -149,13 +146,13 @@ impl SimulatedNetwork {
 
     /// Blocks these directions and unblocks all others.
     pub(crate) fn block(&self, directions: BTreeSet<(MemberId, MemberId)>) {
-        lock(&self.inner).blocked = directions;
+        self.inner.lock().blocked = directions;
         self.each_pipe(Pipe::wake);
     }
 
     /// Partitions a host from all others.
     pub(crate) fn isolate(&self, id: MemberId) {
-        let ids: Vec<MemberId> = lock(&self.inner).hosts.keys().copied().collect();
+        let ids: Vec<MemberId> = self.inner.lock().hosts.keys().copied().collect();
         let others = ids.into_iter().filter(|other| *other != id);
         self.block(others.flat_map(|other| [(id, other), (other, id)]).collect());
     }
@@ -167,12 +164,12 @@ impl SimulatedNetwork {
 
     fn each_pipe(&self, mut f: impl FnMut(&mut Pipe)) {
         let pipes = {
-            let mut inner = lock(&self.inner);
+            let mut inner = self.inner.lock();
             inner.pipes.retain(|pipe| pipe.strong_count() > 0);
             inner.pipes.clone()
         };
         for pipe in pipes.iter().filter_map(Weak::upgrade) {
-            f(&mut lock(&pipe));
+            f(&mut pipe.lock());
         }
     }
 
@@ -188,7 +185,7 @@ impl SimulatedNetwork {
             reader: None,
             writer: None,
         }));
-        lock(&self.inner).pipes.push(Arc::downgrade(&pipe));
+        self.inner.lock().pipes.push(Arc::downgrade(&pipe));
         pipe
     }
 }
@@ -205,12 +202,12 @@ impl Transport for HostTransport {
             let (from, to) = (self.host.id, to.id);
             // One round trip for TCP, and one for TLS.
             let delay = {
-                let mut inner = lock(&self.net.inner);
+                let mut inner = self.net.inner.lock();
                 inner.delay() * 2 + inner.round_trip
             };
             tokio::time::sleep(delay).await;
             let (open, host) = {
-                let inner = lock(&self.net.inner);
+                let inner = self.net.inner.lock();
                 let open = inner.is_open(from, to) && inner.is_open(to, from);
                 (open, inner.hosts.get(&to).cloned())
             };
@@ -266,12 +263,12 @@ impl AsyncRead for SimulatedStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let mut pipe = lock(&this.read);
+        let mut pipe = this.read.lock();
         if pipe.broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         pipe.reader = Some(cx.waker().clone());
-        if !lock(&this.net.inner).is_open(pipe.from, pipe.to) {
+        if !this.net.inner.lock().is_open(pipe.from, pipe.to) {
             return Poll::Pending;
         }
         let now = Instant::now();
@@ -312,7 +309,7 @@ impl AsyncWrite for SimulatedStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut pipe = lock(&self.write);
+        let mut pipe = self.write.lock();
         if pipe.broken {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -322,7 +319,7 @@ impl AsyncWrite for SimulatedStream {
             return Poll::Pending;
         }
         let delay = {
-            let mut net = lock(&self.net.inner);
+            let mut net = self.net.inner.lock();
             *net.sent.entry((pipe.from, pipe.to)).or_default() += 1;
             net.delay()
         };
@@ -339,7 +336,7 @@ impl AsyncWrite for SimulatedStream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut pipe = lock(&self.write);
+        let mut pipe = self.write.lock();
         pipe.closed = Some(pipe.last);
         pipe.reader.take().into_iter().for_each(Waker::wake);
         Poll::Ready(Ok(()))
@@ -351,11 +348,11 @@ impl Drop for SimulatedStream {
         if self.host.has_lost_power() {
             return;
         }
-        let mut pipe = lock(&self.write);
+        let mut pipe = self.write.lock();
         pipe.closed = Some(pipe.last);
         pipe.reader.take().into_iter().for_each(Waker::wake);
         drop(pipe);
-        let mut pipe = lock(&self.read);
+        let mut pipe = self.read.lock();
         pipe.broken = true;
         pipe.writer.take().into_iter().for_each(Waker::wake);
     }

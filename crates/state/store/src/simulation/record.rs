@@ -2,9 +2,10 @@
 //! operations, and all watched events.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_linearizability::{CallTime, Operation, WatchLog};
 use tokio::time::Instant;
 
@@ -37,7 +38,7 @@ impl SimulationRecord {
     }
 
     fn inner(&self) -> MutexGuard<'_, SimulationRecordState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// A unique number.

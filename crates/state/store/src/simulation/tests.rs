@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 use std::panic::catch_unwind;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
 
 use super::client::Defect;
 use super::run::{SimulationOutcome, run};
@@ -71,7 +72,7 @@ fn run_all(seeds: &[u64]) -> Vec<String> {
                         "PONTOON_SIM_SEED={seed} cargo xtask test -p store simulation::tests::seeds -- --nocapture"
                     );
                     let Ok(outcome) = catch_unwind(|| run(*seed, None)) else {
-                        failed.lock().unwrap().push(format!("{replay}  # it panicked"));
+                        failed.lock().push(format!("{replay}  # it panicked"));
                         continue;
                     };
                     print_outcome(*seed, &outcome);
@@ -83,25 +84,25 @@ fn run_all(seeds: &[u64]) -> Vec<String> {
                         outcome.watched,
                         faults,
                     ];
-                    let mut totals = totals.lock().unwrap();
+                    let mut totals = totals.lock();
                     totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
                     if let Err(error) = outcome.verdict {
                         if seeds.len() == 1 {
                             outcome.trace.iter().for_each(|line| println!("{line}"));
                         }
-                        failed.lock().unwrap().push(format!("{replay}  # {error}"));
+                        failed.lock().push(format!("{replay}  # {error}"));
                     }
                 }
             });
         }
     });
-    let [answered, unknown, refused, watched, faults] = *totals.lock().unwrap();
+    let [answered, unknown, refused, watched, faults] = *totals.lock();
     println!(
         "{} seeds: {answered} answered, {unknown} unknown, {refused} refused, {watched} watched, {faults} faults, {:?}",
         seeds.len(),
         began.elapsed()
     );
-    failed.into_inner().unwrap()
+    failed.into_inner()
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! A watch channel like tokio's, except that it wakes receivers in the order in which they began to
 //! wait. Tokio's wakes them in random order, so seeds would not be reproducible.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::{OptionalSend, OptionalSync};
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
 #[derive(Debug)]
@@ -45,7 +46,7 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.0.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.value.read()
     }
 
     pub(crate) fn subscribe(&self) -> Receiver<T> {
@@ -65,7 +66,7 @@ impl<T> Sender<T> {
 
     /// Modifies the value, and wakes the receivers if `modify` returns true.
     fn change(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let mut value = self.0.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.0.value.write();
         let changed = modify(&mut value);
         if changed {
             self.0.version.fetch_add(1, Ordering::Relaxed);
@@ -96,12 +97,12 @@ impl<T> Drop for Sender<T> {
 impl<T> Receiver<T> {
     /// The current value.
     pub fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.shared.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.shared.value.read()
     }
 
     /// The current value, marked as seen.
     pub fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
-        let value = self.shared.value.read().unwrap_or_else(PoisonError::into_inner);
+        let value = self.shared.value.read();
         self.seen = self.shared.version.load(Ordering::Relaxed);
         value
     }
@@ -139,7 +140,7 @@ impl<T> Receiver<T> {
     ) -> Result<impl std::ops::Deref<Target = T>, Closed> {
         loop {
             if condition(&self.borrow_and_update()) {
-                return Ok(self.shared.value.read().unwrap_or_else(PoisonError::into_inner));
+                return Ok(self.shared.value.read());
             }
             self.changed().await?;
         }

@@ -3,7 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::{self, StoreFile, sync_dir};
 
@@ -181,7 +182,7 @@ impl SnapshotFiles {
     }
 
     fn names(&self) -> MutexGuard<'_, Vec<SnapshotName>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     #[cfg(test)]

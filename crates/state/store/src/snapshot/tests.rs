@@ -1,8 +1,9 @@
 //! Tests of snapshot files: valid ones are restored, damaged ones refused.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::RwLock;
 use proptest::prelude::*;
 
 use super::{MAGIC, SnapshotFiles, SnapshotName, inspect_snapshot, open, read, read_backup, write};
@@ -34,9 +35,9 @@ fn state() -> ReplicatedState {
 /// Writes the snapshot of [`state`] to `path`.
 fn save(path: &Path) -> ReplicatedState {
     let state = RwLock::new(state());
-    let mut dump = state.read().unwrap().dump();
+    let mut dump = state.read().dump();
     write(path, b"meta".to_vec(), &mut dump, &state).expect("written");
-    state.into_inner().unwrap()
+    state.into_inner()
 }
 
 /// True if a snapshot was refused. With one changed byte it can look like one of a newer version.
@@ -157,8 +158,8 @@ fn a_snapshot_of_a_newer_version_is_refused_with_a_remedy() {
     let state = RwLock::new(state());
     let mut effects = Effects::default();
     let upgrade = StateCommand::Upgrade(PROTOCOL + 1);
-    state.write().unwrap().execute(&upgrade, &mut effects).unwrap();
-    let mut dump = state.read().unwrap().dump();
+    state.write().execute(&upgrade, &mut effects).unwrap();
+    let mut dump = state.read().dump();
     write(&path, Vec::new(), &mut dump, &state).unwrap();
     let protocol = read(&path).expect_err("another format is refused").to_string();
     for refused in [magic, protocol] {
@@ -201,7 +202,7 @@ fn blocks_with_large_values_are_bounded() {
     assert!(sizes.iter().all(|size| *size < 7 * MIB), "{sizes:?}");
     assert!(sizes.iter().sum::<usize>() > 24 * MIB, "{sizes:?}");
     let (_, after) = read(&path).expect("read");
-    assert_same(&state.into_inner().unwrap(), &after);
+    assert_same(&state.into_inner(), &after);
 }
 
 #[test]
@@ -222,14 +223,14 @@ fn blocks_with_sessions_are_bounded() {
     };
     let outcomes = apply(&mut before);
     let before = RwLock::new(before);
-    let mut dump = before.read().unwrap().dump();
+    let mut dump = before.read().dump();
     write(&path, b"meta".to_vec(), &mut dump, &before).expect("written");
     let sizes =
         split_into_blocks(&std::fs::read(&path).unwrap()).into_iter().map(|block| block.len());
     // The responses of each client are split into blocks, too.
     assert!(sizes.max() < Some(4 << 20));
     let (_, mut after) = read(&path).expect("read");
-    assert_same(&before.into_inner().unwrap(), &after);
+    assert_same(&before.into_inner(), &after);
     let revision = after.revision();
     assert_eq!(apply(&mut after), outcomes);
     assert_eq!(after.revision(), revision, "duplicates are not applied again");

@@ -2,7 +2,8 @@
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 use super::{Block, MAGIC, MAX_BLOCK};
 use crate::disk::StoreFile;
@@ -34,7 +35,7 @@ pub(crate) fn write(
     }
     loop {
         let keys = {
-            let state = state.read().unwrap_or_else(PoisonError::into_inner);
+            let state = state.read();
             dump.keys().next(&state, KEYS_PER_BLOCK)
         };
         let Some(keys) = keys else {

@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 
 use super::runner::{Output, Results, Runner};
 use crate::budget::Part;
@@ -25,7 +25,7 @@ pub(super) fn run(runner: &Runner<'_>, mut commands: Vec<(&str, Command)>) -> Re
     let output = if commands.len() == 1 { Output::Live } else { Output::AtEnd };
 
     let queue = Mutex::new(commands.into_iter());
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let next = || queue.lock().next();
     let work = || {
         let run = |(name, command)| (name, run_program(runner, name, command, output));
         std::iter::from_fn(next).map(run).collect::<Vec<_>>()

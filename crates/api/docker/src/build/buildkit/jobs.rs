@@ -1,9 +1,10 @@
 //! Jobs: a `Control.Solve` from its beginning to the export, and the calls that belong to it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
+use parking_lot::Mutex;
 use pontoon_builder::{BuiltImage, Reporter};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::id;

@@ -1,11 +1,12 @@
 //! The events about certificates, which are on their Ingresses.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
+use parking_lot::Mutex;
 use pontoon_cache::Key;
 use pontoon_controllers::EventType;
 use tokio::time::Instant;
@@ -46,7 +47,7 @@ impl Notices {
 
     /// Whether to warn: not if the Secret had such a warning within the interval.
     pub(super) fn is_due(&self, secret: &Key, reason: &'static str, interval: Duration) -> bool {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.warned.lock();
         let times = warned.entry(secret.clone()).or_default();
         let is_due = times.get(reason).is_none_or(|at| at.elapsed() >= interval);
         if is_due {
@@ -57,6 +58,6 @@ impl Notices {
 
     /// Forgets a Secret that no Ingress wants.
     pub(super) fn forget(&self, secret: &Key) {
-        self.warned.lock().unwrap_or_else(PoisonError::into_inner).remove(secret);
+        self.warned.lock().remove(secret);
     }
 }

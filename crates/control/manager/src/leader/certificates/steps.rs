@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference};
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_acme::{
     Account, Client, Config, DnsUpdater, Failure, Issued, Order, Progress, Record, RenewalCheck,
     SecretState, Situation, Step, new_certificate_key, plan, self_signed, wait_for_answers,
@@ -110,7 +110,7 @@ impl Certifier {
 
     /// How much longer cert-manager has to claim a Secret before the cluster creates it.
     fn head_start(&self, case: &Case) -> Option<Duration> {
-        let mut contested = self.contested.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contested = self.contested.lock();
         if !case.is_contested {
             contested.remove(&case.secret.key);
             return None;
@@ -364,7 +364,7 @@ impl Certifier {
     }
 
     fn renewal_checks(&self) -> MutexGuard<'_, HashMap<Key, RenewalCheck>> {
-        self.renewal_checks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.renewal_checks.lock()
     }
 }
 

@@ -1,12 +1,13 @@
 //! Saves a set of volumes: runs the hooks of their pods, and pauses these for the last changes.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods, UsedVolumes};
 use pontoon_model::backups::FailureKind;
 use pontoon_model::names::ANNOTATION_BACKUP;
@@ -169,7 +170,7 @@ struct LimitedPause {
 }
 
 fn take(pods: &Mutex<Option<PausedPods>>) -> Option<PausedPods> {
-    pods.lock().unwrap_or_else(PoisonError::into_inner).take()
+    pods.lock().take()
 }
 
 impl Pause for Pauser {

@@ -1,10 +1,10 @@
 //! One pass over what is not back yet: heirs, then volumes, then containers.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::resource::NODES;
@@ -57,7 +57,7 @@ impl Problems {
 
 impl Pass<'_> {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut RestoreProgress) -> T) -> T {
-        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.progress.lock())
     }
 
     fn note(&self, note: String) {

@@ -1,9 +1,10 @@
 //! Gives series the time of their sample. With the time of the scrape, rates would swing unless
 //! scrapes kept step with the samples. The encoder has no time stamps, so they are added to its text.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use pontoon_metrics::series::{self, Family, Labels, Output};
 
 /// The times of the series so far, in their order. Series without one must come last.
@@ -20,7 +21,7 @@ impl Stamps {
         at: Timestamp,
     ) {
         family.add(labels, value);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(at);
+        self.0.lock().push(at);
     }
 }
 
@@ -29,7 +30,7 @@ pub(super) fn text(write: impl Fn(&Stamps, &mut Output<'_>) + Send + Sync + 'sta
     let stamps = Arc::new(Stamps::default());
     let shared = stamps.clone();
     let plain = series::text(move |out| write(&shared, out));
-    let times = stamps.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let times = stamps.0.lock();
     let mut text = String::with_capacity(plain.len() + times.len() * 14);
     let mut times = times.iter();
     // Line breaks in labels are escaped.

@@ -2,9 +2,9 @@
 //! output.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use pontoon_container::{AttachStdin, AttachedStreams, ContainerInfo, Result};
 use tokio::sync::oneshot;
 use tracing::debug;
@@ -33,7 +33,7 @@ impl WaitingClients {
         id: &str,
         stdin: AttachStdin,
     ) -> Option<oneshot::Receiver<AttachedStreams>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, clients| {
             clients.retain(|client| !client.streams.is_closed());
             !clients.is_empty()
@@ -47,7 +47,7 @@ impl WaitingClients {
     }
 
     fn take(&self, id: &str) -> Vec<WaitingClient> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let mut clients = all.remove(id).unwrap_or_default();
         clients.retain(|client| !client.streams.is_closed());
         clients

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use parking_lot::Mutex;
 use pontoon_agent_state::pod_spec::{PodId, ephemeral_containers, init_containers};
 use pontoon_agent_state::{EventCause, NodeEvent, Report};
 
@@ -74,7 +75,7 @@ impl EventRecorder {
         let reason = reason.into();
         let now = self.shared.now();
         let warning = event_type == PodEventType::Warning;
-        let recent = || self.recent_warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = || self.recent_warnings.lock();
         // Normal events, such as those of a restarted container, are always recorded.
         if warning && !recent().is_new(&reason, &message, now) {
             return;

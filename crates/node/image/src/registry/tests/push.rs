@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -64,11 +65,11 @@ impl EmptyRegistry {
         }
         let mut words = head[0].split(' ');
         let (method, path) = (words.next().unwrap(), words.next().unwrap());
-        let mut content = self.content.lock().unwrap();
+        let mut content = self.content.lock();
         if let Some(digest) = path.strip_prefix("/upload?state=a%3Db&digest=sha256%3A") {
             assert_eq!(method, "PUT");
             assert_eq!(Digest::of(&body).hex(), digest);
-            *self.uploads.lock().unwrap() += 1;
+            *self.uploads.lock() += 1;
             content.insert(format!("sha256:{digest}"), body);
             return "201 Created";
         }
@@ -105,18 +106,18 @@ async fn a_registry_gets_what_it_does_not_have() {
         let sent = sent.clone();
         let progress = Progress::new(move |event| {
             if event.phase == Phase::Done {
-                sent.lock().unwrap().push(event.current);
+                sent.lock().push(event.current);
             }
         });
         let pushed = store.push(&reference, &config, progress).await.unwrap();
-        let content = target.content.lock().unwrap();
+        let content = target.content.lock();
         let manifest = &content["1"];
         assert_eq!((pushed.digest, pushed.size), (Digest::of(manifest), manifest.len() as u64));
         let blobs = Manifest::parse(manifest).unwrap().blobs();
         assert!(blobs.iter().all(|blob| content.contains_key(&blob.digest.to_string())));
     }
-    assert_eq!(*target.uploads.lock().unwrap(), 2, "a layer and a configuration");
-    let sent = sent.lock().unwrap();
+    assert_eq!(*target.uploads.lock(), 2, "a layer and a configuration");
+    let sent = sent.lock();
     assert!(sent.len() == 2 && sent[0] > 0 && sent[1] == 0, "{sent:?}");
 }
 

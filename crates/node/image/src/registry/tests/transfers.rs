@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
@@ -30,7 +31,7 @@ struct RequestLog(Arc<Mutex<Vec<String>>>);
 impl RequestLog {
     /// The methods of the requests for such paths since the last call.
     fn take(&self, path: &str) -> Vec<String> {
-        let lines = std::mem::take(&mut *self.0.lock().unwrap());
+        let lines = std::mem::take(&mut *self.0.lock());
         let lines = lines.iter().filter(|line| line.contains(path));
         lines.map(|line| line.split(' ').next().unwrap().to_owned()).collect()
     }
@@ -54,7 +55,7 @@ async fn serve(
             if !head.first().is_some_and(|line| line.ends_with("HTTP/1.1")) {
                 continue;
             }
-            requests.0.lock().unwrap().push(head[0].clone());
+            requests.0.lock().push(head[0].clone());
             let (status, body, _) = registry.response(&head, "");
             let headers = vec![("Docker-Content-Digest", Digest::of(&body).to_string())];
             let most = if head[0].starts_with("HEAD") { 0 } else { usize::MAX };
@@ -190,7 +191,7 @@ async fn a_local_registry_gets_no_password_unless_it_is_named_as_insecure() {
     let seen = Arc::new(Mutex::new(false));
     let has_password = seen.clone();
     let watch = move |head: &[String], answer: &mut Answer| {
-        *has_password.lock().unwrap() |= header(head, "authorization").is_some();
+        *has_password.lock() |= header(head, "authorization").is_some();
         answer.headers.push(("WWW-Authenticate", "Basic realm=\"x\"".to_owned()));
     };
     let (address, _) = serve(FakeRegistry::new(&Sample::small("x")), watch).await;
@@ -198,7 +199,7 @@ async fn a_local_registry_gets_no_password_unless_it_is_named_as_insecure() {
         let keychain = keychain_with(&address.to_string(), "me", "secret");
         let config = RegistryConfig { keychain, ..config };
         fixture.store.pull(&app(address), &config, Progress::none()).await.unwrap();
-        assert_eq!(*seen.lock().unwrap(), is_sent);
+        assert_eq!(*seen.lock(), is_sent);
     }
 }
 
@@ -208,7 +209,7 @@ async fn the_target_of_a_redirect_gets_no_password() {
     let seen = Arc::new(Mutex::new((false, false)));
     let requests = seen.clone();
     let challenge = move |head: &[String], answer: &mut Answer| {
-        let mut seen = requests.lock().unwrap();
+        let mut seen = requests.lock();
         *seen = (true, seen.1 || header(head, "authorization").is_some());
         let realm = format!("Bearer realm=\"http://{}/token\"", header(head, "host").unwrap());
         answer.status = "401 Unauthorized";
@@ -225,5 +226,5 @@ async fn the_target_of_a_redirect_gets_no_password() {
     let keychain = keychain_with(&address.to_string(), "me", "secret");
     let config = RegistryConfig { keychain, ..plain(address) };
     fixture.store.pull(&app(address), &config, Progress::none()).await.unwrap();
-    assert_eq!(*seen.lock().unwrap(), (true, false), "it was asked, without the password");
+    assert_eq!(*seen.lock(), (true, false), "it was asked, without the password");
 }

@@ -1,9 +1,9 @@
 //! The CSI drivers that are registered on the node.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_csi::NodeClient;
 use pontoon_csi::messages::Texts;
 use pontoon_model::csi::{DRIVERS_MAX, NodeDriver};
@@ -75,7 +75,7 @@ impl CsiDrivers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Driver>> {
-        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+        self.instances.lock()
     }
 
     fn change(&self, change: impl FnOnce(&mut Vec<Driver>)) {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_plugins::KubeletDir;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -50,7 +51,7 @@ impl CsiNode {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeKey, Entry>> {
-        self.volumes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.volumes.lock()
     }
 
     /// Calls `work` with the kubelet's directory, on a thread that may block.

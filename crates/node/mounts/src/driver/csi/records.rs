@@ -7,10 +7,10 @@
 //! looks into a volume. All functions that take the directory block.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
 use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
 use pontoon_files::{is_safe_file_name, sync_dir, write_private};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -168,7 +168,7 @@ impl Record {
     /// Writes the record durably, and makes the directories that the driver expects: the staging
     /// path, or the parent of the target.
     pub(super) fn write(&self, root: &Path) -> io::Result<()> {
-        let _guard = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = CHANGING.lock();
         let (directory, path) = (self.directory(root), self.path(root));
         write_private(&directory.join(FILE), &serde_json::to_vec(self)?)?;
         let mut parents = directory.ancestors().skip(1).take_while(|it| it.starts_with(root));
@@ -199,7 +199,7 @@ impl Record {
             return Err(io::Error::other(format!("{} is still mounted", path.display())));
         }
 
-        let _guard = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = CHANGING.lock();
         match fs::remove_dir(&path) {
             Err(error) if error.kind() == NotADirectory => fs::remove_file(&path)?,
             Err(error) if error.kind() == DirectoryNotEmpty => {

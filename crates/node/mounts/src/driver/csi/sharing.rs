@@ -2,9 +2,9 @@
 //! appears on the node. Under systemd it is one already, and nothing is done. All functions block.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
+use parking_lot::Mutex;
 use pontoon_container::MountPropagation;
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
@@ -16,7 +16,7 @@ const BOUND_FILE: &str = "pontoon-bound";
 static SHARING: Mutex<()> = Mutex::new(());
 
 pub(super) fn share(root: &Path) -> io::Result<()> {
-    let _guard = SHARING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = SHARING.lock();
     if check_propagation(root, MountPropagation::Bidirectional).is_ok() {
         return Ok(());
     }
@@ -31,7 +31,7 @@ pub(super) fn share(root: &Path) -> io::Result<()> {
 
 /// Removes the mount that [`share`] has made, if any, unless another one lies below it.
 pub(super) fn unshare(root: &Path) -> io::Result<()> {
-    let _guard = SHARING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = SHARING.lock();
     if !root.join(BOUND_FILE).exists() {
         return Ok(());
     }

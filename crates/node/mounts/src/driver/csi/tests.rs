@@ -1,8 +1,8 @@
 //! The calls that a CSI driver gets, from one that mounts nothing.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pontoon_csi::messages::{NodeCapabilities, NodeCapability, NodeInfo, Rpc, SERVICE, Texts};
 use pontoon_grpc::{Code, GrpcCall, GrpcStatus, HttpResponse, serve, unary};
 use pontoon_model::csi::{Expansion, VolumeId};
@@ -39,8 +39,8 @@ impl Outside {
         }
 
         let name = method.trim_start_matches("Node").trim_end_matches("Volume");
-        self.log.lock().unwrap().push(name.to_owned());
-        let fault = self.faults.lock().unwrap().get(name).copied();
+        self.log.lock().push(name.to_owned());
+        let fault = self.faults.lock().get(name).copied();
         let answer = |(): ()| async move {
             match fault {
                 None => Ok(()),
@@ -52,12 +52,12 @@ impl Outside {
     }
 
     fn set_fault(&self, method: &'static str, code: Option<Code>) {
-        self.faults.lock().unwrap().insert(method, code);
+        self.faults.lock().insert(method, code);
     }
 
     /// The log since the last call, without repetitions.
     fn take_log(&self) -> String {
-        let mut log = std::mem::take(&mut *self.log.lock().unwrap());
+        let mut log = std::mem::take(&mut *self.log.lock());
         log.dedup();
         log.join(" ")
     }
@@ -65,7 +65,7 @@ impl Outside {
 
 impl CsiCluster for Outside {
     fn settings(&self, _driver: &str) -> Result<DriverSettings, String> {
-        Ok(self.settings.lock().unwrap().clone())
+        Ok(self.settings.lock().clone())
     }
 
     fn secret(&self, _name: &SecretName) -> Result<Texts, String> {
@@ -81,14 +81,14 @@ impl CsiCluster for Outside {
     }
 
     fn set_in_use(&self, volume: VolumeId<'_>, is_in_use: bool) {
-        let (mut all, handle) = (self.in_use.lock().unwrap(), volume.handle.to_owned());
+        let (mut all, handle) = (self.in_use.lock(), volume.handle.to_owned());
         if if is_in_use { all.insert(handle) } else { all.remove(&handle) } {
-            self.log.lock().unwrap().push(if is_in_use { "use" } else { "free" }.to_owned());
+            self.log.lock().push(if is_in_use { "use" } else { "free" }.to_owned());
         }
     }
 
     fn attachment(&self, _volume: VolumeId<'_>) -> Result<Attachment, String> {
-        Ok(self.attachment.lock().unwrap().clone())
+        Ok(self.attachment.lock().clone())
     }
 
     fn claim_size(&self, _namespace: &str, _claim: &str) -> Option<ClaimSize> {
@@ -216,7 +216,7 @@ async fn without_an_attachment_the_last_pod_stays_until_the_volume_is_unstaged()
     for skips_attachment in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let daemon = Daemon::start(dir.path()).await.with_driver().await;
-        daemon.outside.settings.lock().unwrap().skips_attachment = skips_attachment;
+        daemon.outside.settings.lock().skips_attachment = skips_attachment;
         daemon.outside.set_fault("Unstage", Some(Code::Internal));
         daemon.publish("1", "v").await.unwrap();
         daemon.publish("2", "v").await.unwrap();
@@ -227,7 +227,7 @@ async fn without_an_attachment_the_last_pod_stays_until_the_volume_is_unstaged()
         until(|| daemon.csi.warning().is_some()).await;
         assert_eq!(daemon.csi.release_pod("2"), !skips_attachment);
 
-        daemon.outside.faults.lock().unwrap().clear();
+        daemon.outside.faults.lock().clear();
         daemon.release("2").await;
     }
 }
@@ -278,10 +278,10 @@ async fn a_running_pod_keeps_a_volume_that_cannot_be_published_again() {
 
     // A new daemon does not know when the last call was, so it makes the next at once.
     let next = Daemon::start(dir.path()).await.with_driver().await;
-    next.outside.settings.lock().unwrap().wants_republish = true;
+    next.outside.settings.lock().wants_republish = true;
     next.outside.set_fault("Publish", Some(Code::PermissionDenied));
     next.ask("1", "v").await.unwrap();
-    until(|| next.outside.log.lock().unwrap().len() > 2).await;
+    until(|| next.outside.log.lock().len() > 2).await;
 
     assert_eq!(next.outside.take_log(), "use Publish");
     assert_eq!(next.ask("1", "v").await.unwrap(), path);
@@ -324,16 +324,16 @@ async fn the_mount_of_an_earlier_attachment_goes_to_no_pod() {
     let daemon = Daemon::start(dir.path()).await.with_driver().await;
     daemon.publish("1", "v").await.unwrap();
     daemon.outside.set_fault("Unstage", Some(Code::Internal));
-    daemon.outside.attachment.lock().unwrap().uid = "second".to_owned();
+    daemon.outside.attachment.lock().uid = "second".to_owned();
     daemon.release("1").await;
     daemon.ask("2", "v").await.unwrap_err();
-    until(|| daemon.outside.log.lock().unwrap().len() > 5).await;
+    until(|| daemon.outside.log.lock().len() > 5).await;
     assert_eq!(daemon.outside.take_log(), "use Stage Publish Unpublish Unstage");
 
-    daemon.outside.faults.lock().unwrap().clear();
+    daemon.outside.faults.lock().clear();
     until(|| {
         daemon.csi.retry_waiting();
-        daemon.outside.log.lock().unwrap().iter().any(|call| call == "Publish")
+        daemon.outside.log.lock().iter().any(|call| call == "Publish")
     })
     .await;
     assert!(daemon.outside.take_log().ends_with("Stage Publish"));
@@ -367,12 +367,12 @@ async fn a_call_that_hangs_holds_up_only_its_own_volume() {
     daemon.ask("1", "hung").await.unwrap_err();
     until(|| daemon.outside.take_log().ends_with("Stage")).await;
 
-    daemon.outside.faults.lock().unwrap().clear();
+    daemon.outside.faults.lock().clear();
     daemon.ask("2", "hung").await.unwrap_err();
     daemon.publish("3", "other").await.unwrap();
     assert_eq!(daemon.outside.take_log(), "use Stage Publish");
     assert!(daemon.csi.release_pod("1") && daemon.csi.release_pod("2"));
-    assert!(daemon.outside.in_use.lock().unwrap().contains("hung"));
+    assert!(daemon.outside.in_use.lock().contains("hung"));
 }
 
 #[tokio::test]

@@ -3,8 +3,9 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pontoon_test_support::{find_program, free_address};
 use serde_json::json;
 use tempfile::TempDir;
@@ -67,7 +68,7 @@ impl Stage {
         let shared = script.clone();
         let backend = server(move |Peer(mut stream)| {
             let Some(request) = read(&mut stream, false) else { return };
-            let mut script = shared.lock().unwrap();
+            let mut script = shared.lock();
             script.request = Some(request);
             drop(stream.get_mut().write_all(&bytes(&script.response)));
         });
@@ -85,12 +86,12 @@ impl Stage {
     /// What the proxy and nginx make of a request, and of the backend's response.
     pub(super) fn play(&self, (request, response): &(String, String)) -> [Outcome; 2] {
         [self.proxy.http, self.nginx.address].map(|address| {
-            *self.script.lock().unwrap() = Script { response: response.clone(), request: None };
+            *self.script.lock() = Script { response: response.clone(), request: None };
             let Peer(mut client) = Peer::new(TcpStream::connect(address).unwrap());
             client.get_mut().write_all(&bytes(request)).unwrap();
             let response = read(&mut client, true);
             let is_bad_gateway = response.as_ref().is_some_and(|seen| seen.first == "502");
-            match self.script.lock().unwrap().request.take() {
+            match self.script.lock().request.take() {
                 Some(request) if !is_bad_gateway => Outcome::Passed(request, response),
                 request => Outcome::Refused { is_for_response: request.is_some() },
             }

@@ -1,10 +1,11 @@
 //! Changes of custom objects in the version of a watch. The cache has them as they are stored, and
 //! each is converted once for all watchers of a version.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
@@ -56,7 +57,7 @@ impl<T> Conversions<T> {
         version: &WatchedVersion,
         start: impl FnOnce() -> BoxFuture<'static, Result<Arc<T>, Status>>,
     ) -> Converting<T> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|one| one.kind.strong_count() > 0 && !matches!(one.result.peek(), Some(Err(_))));
         let (kind, resource) = (Arc::as_ptr(&version.kind), version.resource);
         if let Some(one) =

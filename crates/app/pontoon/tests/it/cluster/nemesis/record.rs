@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use pontoon_linearizability::{CallTime, Completion, History, Operation};
 
 use super::client::WRITE_ONCE_PREFIX;
@@ -45,7 +45,7 @@ impl NemesisRecord {
     }
 
     fn calls(&self) -> MutexGuard<'_, FinishedCalls> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock()
     }
 
     /// A unique number: the id of a client or lease, a value that only one call writes, or the

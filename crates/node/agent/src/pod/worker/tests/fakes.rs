@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
+use parking_lot::Mutex;
 use pontoon_agent_state::pod_spec::PodId;
 use pontoon_agent_state::{Assignments, Problems, Report, ReportError, ReportQueue, Reports};
 use pontoon_container::{
@@ -126,19 +127,19 @@ impl FakeRuntime {
 
     /// The specification with which this container was created.
     pub(super) fn spec(&self, container: &str) -> ContainerSpec {
-        self.containers.lock().unwrap()[container].1.clone()
+        self.containers.lock()[container].1.clone()
     }
 
     /// The state of a container; `None` if it does not exist.
     pub(super) fn state(&self, container: &str) -> Option<ContainerPhase> {
-        self.containers.lock().unwrap().get(container).map(|(info, _)| info.state)
+        self.containers.lock().get(container).map(|(info, _)| info.state)
     }
 
     /// Ends a container while no daemon is running: nobody gets an event.
     pub(super) fn exit_without_event(&self, container: &str, code: i32) -> ProgramExit {
         let exit =
             ProgramExit { code, signal: None, oom_killed: false, at: SystemTime::UNIX_EPOCH };
-        let mut containers = self.containers.lock().unwrap();
+        let mut containers = self.containers.lock();
         if let Some((info, _)) = containers.get_mut(container) {
             info.state = ContainerPhase::Stopped;
             info.exit = Some(exit);
@@ -149,7 +150,7 @@ impl FakeRuntime {
     /// Ends a container and sends the event to the pod worker.
     fn exit(&self, container: &str, code: i32) {
         let exit = self.exit_without_event(container, code);
-        if let Some(pod_events) = self.pod_events.lock().unwrap().as_ref() {
+        if let Some(pod_events) = self.pod_events.lock().as_ref() {
             let pod_event = PodEvent::Exited { container_id: container.to_owned(), exit };
             drop(pod_events.send(pod_event));
         }
@@ -166,7 +167,7 @@ impl ContainerRuntime for FakeRuntime {
                 });
             }
             self.call(format!("sandbox {}", spec.id));
-            self.containers.lock().unwrap().clear();
+            self.containers.lock().clear();
             Ok(self.this.upgrade().unwrap() as Arc<dyn SandboxHandle>)
         })
     }
@@ -214,7 +215,7 @@ impl SandboxHandle for FakeRuntime {
                 started_at: None,
                 finished_at: None,
             };
-            self.containers.lock().unwrap().insert(spec.id.clone(), (info.clone(), spec));
+            self.containers.lock().insert(spec.id.clone(), (info.clone(), spec));
             Ok(info)
         })
     }
@@ -222,7 +223,7 @@ impl SandboxHandle for FakeRuntime {
     fn start<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<ContainerInfo>> {
         Box::pin(async move {
             let info = {
-                let mut containers = self.containers.lock().unwrap();
+                let mut containers = self.containers.lock();
                 let (info, _) = containers.get_mut(container).unwrap();
                 info.state = ContainerPhase::Running;
                 info.clone()
@@ -254,14 +255,14 @@ impl SandboxHandle for FakeRuntime {
         Box::pin(async move {
             assert!(!take_one(&self.deletion_panics), "a panic for the test");
             self.call(format!("delete {container}"));
-            self.containers.lock().unwrap().remove(container);
+            self.containers.lock().remove(container);
             Ok(())
         })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<ContainerInfo>>> {
         Box::pin(async move {
-            Ok(self.containers.lock().unwrap().values().map(|(info, _)| info.clone()).collect())
+            Ok(self.containers.lock().values().map(|(info, _)| info.clone()).collect())
         })
     }
 
@@ -315,7 +316,7 @@ impl SandboxHandle for FakeRuntime {
     fn remove(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.call("remove u-1".to_owned());
-            self.containers.lock().unwrap().clear();
+            self.containers.lock().clear();
             Ok(())
         })
     }
@@ -457,7 +458,7 @@ impl WorkerFixture {
         let id = PodId::of(pod).unwrap();
         let handle =
             PodWorker::spawn(id, update, recovered, self.shared.clone(), self.stop.clone());
-        *self.runtime.pod_events.lock().unwrap() = Some(handle.pod_events.clone());
+        *self.runtime.pod_events.lock() = Some(handle.pod_events.clone());
         handle
     }
 
@@ -501,7 +502,7 @@ impl WorkerFixture {
     pub(super) fn exit(&self, _: &PodHandle, container: &str, code: i32) {
         let exit = self.runtime.exit_without_event(container, code);
         let at = SystemTime::from(self.now());
-        let pod_events = self.runtime.pod_events.lock().unwrap();
+        let pod_events = self.runtime.pod_events.lock();
         let pod_event = PodEvent::Exited {
             container_id: container.to_owned(),
             exit: ProgramExit { at, ..exit },

@@ -1,10 +1,10 @@
 //! A fake image manager.
 
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pontoon_image::Keychain;
 
 use crate::images::{EnsuredImage, ImageManager, ImageUnavailable, LocalImage, PullPolicy};
@@ -32,17 +32,17 @@ impl FakeImageManager {
 
     /// Gives all images the files in this directory.
     pub(super) fn set_files(&self, directory: PathBuf) {
-        *self.layers.lock().unwrap() = vec![directory];
+        *self.layers.lock() = vec![directory];
     }
 
     /// The policies by which images were pulled.
     pub(super) fn policies(&self) -> Vec<PullPolicy> {
-        self.policies.lock().unwrap().clone()
+        self.policies.lock().clone()
     }
 
     /// The credentials with which images were pulled.
     pub(super) fn keychains(&self) -> Vec<Keychain> {
-        self.keychains.lock().unwrap().clone()
+        self.keychains.lock().clone()
     }
 }
 
@@ -58,15 +58,15 @@ impl ImageManager for FakeImageManager {
         keychain: &'a Keychain,
     ) -> BoxFuture<'a, Result<EnsuredImage, ImageUnavailable>> {
         Box::pin(async move {
-            self.policies.lock().unwrap().push(policy);
-            self.keychains.lock().unwrap().push(keychain.clone());
+            self.policies.lock().push(policy);
+            self.keychains.lock().push(keychain.clone());
             if self.pulls_fail.load(Ordering::Relaxed) {
                 return Err(ImageUnavailable {
                     reason: "ErrImagePull",
                     message: format!("{name} not found"),
                 });
             }
-            let layers = self.layers.lock().unwrap().clone();
+            let layers = self.layers.lock().clone();
             let mut image = LocalImage { layers, ..LocalImage::default() };
             image.defaults.entrypoint = vec!["/run".into()];
             Ok(EnsuredImage { image, fetched: true, stale: None })

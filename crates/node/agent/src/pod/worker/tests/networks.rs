@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
 use pontoon_agent_network::{NetworkPod, PodMembership, PodNetwork, PodNetworkError, PodPort};
 use pontoon_model::networks::NetworkAttachment;
 use serde_json::json;
@@ -93,8 +94,8 @@ impl PodMembership for FakeNetworks {
     fn join(&self, uid: &str, pod: Option<NetworkPod>) {
         record_call(&self.calls, format!("join {uid}"));
         match pod {
-            Some(pod) => drop(self.pods.lock().unwrap().insert(uid.to_owned(), pod)),
-            None => drop(self.pods.lock().unwrap().remove(uid)),
+            Some(pod) => drop(self.pods.lock().insert(uid.to_owned(), pod)),
+            None => drop(self.pods.lock().remove(uid)),
         }
     }
 
@@ -108,7 +109,7 @@ impl PodMembership for FakeNetworks {
                 let (network, problem) = ("d/net-1".to_owned(), "no kernel".to_owned());
                 return Err(PodNetworkError::Joined { network, problem });
             }
-            let pod = self.pods.lock().unwrap().get(uid).cloned();
+            let pod = self.pods.lock().get(uid).cloned();
             let attachments = pod.into_iter().flat_map(|pod| pod.attachments);
             let interfaces = attachments.map(|one| format!(" {}:{}", one.network, one.interface));
             record_call(&self.calls, format!("connect {uid}{}", interfaces.collect::<String>()));
@@ -118,7 +119,7 @@ impl PodMembership for FakeNetworks {
 
     fn leave<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.pods.lock().unwrap().remove(uid).is_some() {
+            if self.pods.lock().remove(uid).is_some() {
                 record_call(&self.calls, format!("leave {uid}"));
             }
         })
