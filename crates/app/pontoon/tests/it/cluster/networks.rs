@@ -154,18 +154,24 @@ impl App {
     }
 }
 
-/// The addresses of a name, as a pod resolves it. `None` if the lookup fails.
-fn try_resolve(world: &World, pod: &str, name: &str) -> Option<BTreeSet<String>> {
+/// The addresses of a name, as a pod resolves it, or what the failed command has printed.
+fn look_up(world: &World, pod: &str, name: &str) -> Result<BTreeSet<String>, String> {
     let result = world.pontoon("a", &["exec", pod, "--", "/pontoon", "hello", "resolve", name]);
-    result.ok.then(|| result.out.lines().map(str::to_owned).collect())
+    result.ok.then(|| result.out.lines().map(str::to_owned).collect()).ok_or(result.err)
+}
+
+/// `None` if the lookup fails.
+fn try_resolve(world: &World, pod: &str, name: &str) -> Option<BTreeSet<String>> {
+    look_up(world, pod, name).ok()
 }
 
 /// The addresses of a name that a pod must be able to resolve.
 #[track_caller]
 fn resolve(world: &World, pod: &str, name: &str) -> BTreeSet<String> {
-    let addresses = try_resolve(world, pod, name).unwrap_or_default();
-    assert!(!addresses.is_empty(), "{pod} cannot resolve {name}");
-    addresses
+    match look_up(world, pod, name) {
+        Ok(addresses) if !addresses.is_empty() => addresses,
+        other => panic!("{pod} cannot resolve {name}: {other:?}"),
+    }
 }
 
 /// What has become of a request.
