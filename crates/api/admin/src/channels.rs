@@ -65,6 +65,12 @@ pub(crate) async fn serve(
 }
 
 async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
+    // An empty view would say that there is no channel.
+    if !caller.manager.view.is_synced() {
+        caller.manager.with_quorum()?;
+        return Err(RpcError::unavailable("this manager is starting; try again"));
+    }
+
     let outboxes = Records::new(&caller.manager.store).outboxes(Read::Local).await?;
     let mut all = StoredChannel::all(&caller.manager.view.read());
     all.retain(|stored| caller.may("list", SECRETS, &stored.namespace));

@@ -8,7 +8,7 @@ use pontoon_http::UrlQuery;
 use pontoon_index::problem::{Change, Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
-use pontoon_model::resource::{SECRETS, STACK_DEPLOYMENTS};
+use pontoon_model::resource::{INGRESSES, SECRETS, SERVICES, STACK_DEPLOYMENTS};
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_notify::incident::{Incident, Incidents};
 use pontoon_notify::records::Records;
@@ -51,6 +51,10 @@ impl<'q> Selection<'q> {
         problem
             .deployment
             .take_if(|_| !self.caller.may("list", STACK_DEPLOYMENTS, &problem.subject.namespace));
+        let may_list = |resource| self.caller.may("list", resource, &problem.subject.namespace);
+        if !(may_list(INGRESSES) && may_list(SERVICES)) {
+            problem.sites.clear();
+        }
         problem.needs.clear();
         problem.is_sampled = false;
     }

@@ -107,6 +107,9 @@ pub struct Problem {
     /// The deployment that has failed, or that the app runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployment: Option<Deployment>,
+    /// The hosts of an app that has no ready pod.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<String>,
     /// The pod whose log shows the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,

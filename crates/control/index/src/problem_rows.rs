@@ -101,8 +101,13 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
 
     let stack = apps.iter().find_map(|app| stack_of(tables, app));
     let of_stack = stack.and_then(|(stack, fields)| origin_in_stack(stack, fields, finding));
+    let sites = match &row.fields {
+        Fields::App(app) if app.ready == 0 => app.hosts.clone(),
+        _ => Vec::new(),
+    };
     Problem {
         changes,
+        sites,
         deployment: deployment(row, stack.map(|(_, fields)| fields)),
         origin: lost_node(row, finding).or(of_stack).unwrap_or_else(|| origin(&apps, finding)),
         ..problem

@@ -118,6 +118,9 @@ impl Entry {
         };
 
         if incident.is_open() {
+            let sites = &incident.problem.sites;
+            lines
+                .extend(sites.first().map(|_| format!("Visitors get errors on {}.", names(sites))));
             lines.extend(
                 incident.problem.deployment.iter().map(|deployment| format!("{deployment}.")),
             );
@@ -300,6 +303,15 @@ pub(crate) mod tests {
         let text = message(&[cart], 1, None).text;
         let line = "\nDeployment 7 of stack shop, by kim, from commit 0123456789ab.";
         assert!(text.ends_with(line), "{text}");
+    }
+
+    #[test]
+    fn a_message_about_an_app_names_its_sites() {
+        let mut cart = incident(1, "shop/cart", "Container cart is not ready");
+        cart.problem.sites = vec!["shop.test".to_owned()];
+
+        let text = message(&[cart], 1, None).text;
+        assert!(text.ends_with("\nVisitors get errors on shop.test."), "{text}");
     }
 
     #[test]

@@ -94,7 +94,11 @@ async fn post(channel: &Channel, route: &Route, message: &Message) -> Result<(),
     }
     let (head, body) = response.into_parts();
     let body = client::read_body(body, ANSWER_BYTES_MAX).await.unwrap_or_default();
-    Err(refusal(channel, &Response::from_parts(head, &body[..])))
+    let mut error = refusal(channel, &Response::from_parts(head, &body[..]));
+    if matches!(route, Route::Proxy(_)) && !has_tls {
+        error.message += "; this may be the answer of the proxy";
+    }
+    Err(error)
 }
 
 fn request(channel: &Channel, message: &Message) -> http::Result<Request<Body>> {

@@ -60,7 +60,11 @@ pub(super) async fn problems(global: &Global, options: &HistoryOptions) -> anyho
             let [namespace, verdict, cause, kind, since] =
                 ["namespace", "verdict", "cause", "kind", "since"]
                     .map(|field| text(&problem[field]));
-            let began = format!("{} ago", age(&problem["since"], now));
+            // A problem that could not be recorded may have only the time of this request.
+            let began = match problem["id"] == 0 && problem["since"] == problem["opened"] {
+                true => "unknown".to_owned(),
+                false => format!("{} ago", age(&problem["since"], now)),
+            };
             table.row(vec![namespace, name(problem), verdict, began, state, cause, kind, since]);
         }
         table

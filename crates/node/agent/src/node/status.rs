@@ -258,7 +258,7 @@ fn conditions(
         ),
         NodeConditionValue::pressure(
             NodeConditionType::DiskPressure,
-            "disk space and inodes",
+            if health.disk_pressure { "disk space or inodes" } else { "disk space and inodes" },
             health.disk_pressure,
             "KubeletHasDiskPressure",
             "KubeletHasNoDiskPressure",
