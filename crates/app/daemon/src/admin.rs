@@ -135,7 +135,7 @@ async fn status(lifecycle: &Lifecycle) -> NodeStatus {
     };
     let mut conditions = Conditions::default();
     conditions.add(Ailment::NotInCluster, problem);
-    // Without a cluster, a failure of the agent is no problem: the node runs no pods.
+    // Without a cluster, the node runs no pods, so the agent's failures are left out.
     for (ailment, message) in of_daemon(agent.as_ref()).iter() {
         if ailment.state() != State::Failing {
             conditions.add(ailment, [message.to_owned()]);

@@ -42,7 +42,7 @@ pub async fn run(request: &GitRequest) -> Result<GitCommit, GitError> {
         .map_err(|error| GitError::passing(format!("start a process for Git: {error}")))?;
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
         let (status, limit) = (output.status, BYTES_MAX >> 30);
-        // A shutdown may reach this process before the daemon, and is no fault of the commit.
+        // A shutdown may reach this process before the daemon, and must not fail the commit.
         if [Signal::TERM, Signal::INT].iter().any(|stop| status.signal() == Some(stop.as_raw())) {
             return Err(GitError::passing(format!("Git was stopped ({status})")));
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::deployment::Deployment;
 
-/// The kind of the cluster as a whole, which is no object.
+/// The kind of the cluster as a whole, which has no API object.
 const CLUSTER: &str = "Cluster";
 
 /// An object, as users name it.

@@ -25,7 +25,7 @@ const TURN: usize = 8;
 #[derive(Default)]
 pub(super) struct Rota {
     position: usize,
-    /// The nodes whose clocks have differed in their last answers. No answer is no all-clear.
+    /// The nodes whose clocks have differed in their last answers. A timeout keeps the entry.
     differing: BTreeMap<String, SignedDuration>,
 }
 

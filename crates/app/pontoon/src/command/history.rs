@@ -26,7 +26,7 @@ async fn print(
 
     let rows = all[list].as_array().map_or(&[][..], Vec::as_slice);
     if rows.is_empty() && matches!(global.output, OutputFormat::Table | OutputFormat::Wide) {
-        // An empty list that may be wrong is no all-clear.
+        // An outdated empty list must not read as an all-clear.
         if let Some(warning) = all["warning"].as_str() {
             anyhow::bail!("{warning}");
         }

@@ -1,4 +1,4 @@
-//! The problems of the cluster as a whole. It is no object, so only the list `problems` has them.
+//! The problems of the cluster as a whole. It has no object, so only the list `problems` has them.
 
 use std::sync::Arc;
 

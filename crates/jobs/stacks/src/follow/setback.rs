@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use pontoon_model::stack::GitStatus;
 use pontoon_model::status::Status;
 
-/// How long failures that may pass are no problem of the stack.
+/// How long transient failures are retried before the stack reports them.
 const PATIENCE: Duration = Duration::from_mins(15);
 /// The same before the first answer to a request, for which somebody waits.
 const FIRST_PATIENCE: Duration = Duration::from_secs(10);
