@@ -86,7 +86,7 @@ pub(crate) async fn begin(
         }
     }
 
-    let upload = repository.registry.uploads.begin(repository.store())?;
+    let upload = repository.registry.uploads.begin(repository)?;
     match query.first("digest") {
         Some(digest) => finish(repository, upload, digest, body).await,
         None => keep(repository, upload, StatusCode::ACCEPTED),
@@ -154,7 +154,7 @@ fn created(
     digest: Digest,
     pin: BlobPin,
 ) -> RegistryResult<Response<Body>> {
-    repository.registry.uploads.hold(repository.name, digest, pin)?;
+    repository.registry.uploads.hold(repository, digest, pin)?;
     let response = Response::builder()
         .status(StatusCode::CREATED)
         .header(LOCATION, format!("/v2/{}/blobs/{digest}", repository.name))

@@ -6,6 +6,7 @@ mod error;
 mod manifests;
 mod repository;
 mod route;
+mod shares;
 mod uploads;
 
 use std::sync::Arc;

@@ -94,10 +94,11 @@ pub(crate) async fn put(
     if is_digest {
         let blob = BlobInfo { digest, size: manifest.bytes.len() as u64 };
         let pin = repository.store().add_pinned_blob(blob, Box::new(Cursor::new(manifest.bytes)));
-        repository.registry.uploads.hold(repository.name, digest, pin.await?)?;
+        repository.registry.uploads.hold(repository, digest, pin.await?)?;
     } else {
         let reference = format!("{}/{}:{name}", repository.host, repository.name);
         let reference: ImageReference = reference.parse().map_err(|why| invalid(&why))?;
+        repository.check_room_for(&reference).await?;
         pushed::add(&*repository.registry.node, &reference, &manifest).await?;
         move_other_names(repository, &reference, &manifest).await?;
     }

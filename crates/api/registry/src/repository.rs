@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_distribution::records::{ImageRecords, SharedImage};
 use pontoon_image::{BlobPin, Digest, ImageReference, ImageStore};
-use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::image_namespace::repository_namespace;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::RESOURCE_IMAGES;
 use pontoon_rbac::{AccessRequest, Identity};
@@ -14,6 +14,7 @@ use pontoon_store::Read;
 
 use crate::Registry;
 use crate::error::{RegistryError, RegistryResult};
+use crate::shares::{Pusher, check_new_name};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Repository<'r> {
@@ -42,10 +43,22 @@ impl<'r> Repository<'r> {
         &self.registry.node.images().store
     }
 
+    pub(crate) fn pusher(&self) -> Pusher<'r> {
+        Pusher { namespace: repository_namespace(self.name), user: &self.user.user }
+    }
+
+    /// Refuses a new tag if the namespace has its share of the cluster's names for images.
+    pub(crate) async fn check_room_for(&self, tag: &ImageReference) -> RegistryResult<()> {
+        let records = ImageRecords(self.registry.manager.store.clone());
+        let images = records.with_prefix("", Read::Local).await?;
+        let names = Vec::from_iter(images.into_iter().map(|image| image.reference));
+        check_new_name(tag, &names, self.registry.port)
+    }
+
     /// Roles in the namespace `shop` apply to the repositories below `shop/`.
     pub(crate) fn authorize(&self, verb: &str) -> RegistryResult<()> {
         let Self { user, name, .. } = *self;
-        let namespace = name.split_once('/').map_or(NAMESPACE_DEFAULT, |(first, _)| first);
+        let namespace = repository_namespace(name);
         let (group, resource) = (STACKS.group, RESOURCE_IMAGES);
         let request = AccessRequest::Resource { verb, group, resource, subresource: "", name };
         if self.registry.manager.kube.allows(user, namespace, &request) {

@@ -1,19 +1,21 @@
 //! What a manager keeps of pushes that have no tag yet: unfinished uploads, and finished blobs.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::StatusCode;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use pontoon_http::Body;
 use pontoon_image::headroom::Meter;
 use pontoon_image::{BlobInfo, BlobPin, Digest, ImageStore, Scratch};
 use tokio::io::AsyncWriteExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{RegistryError, RegistryResult};
+use crate::repository::Repository;
+use crate::shares::{Place, Pool};
 
 const BLOB_LIFETIME: Duration = Duration::from_secs(3_600);
 const BLOBS_MAX: usize = 20_000;
@@ -25,28 +27,34 @@ const UPLOADS_MAX: usize = 512;
 pub(crate) struct Uploads {
     /// Those between two requests, by repository and ID.
     waiting: Mutex<HashMap<(String, String), (Upload, Instant)>>,
-    blobs: Mutex<HashMap<(String, Digest), (BlobPin, Instant)>>,
-    permits: std::sync::Arc<Semaphore>,
+    blobs: Mutex<HashMap<(String, Digest), HeldBlob>>,
+    upload_places: Arc<Pool>,
+    blob_places: Arc<Pool>,
+}
+
+struct HeldBlob {
+    since: Instant,
+    _pin: BlobPin,
+    _place: Place,
 }
 
 impl Default for Uploads {
     fn default() -> Self {
-        let permits = Semaphore::new(UPLOADS_MAX).into();
-        Self { waiting: Mutex::default(), blobs: Mutex::default(), permits }
+        let until_uploads_end = "finish or cancel some, or wait 10 minutes until idle ones end";
+        Self {
+            waiting: Mutex::default(),
+            blobs: Mutex::default(),
+            upload_places: Pool::new(UPLOADS_MAX, "unfinished uploads", until_uploads_end),
+            blob_places: Pool::new(BLOBS_MAX, "blobs of the last hour", "try again later"),
+        }
     }
 }
 
-fn too_many(what: &str) -> RegistryError {
-    let why = format!("this manager has too many {what}; try again later");
-    RegistryError::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", why)
-}
-
 impl Uploads {
-    pub(crate) fn begin(&self, store: &ImageStore) -> RegistryResult<Upload> {
-        let permit = self.permits.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| too_many("unfinished uploads"))?;
+    pub(crate) fn begin(&self, repository: &Repository<'_>) -> RegistryResult<Upload> {
+        let place = self.upload_places.take(repository.pusher())?;
         let id = uuid::Uuid::new_v4().to_string();
-        Ok(Upload { id, size: 0, directory: store.scratch()?, _permit: permit })
+        Ok(Upload { id, size: 0, directory: repository.store().scratch()?, _place: place })
     }
 
     /// Takes an upload for one request, so that its parts arrive in turn.
@@ -63,15 +71,18 @@ impl Uploads {
     /// Keeps a blob for the manifest that will refer to it.
     pub(crate) fn hold(
         &self,
-        repository: &str,
+        repository: &Repository<'_>,
         digest: Digest,
         pin: BlobPin,
     ) -> RegistryResult<()> {
-        let mut blobs = self.blobs.lock();
-        if blobs.len() >= BLOBS_MAX {
-            return Err(too_many("blobs of the last hour"));
+        let since = Instant::now();
+        match self.blobs.lock().entry((repository.name.to_owned(), digest)) {
+            Entry::Occupied(mut held) => held.get_mut().since = since,
+            Entry::Vacant(entry) => {
+                let place = self.blob_places.take(repository.pusher())?;
+                entry.insert(HeldBlob { since, _pin: pin, _place: place });
+            }
         }
-        blobs.insert((repository.to_owned(), digest), (pin, Instant::now()));
         Ok(())
     }
 
@@ -84,7 +95,7 @@ impl Uploads {
     }
 
     pub(crate) fn expire(&self) {
-        self.blobs.lock().retain(|_, (_, since)| since.elapsed() < BLOB_LIFETIME);
+        self.blobs.lock().retain(|_, blob| blob.since.elapsed() < BLOB_LIFETIME);
         self.waiting.lock().retain(|_, (_, since)| since.elapsed() < UPLOAD_LIFETIME);
     }
 }
@@ -94,7 +105,7 @@ pub(crate) struct Upload {
     pub id: String,
     pub size: u64,
     directory: Scratch,
-    _permit: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl Upload {

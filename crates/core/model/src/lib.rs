@@ -19,6 +19,7 @@ pub mod docker;
 pub mod docker_volumes;
 mod ephemeral;
 pub mod flow_control;
+pub mod image_namespace;
 pub mod ingress_label;
 pub mod ingress_problem;
 pub mod ip_families;

@@ -22,7 +22,7 @@ const RESTORED: &str = "/pontoon/restored";
 /// First and longest backoff before a broken watch is reopened.
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::from_secs(5));
 /// The maximum number of names. All nodes receive all of them.
-const NAMES_MAX: u64 = 10_000;
+pub const NAMES_MAX: u64 = 10_000;
 
 /// An image that was loaded for all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
