@@ -17,6 +17,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_config::{AuditLevel, AuditOptions};
 use pontoon_model::names::ANNOTATION_AUDIT_API;
+use pontoon_rbac::Identity;
 use uuid::Uuid;
 
 use event::{AuditEvent, AuditStage, AuditedObject, AuditedResponse, AuditedUser, cut, micro_time};
@@ -140,6 +141,11 @@ impl AuditedClient {
 
     /// Logs a request to the API of a dialect.
     pub fn log(&self, request: &FinishedRequest<'_>) {
+        self.log_as(None, request);
+    }
+
+    /// Logs a request that an account has made for the client.
+    pub fn log_as(&self, account: Option<&Identity>, request: &FinishedRequest<'_>) {
         let FinishedRequest { worker, method, key, code, is_grpc, is_read, .. } = *request;
         if !is_read {
             self.log_write(worker, method, key.unwrap_or(request.path.as_bytes()), code);
@@ -164,7 +170,12 @@ impl AuditedClient {
                 request_uri: cut(&request.path).to_owned().into(),
                 verb: method.to_ascii_lowercase().into(),
                 user: self.audited_user(),
-                impersonated_user: None,
+                impersonated_user: account.map(|account| AuditedUser {
+                    username: &account.user,
+                    uid: "",
+                    groups: &account.groups,
+                    extra: None,
+                }),
                 source_ips: self.address.map(|address| [address]),
                 user_agent: None,
                 object_ref: key.filter(|key| !key.is_empty()).map(AuditedObject::of_key),

@@ -1,7 +1,9 @@
-//! The requests for stacks that are not writes of objects: remote builds, and the webhooks of Git
-//! forges. Every manager serves them. `pontoon_stacks` rolls the stacks out.
+//! What every manager does for the users of stacks: admission of their writes, remote builds, logins
+//! to registries, and the webhooks of Git forges. `pontoon_stacks` rolls the stacks out.
 
 mod builds;
+mod guard;
+mod logins;
 mod webhook;
 
 use std::sync::Arc;
@@ -9,25 +11,38 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_builder::Builder;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
+use pontoon_model::registry_logins::LOGINS_PATH;
 use tokio_util::sync::CancellationToken;
 
 pub use builds::BUILDS_PATH;
+pub use guard::StackGuard;
 pub use webhook::{KEY_WEBHOOK, webhook_path};
 
 /// Serves the requests beside the Kubernetes API, until the future is dropped. `stop` ends the
 /// running builds.
 pub fn serve(
     manager: &ManagerContext,
+    guard: &StackGuard,
     builder: Builder,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let builds = Arc::new(builds::RemoteBuilds { kube: Arc::clone(&manager.kube), builder, stop });
+    let ManagerContext { kube, objects, view, .. } = manager.clone();
+    guard.use_roles(&kube);
+
+    let builds = Arc::new(builds::RemoteBuilds {
+        kube: Arc::clone(&kube),
+        view: Arc::clone(&view),
+        builder,
+        stop,
+    });
+    let logins = Arc::new(logins::Logins { kube, objects, view });
     let webhooks = Arc::new(webhook::Webhooks(manager.objects.clone()));
     manager.kube.mount(BUILDS_PATH, Arc::downgrade(&builds) as _);
+    manager.kube.mount(LOGINS_PATH, Arc::downgrade(&logins) as _);
     manager.kube.mount(WEBHOOKS_PATH, Arc::downgrade(&webhooks) as _);
 
     Box::pin(async move {
-        let _mounted = (builds, webhooks);
+        let _mounted = (builds, logins, webhooks);
         std::future::pending().await
     })
 }

@@ -20,13 +20,12 @@ use pontoon_docker_types::{engine, id, respond};
 use pontoon_http::Body;
 use pontoon_model::names::{ANNOTATION_DOCKER_UPDATED, ANNOTATION_TEMPLATING, NAMESPACE_DEFAULT};
 use pontoon_model::object::Object;
+use pontoon_services::{delete, workloads};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::deletion::delete;
 use crate::host::ClusterAccess;
 use crate::server::SwarmServer;
-use crate::services::workloads;
 use crate::version::{self, VersionView};
 
 const FILTERS: &[&str] = &["id", "label", "name", "names"];

@@ -2,12 +2,10 @@
 //! node's membership.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use pontoon_apiserver::{ClientRequest, Objects};
 use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_docker_types::id;
-use pontoon_manager::view::View;
+pub use pontoon_services::ClusterAccess;
 
 /// The node's cluster, and its membership, which `docker swarm` shows and changes.
 pub trait SwarmHost: Send + Sync + 'static {
@@ -43,21 +41,6 @@ pub trait SwarmHost: Send + Sync + 'static {
 
     /// Removes a node from the cluster.
     fn remove_node<'a>(&'a self, node: &'a str, force: bool) -> HostFuture<'a, ()>;
-}
-
-/// The cluster's objects. Reads come from the manager's cache, writes go through `objects`.
-#[derive(Clone)]
-pub struct ClusterAccess {
-    pub objects: Objects,
-    pub view: Arc<View>,
-}
-
-impl ClusterAccess {
-    /// The access by which a request writes a service. Docker's clients never see why a controller
-    /// creates no tasks, so a template whose tasks would be refused is refused itself.
-    pub(crate) fn guard(self, admission: &Arc<ClientRequest>) -> Self {
-        Self { objects: self.objects.for_client(Arc::clone(admission)), ..self }
-    }
 }
 
 /// The state of a node's membership, as in Docker's API.

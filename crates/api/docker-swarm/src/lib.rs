@@ -3,7 +3,6 @@
 //! and does not know the agent. `pontoon-api-docker` serves it, and has the tests of its requests.
 
 mod contents;
-pub mod deletion;
 mod events;
 mod host;
 mod nodes;

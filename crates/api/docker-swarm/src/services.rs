@@ -1,18 +1,8 @@
 //! `/services`: Docker's services. Each is a workload, such as a Deployment, and a Service of
 //! Kubernetes. Workloads that were created with `kubectl` are listed as services, too.
 
-mod claim_warnings;
-mod claims;
-mod create;
-mod credentials;
-mod endpoint;
-mod find;
-mod plan;
-mod port_warnings;
-mod previous;
-mod room;
-mod update;
 mod view;
+mod write;
 
 use std::sync::Arc;
 
@@ -24,16 +14,13 @@ use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::{respond, spec};
 use pontoon_http::Body;
-use pontoon_model::names::LABEL_DOCKER_SERVICE;
+use pontoon_services::{FoundService, find, workloads};
 
-use crate::deletion::delete;
-use crate::host::ClusterAccess;
 use crate::server::SwarmServer;
 use crate::tasks::{DESCRIBED_AT_ONCE, TaskCounts, TaskService, of_service, task_logs};
-pub(crate) use find::{FoundService, find, is_service, workloads};
 pub(crate) use view::DockerServiceView;
 
-const FILTERS: &[&str] = &["_namespace", "id", "label", "mode", "name", "runtime"];
+const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
 pub(crate) async fn route(
     server: &SwarmServer,
@@ -45,12 +32,12 @@ pub(crate) async fn route(
     match (&call.method, path.as_slice()) {
         (&Method::GET, ["services"]) => Some(list(server, call).await),
         (&Method::POST, ["services", "create"]) => {
-            Some(create::create(server, call, admission).await)
+            Some(write::create(server, call, admission).await)
         }
         (&Method::GET, ["services", id]) => Some(inspect(server, id, call).await),
         (&Method::DELETE, ["services", id]) => Some(remove(server, id).await),
         (&Method::POST, ["services", id, "update"]) => {
-            Some(update::update(server, id, call, admission).await)
+            Some(write::update(server, id, call, admission).await)
         }
         (&Method::GET, ["services", id, "logs"]) => Some(logs(server, id, call).await),
         _ => None,
@@ -66,10 +53,6 @@ async fn list(server: &SwarmServer, call: &DockerCall) -> DockerResult<Response<
     for some in all.chunks(DESCRIBED_AT_ONCE) {
         let cache = access.view.read();
         views.extend(some.iter().filter_map(|workload| {
-            if !filters.any("_namespace", |name| workload.meta().namespace.as_deref() == Some(name))
-            {
-                return None;
-            }
             let found = FoundService::of(&cache, workload);
             let mut view = DockerServiceView::new(&found, &cache)?;
             if !matches(&view, &filters) {
@@ -139,18 +122,6 @@ async fn logs(
 async fn remove(server: &SwarmServer, wanted: &str) -> DockerResult<Response<Body>> {
     let access = server.host.cluster().await?;
     let found = find(&access.view.read(), wanted)?;
-    complete(delete_objects(access, found)).await?;
+    complete(async move { Ok(pontoon_services::remove(&access, &found).await?) }).await?;
     Ok(respond::empty(StatusCode::OK))
-}
-
-/// Deletes the Service and then the workload, whose dependents are garbage collected. If the
-/// manager stops between the two, the client still sees the service, and can remove it.
-async fn delete_objects(access: ClusterAccess, found: FoundService) -> DockerResult<()> {
-    // Keep a Service that was created with `kubectl`.
-    let is_own =
-        |entry: &&Arc<CachedObject>| entry.meta().labels.contains_key(LABEL_DOCKER_SERVICE);
-    if let Some(endpoint) = found.endpoint.as_ref().filter(is_own) {
-        delete(&access, endpoint).await?;
-    }
-    delete(&access, &found.workload).await.map_err(DockerError::from)
 }

@@ -1,9 +1,7 @@
 //! `/tasks`: the tasks of services. Each run of a container in a service's pod is a task.
 
-mod collect;
 mod logs;
 mod networks;
-mod state;
 mod view;
 
 use std::sync::Arc;
@@ -18,13 +16,13 @@ use pontoon_docker_types::lookup::{self, LookupCandidate};
 use pontoon_docker_types::{id, respond};
 use pontoon_http::Body;
 use pontoon_model::task_id::pod_of;
+use pontoon_services::tasks::{DesiredState, TaskState, TaskStatus, workload_of};
+pub(crate) use pontoon_services::tasks::{Task, TaskService, of_service};
+use pontoon_services::{find as find_service, workloads};
 use serde::Serialize;
 
 use crate::server::SwarmServer;
-use crate::services::{find as find_service, workloads};
-pub(crate) use collect::{Task, TaskService, of_service};
 pub(crate) use logs::task_logs;
-use state::{DesiredState, TaskState, TaskStatus};
 use view::TaskView;
 
 /// `_up-to-date` selects the tasks with the service's present specification. The command line waits
@@ -132,7 +130,7 @@ pub(crate) fn find(cache: &Cache, wanted: &str) -> DockerResult<Task> {
     };
     // A full ID contains the pod's uid. The pod of a task that has ended may be deleted.
     let pod = pod_of(wanted).and_then(|(uid, _)| cache.by_uid(&uid)?.1.get::<Pod>());
-    let workload = pod.and_then(|pod| collect::workload_of(cache, pod));
+    let workload = pod.and_then(|pod| workload_of(cache, pod));
     let tasks = workload.and_then(of_workload).unwrap_or_default();
     if let Some(task) = tasks.into_iter().find(|task| task.id == wanted) {
         return Ok(task);

@@ -14,7 +14,6 @@ use http::{Method, Response, StatusCode};
 use pontoon_backoff::Schedule;
 use pontoon_cache::Key;
 use pontoon_docker_swarm::ClusterAccess;
-use pontoon_docker_swarm::deletion::delete;
 use pontoon_docker_types::call::{DockerCall, Routed, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::filters::Filters;
@@ -25,6 +24,7 @@ use pontoon_model::names::ANNOTATION_DOCKER_UPDATED;
 use pontoon_model::networks::NetworkUsers;
 use pontoon_model::resource::NETWORKS;
 use pontoon_model::status::Status;
+use pontoon_services::delete;
 use serde_json::{Map, Value, json};
 
 use crate::host::OwnNetworkRequest;
@@ -36,8 +36,7 @@ pub(crate) use of_workers::handle_network_request;
 /// The pauses before a network that a container has just left is deleted again. The attempts end
 /// when the pauses reach their maximum.
 const MIRROR_BACKOFF: Schedule = Schedule::new(Duration::from_millis(20), Duration::from_secs(2));
-const FILTERS: &[&str] =
-    &["_namespace", "dangling", "driver", "id", "label", "name", "scope", "type"];
+const FILTERS: &[&str] = &["dangling", "driver", "id", "label", "name", "scope", "type"];
 const PRUNE_FILTERS: &[&str] = &["label", "label!", "until"];
 
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
@@ -66,11 +65,7 @@ async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response
     let is_filtered_by_use = filters.values("dangling").next().is_some();
     let used = if is_filtered_by_use { members::used(server).await } else { BTreeSet::new() };
     let (mut networks, _) = known(&server.engine).await;
-    networks.retain(|network| {
-        let namespace = network.meta.namespace.as_deref();
-        matches(network, &filters, &used)
-            && filters.any("_namespace", |name| namespace.is_none_or(|own| own == name))
-    });
+    networks.retain(|network| matches(network, &filters, &used));
     let views = networks.iter().map(|network| view::describe(network, call.version));
     respond::json(&views.collect::<Vec<_>>())
 }

@@ -62,6 +62,12 @@ impl DockerServer {
         self.respond(request, true)
     }
 
+    /// Swarm's part of the API.
+    #[must_use]
+    pub fn swarm(&self) -> SwarmServer {
+        SwarmServer { host: self.host.clone(), engines: Arc::new(self.clone()) }
+    }
+
     fn respond(
         &self,
         request: Request<Body>,
@@ -102,8 +108,7 @@ impl DockerServer {
     ) -> DockerResult<Response<Body>> {
         check_version(call)?;
         self.check_quorum(call)?;
-        let swarm = SwarmServer { host: self.host.clone(), engines: Arc::new(self.clone()) };
-        if let Some(result) = swarm.route(call, admission).await {
+        if let Some(result) = self.swarm().route(call, admission).await {
             return result;
         }
         // The futures of the parts are large, and boxes keep them out of this one.

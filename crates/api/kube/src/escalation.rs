@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, Objects, Operation};
-use pontoon_model::resource::{
-    CERTIFICATE_SIGNING_REQUESTS, CLUSTER_ROLES, ROLES, Resource, STACKS,
-};
+use pontoon_model::resource::{CERTIFICATE_SIGNING_REQUESTS, CLUSTER_ROLES, ROLES, Resource};
 use pontoon_model::status::Status;
 use pontoon_rbac::{Identity, PolicyRule, all_permissions, missing_permissions, rules_of};
 use serde_json::Value;
@@ -17,7 +15,6 @@ use crate::authorize::{self, AccessDecision, Attributes};
 use crate::path::RequestInfo;
 use crate::server::ServerContext;
 use crate::signers::SignerGuard;
-use crate::stack_guard::StackGuard;
 
 /// The most missing permissions that a message names.
 const NAMED_PERMISSIONS_MAX: usize = 50;
@@ -32,7 +29,7 @@ struct EscalationGuard {
     target: RequestInfo,
 }
 
-/// The objects for a request, with a guard if it writes roles, bindings, signing requests or stacks.
+/// The objects for a request, with a guard if it writes roles, bindings or signing requests.
 pub(crate) fn guarded_objects(
     shared: &Arc<ServerContext>,
     identity: &Identity,
@@ -40,9 +37,6 @@ pub(crate) fn guarded_objects(
 ) -> Objects {
     if target.resource == CERTIFICATE_SIGNING_REQUESTS {
         return shared.objects.with_plugin(Arc::new(SignerGuard(Arc::clone(shared))));
-    }
-    if target.resource == STACKS {
-        return shared.objects.with_plugin(Arc::new(StackGuard(Arc::clone(shared))));
     }
     if identity.is_master() || target.resource.group != ROLES.group {
         return shared.objects.clone();

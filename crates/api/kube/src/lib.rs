@@ -42,7 +42,6 @@ mod review_kinds;
 mod roles;
 mod server;
 mod signers;
-mod stack_guard;
 mod table;
 mod token_request;
 mod token_review;

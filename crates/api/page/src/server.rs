@@ -216,7 +216,7 @@ impl PageServer {
             (Some("api" | "apis"), _) if self.backend.is_proxied(path) => Err(respond::forbidden(
                 "the page's port does not serve the subresource proxy, whose content could act as the page; use the port of the Kubernetes API",
             )),
-            (Some("api" | "apis" | "pontoon"), _) => {
+            (Some("api" | "apis" | "pontoon" | "logins"), _) => {
                 return self.backend.kubernetes(client, ended.clone(), request).await;
             }
             (Some("v1"), _) => {

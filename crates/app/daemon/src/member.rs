@@ -30,6 +30,7 @@ mod ready;
 mod renew;
 pub(crate) mod run_agent;
 mod scrapers;
+mod stacks;
 mod store_conditions;
 mod store_threads;
 mod trust;

@@ -55,8 +55,8 @@ pub(crate) use daemon::{
     UpOptions,
 };
 pub(crate) use deploy::{
-    AppOptions, ClusterChoice, DeployOptions, GitOptions, RollbackOptions, StackCommand,
-    StackOptions, TemplateCommand, TemplateOptions,
+    AppOptions, ClusterChoice, DeployOptions, GitOptions, RegistryCommand, RegistryOptions,
+    RollbackOptions, StackCommand, StackOptions, TemplateCommand, TemplateOptions,
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
@@ -371,6 +371,11 @@ pub(crate) enum CliCommand {
     /// List and add the templates of `deploy --template`
     #[command(after_help = "Examples:\n  pontoon template ls\n  pontoon template add ./templates")]
     Template(TemplateOptions),
+    /// Keep logins to registries, for the private images of stacks
+    #[command(
+        after_help = "Examples:\n  pontoon registry login ghcr.io --username ci --password-stdin < token.txt\n  pontoon registry ls"
+    )]
+    Registry(RegistryOptions),
     /// Build an image from a Dockerfile; on a manager, for all nodes
     #[command(
         after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc"

@@ -36,6 +36,7 @@ mod notify;
 mod page;
 mod pod_problem;
 mod policy;
+mod registry;
 mod restore;
 mod secret;
 mod secrets_key;
@@ -104,6 +105,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Deploy(options) => deploy::run(&global, *options).await?,
         CliCommand::Rollback(options) => stack::roll_back(&global, options).await?,
         CliCommand::Stack(options) => stack::run(&global, options).await?,
+        CliCommand::Registry(options) => registry::run(&global, options).await?,
         CliCommand::Template(options) => template::run(&global, options).await?,
         CliCommand::Build(options) => build::run(&global, options).await?,
         CliCommand::Compose(options) => compose::run(&client, &global, options).await?,

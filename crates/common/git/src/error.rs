@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Failure;
+
 const CHARS_MAX: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -24,7 +26,7 @@ impl GitError {
         Self { message, retry_in: None }
     }
 
-    /// A lasting failure, with the causes of this error in one line.
+    /// The causes of this error in one line. Only one of this type can be a passing failure.
     pub(crate) fn of(error: &(dyn std::error::Error + 'static)) -> Self {
         let causes =
             std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string);
@@ -34,6 +36,13 @@ impl GitError {
                 text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
             }
         }
-        Self::lasting(text.replace(char::is_control, " ").chars().take(CHARS_MAX).collect())
+        let message = text.replace(char::is_control, " ").chars().take(CHARS_MAX).collect();
+        Self { message, retry_in: error.downcast_ref::<Self>().and_then(|own| own.retry_in) }
+    }
+
+    /// The same failure, after what was tried.
+    pub(crate) fn during(what: &str, failure: &Failure) -> Failure {
+        let Self { message, retry_in } = Self::of(&**failure);
+        Box::new(Self { message: format!("{what}: {message}"), retry_in })
     }
 }

@@ -1,11 +1,25 @@
-//! Reads the newest commit of a branch over HTTP. A repository is untrusted input, so `gix` runs in
-//! a process of its own, with limits. No hook, filter or helper is run.
+//! Reads the newest commit of a branch over HTTP or SSH, with its submodules and its files in Git
+//! LFS. A repository is untrusted input, so this runs in a process of its own, with limits. No
+//! hook, filter or helper is run; the only other program is OpenSSH's client.
 
+mod access;
+mod budget;
 mod checkout;
 mod error;
+mod fetch;
+mod lfs;
+mod location;
+mod objects;
+mod pack;
 mod process;
+mod protocol;
 mod remote;
+mod settings;
+mod ssh;
+#[cfg(test)]
+mod tests;
 mod transport;
+mod web;
 
 use std::path::{Path, PathBuf};
 
@@ -21,9 +35,13 @@ pub struct GitRequest {
     pub branch: String,
     /// A user and a password or token.
     pub login: Option<(String, String)>,
+    /// A private key for an SSH URL, as `ssh-keygen` writes it. Empty for none.
+    pub ssh_key: String,
+    /// The keys that an SSH server may have, as in OpenSSH's file. If empty, it may have any.
+    pub known_hosts: String,
     /// Certificates to trust besides those of this machine, in PEM.
     pub ca: Vec<u8>,
-    /// An empty directory, which gets the repository and [`GitRequest::work_tree`].
+    /// An empty directory, which gets temporary files and [`GitRequest::work_tree`].
     pub directory: PathBuf,
     /// Whether to fetch the files, and not only the commit's ID.
     pub wants_files: bool,
@@ -40,8 +58,10 @@ impl GitRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GitCommit {
     pub id: String,
-    /// The paths of its submodules, which are empty directories.
+    /// The paths of the submodules that are not fetched, which are empty directories.
     pub submodules: Vec<String>,
+    /// What to pass as [`GitRequest::known_hosts`] from now on, if that was empty and SSH was used.
+    pub host_key: String,
 }
 
 /// The ID of the commit that is checked out in or above a directory of this computer.

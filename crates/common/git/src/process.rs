@@ -1,18 +1,19 @@
 //! The process that serves one request. It reads JSON, and prints JSON.
 
 use std::io::{self, Write};
+use std::mem::ManuallyDrop;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, Signal, setrlimit};
+use pontoon_egress::Reach;
+use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, kill_process_group, setrlimit};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use crate::checkout::BYTES_MAX;
+use crate::budget::BYTES_MAX;
 use crate::error::GitError;
-use crate::transport::Forge;
-use crate::{Failure, GitCommit, GitRequest, remote};
+use crate::{Failure, GitCommit, GitRequest, fetch};
 
 const ARGUMENT: &str = "--git-for-stack";
 /// It counts the address space that the allocator reserves, too.
@@ -30,7 +31,14 @@ pub async fn run(request: &GitRequest) -> Result<GitCommit, GitError> {
         command.arg0("pontoon").arg(ARGUMENT).kill_on_drop(true);
         command.envs([pontoon_egress::variable_for_child()]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let may_start_ssh = !request.ssh_key.is_empty();
+        if may_start_ssh {
+            command.process_group(0);
+        }
+
         let mut child = command.spawn()?;
+        let leader = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        let _group = leader.filter(|_| may_start_ssh).map(Group);
         if let Some(mut input) = child.stdin.take() {
             input.write_all(&serde_json::to_vec(request)?).await?;
         }
@@ -52,22 +60,26 @@ pub async fn run(request: &GitRequest) -> Result<GitCommit, GitError> {
     })
 }
 
+/// A group of processes, which end when this is dropped. A server could keep `ssh` running.
+struct Group(Pid);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        kill_process_group(self.0, Signal::KILL).ok();
+    }
+}
+
 /// Serves a request and exits, if this process was started by [`run`].
 pub fn run_if_git() {
     if std::env::args_os().nth(1).is_none_or(|argument| argument != ARGUMENT) {
         return;
     }
-    finish(serve());
+    answer(&serve().map_err(|error| GitError::of(&*error)));
+    std::process::exit(0)
 }
 
-fn serve() -> Result<GitCommit, GitError> {
-    let (request, forge) = prepare().map_err(|error| GitError::of(&*error))?;
-    let commit = remote::read(&request, forge.clone());
-    commit.map_err(|error| forge.take_failure().unwrap_or_else(|| GitError::of(&*error)))
-}
-
-/// Reads the request, and limits this process.
-fn prepare() -> Result<(GitRequest, Forge), Failure> {
+/// Reads the request, limits this process, and asks the server.
+fn serve() -> Result<GitCommit, Failure> {
     let request: GitRequest = serde_json::from_reader(io::stdin().lock())?;
     for (resource, most) in [(Resource::Data, MEMORY_BYTES_MAX), (Resource::Fsize, BYTES_MAX)] {
         setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })?;
@@ -80,17 +92,18 @@ fn prepare() -> Result<(GitRequest, Forge), Failure> {
     std::thread::spawn(move || {
         std::thread::sleep(timeout);
         let message = format!("the server has not answered completely in {} s", timeout.as_secs());
-        finish(Err(GitError::passing(message)));
+        answer(&Err(GitError::passing(message)));
+        drop(Group(getpid()));
+        std::process::exit(0)
     });
 
     drop(pontoon_dial::tls::provider().as_ref().clone().install_default());
-    let forge = Forge::new(&request.ca)?;
-    Ok((request, forge))
+    fetch::read(&request, Reach::OtherMachines)
 }
 
-fn finish(result: Result<GitCommit, GitError>) -> ! {
-    let mut output = io::stdout().lock();
-    drop(serde_json::to_writer(&mut output, &result));
+fn answer(result: &Result<GitCommit, GitError>) {
+    // It stays locked, so that no second answer follows.
+    let mut output = ManuallyDrop::new(io::stdout().lock());
+    drop(serde_json::to_writer(&mut *output, result));
     drop(output.flush());
-    std::process::exit(0)
 }

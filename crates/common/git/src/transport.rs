@@ -5,46 +5,32 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::io::{self, BufReader, Cursor, Read, Write};
 use std::rc::Rc;
-use std::time::{Duration, SystemTime};
 
 use gix::protocol::transport::client::blocking_io::http::{
     GetResponse, Http, PostBodyDataKind, PostResponse,
 };
-use pontoon_dial::tls::{Trust, client_config};
-use pontoon_egress::{
-    REDIRECTS_MAX, Reach, client_builder, error_may_pass, follow_redirect, retry_after,
-    status_may_pass,
-};
-use reqwest::blocking::{Client, ClientBuilder, Request, Response};
+use reqwest::blocking::{Request, Response};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 
-use crate::Failure;
 use crate::error::GitError;
+use crate::web::{Web, keeps_tls, printable, refusal};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The wait after a 429 without `Retry-After`.
-const AFTER_RATE_LIMIT: Duration = Duration::from_secs(60);
 /// What follows the repository's URL in the first request.
 const DISCOVERY: &str = "/info/refs?service=git-upload-pack";
 
 /// The server of one repository.
 #[derive(Clone)]
 pub(crate) struct Forge {
-    client: Client,
+    web: Web,
     /// The repository's URL after a redirect.
     moved_to: Rc<RefCell<Option<String>>>,
     failure: Rc<RefCell<Option<GitError>>>,
 }
 
 impl Forge {
-    pub(crate) fn new(ca: &[u8]) -> Result<Self, Failure> {
-        let builder = client_builder(Reach::OtherMachines)
-            .tls_backend_preconfigured(client_config(Trust::system_and(&[ca.to_vec()])?)?)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http1_title_case_headers();
-        let client = ClientBuilder::from(builder).timeout(None).build()?;
-        Ok(Self { client, moved_to: Rc::default(), failure: Rc::default() })
+    pub(crate) fn new(web: Web) -> Self {
+        Self { web, moved_to: Rc::default(), failure: Rc::default() }
     }
 
     /// Why a request has failed, which `gix` does not pass on in full.
@@ -66,7 +52,7 @@ impl Forge {
     ) -> gix::Result<PostResponse<Reader, Reader, Part>> {
         let headers: HeaderMap =
             lines.into_iter().filter_map(|line| parse_header(line.as_ref())).collect();
-        let request = self.client.request(method, url).headers(headers).build();
+        let request = self.web.request(method, url).headers(headers).build();
         let exchange = Rc::new(RefCell::new(Exchange {
             forge: self.clone(),
             request: Some(request.map_err(gix::Error::from_error)?),
@@ -84,44 +70,37 @@ impl Forge {
     }
 
     /// Sends a request, and follows a repository that has moved.
-    fn execute(&self, mut request: Request) -> Result<Response, GitError> {
-        for _ in 0..=REDIRECTS_MAX {
-            let checked = Reach::OtherMachines.check_url(request.url().as_str());
-            checked.map_err(|forbidden| GitError::of(&forbidden))?;
-
-            let (url, mut headers) = (request.url().clone(), request.headers().clone());
-            let response = self.client.execute(request).map_err(|error| {
-                let retry_in = error_may_pass(&error).then_some(Duration::ZERO);
-                GitError { retry_in, ..GitError::of(&error.without_url()) }
-            })?;
-
-            let target = follow_redirect(&url, response.status(), response.headers(), &mut headers);
-            let Some(target) = target.filter(|target| is_move(&url, target)) else {
-                return Ok(response);
-            };
-            request = Request::new(Method::GET, target);
-            *request.headers_mut() = headers;
-        }
-        Err(GitError::lasting("the server redirects too often; check the URL".to_owned()))
-    }
-
     fn send(&self, request: Request) -> io::Result<Response> {
         let asked = request.url().clone();
-        let response = self.execute(request).map_err(|failure| self.fail(failure))?;
-        if *response.url() != asked {
-            let repository = response.url().as_str().strip_suffix(DISCOVERY);
-            *self.moved_to.borrow_mut() = repository.map(str::to_owned);
+        let response = self.web.execute(request, is_move).map_err(|failure| self.fail(failure))?;
+        let (url, status) = (response.url(), response.status());
+        if *url != asked {
+            *self.moved_to.borrow_mut() = url.as_str().strip_suffix(DISCOVERY).map(str::to_owned);
         }
-        if response.status().is_success() {
+        if status.is_success() {
+            let kind = response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+            if !kind.is_some_and(|kind| kind.starts_with(b"application/x-git-")) {
+                return Err(self.fail(GitError::lasting(format!(
+                    "{} answers with a page or a file, not in Git's smart protocol; check the URL",
+                    printable(url)
+                ))));
+            }
             return Ok(response);
         }
 
-        let failure = refusal(response.status(), response.headers());
-        if response.status() == StatusCode::UNAUTHORIZED {
-            // At this kind of error, `gix` asks again with the login.
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, failure.message));
+        let failure = refusal(url, status, response.headers());
+        if status != StatusCode::UNAUTHORIZED {
+            return Err(self.fail(failure));
         }
-        Err(self.fail(failure))
+        if url.origin() != asked.origin() {
+            return Err(self.fail(GitError::lasting(format!(
+                "the repository has moved to {}, and credentials do not follow a redirect to \
+                 another server; use the new URL",
+                printable(url).trim_end_matches("/info/refs")
+            ))));
+        }
+        // At this kind of error, the server is asked again with the login.
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, failure.message))
     }
 }
 
@@ -213,24 +192,12 @@ impl Read for Part {
 
 /// Whether a redirect leads from a repository to another, and does not lose TLS.
 fn is_move(from: &Url, to: &Url) -> bool {
-    let keeps_tls = to.scheme() == "https" || to.scheme() == from.scheme();
-    keeps_tls && from.as_str().ends_with(DISCOVERY) && to.as_str().ends_with(DISCOVERY)
+    keeps_tls(from, to) && from.as_str().ends_with(DISCOVERY) && to.as_str().ends_with(DISCOVERY)
 }
 
 fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = line.split_once(':')?;
     Some((name.parse().ok()?, value.trim().parse().ok()?))
-}
-
-fn refusal(status: StatusCode, headers: &HeaderMap) -> GitError {
-    let message = format!("the server answers {status}");
-    if !status_may_pass(status) {
-        return GitError::lasting(format!("{message}; check the URL and the credentials"));
-    }
-
-    let is_limited = status == StatusCode::TOO_MANY_REQUESTS;
-    let usual = if is_limited { AFTER_RATE_LIMIT } else { Duration::ZERO };
-    GitError { message, retry_in: retry_after(headers, SystemTime::now()).or(Some(usual)) }
 }
 
 #[cfg(test)]
@@ -248,22 +215,6 @@ mod tests {
             ("https://a.test/git-upload-pack", "https://a.test/REFS", false),
         ] {
             assert_eq!(is_move(&url(from), &url(to)), expected, "{from} to {to}");
-        }
-    }
-
-    #[test]
-    fn only_a_busy_server_is_asked_again_and_not_too_soon() {
-        for (status, header, seconds) in [
-            (429, "Retry-After: 600", Some(600)),
-            (429, "", Some(60)),
-            (503, "", Some(0)),
-            (404, "Retry-After: 600", None),
-        ] {
-            let headers: HeaderMap = parse_header(header).into_iter().collect();
-            let error = refusal(StatusCode::from_u16(status).unwrap(), &headers);
-
-            assert_eq!(error.retry_in, seconds.map(Duration::from_secs), "{status}");
-            assert_eq!(error.message.contains("credentials"), seconds.is_none(), "{status}");
         }
     }
 }

@@ -3,6 +3,7 @@
 //! so.
 
 mod label;
+mod named;
 mod neighbours;
 mod objects;
 mod options;
@@ -24,6 +25,7 @@ use pontoon_model::resource;
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 
 use crate::plan::Plan;
+pub use named::{NamedByLabels, named_by_labels};
 use neighbours::Neighbours;
 use objects::RouteObjects;
 use site::Sites;

@@ -1,15 +1,16 @@
-//! Why the newest version of a stack does not run.
+//! Why a stack does not run its newest version, or not as it was deployed.
 
 use jiff::Timestamp;
+use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{DeploymentPhase, Stack};
+use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
 
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
 
 /// These are warnings: the apps of the stack have their own findings if they do not work.
 pub fn findings(stack: &Stack) -> Vec<Finding> {
-    let (name, status) = (stack.metadata.name.clone().unwrap_or_default(), &stack.status);
+    let (name, status) = (StackName::of(stack).argument(), &stack.status);
     let warning = |cause: AppCause, since: Option<Timestamp>| {
         let finding = Finding::new(State::Warning, Show::Events, Cause::App(cause));
         finding.remark("not deployed").since(since.map(Timestamp::as_second)).read_from(STACKS)
@@ -23,6 +24,12 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
     if let Some(git) = &status.git {
         if let Some(why) = git.fetch_error.lines().next() {
             all.push(warning(AppCause::RepositoryUnreadable(why.to_owned()), git.since));
+        } else if !git.needs.is_empty() {
+            let command = format!("pontoon stack grant {name} {}", grant::arguments(&git.needs));
+            all.push(warning(
+                AppCause::AwaitsApproval { commit: git.commit.clone(), command },
+                git.since,
+            ));
         } else if !git.build_error.is_empty() {
             let what = format!("Commit {:.12} was not deployed", git.commit);
             all.push(finding(what, &git.build_error, git.since));
@@ -37,6 +44,18 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
             what += ", and the previous version runs";
         }
         all.push(finding(what, &status.cause, status.since));
+    }
+
+    let lasting =
+        |cause| Finding::new(State::Warning, Show::Events, Cause::App(cause)).read_from(STACKS);
+    if !status.drift.is_empty() {
+        all.push(lasting(AppCause::Drifted {
+            stack: name.clone(),
+            differences: status.drift.join("; "),
+        }));
+    }
+    if status.has_plain_variables {
+        all.push(lasting(AppCause::PlainVariables { stack: name }));
     }
     all
 }

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::names;
+use crate::{names, registry_logins};
 
 pub use run::{CpuQuota, RunOptions};
 
@@ -431,10 +431,25 @@ pub fn registry_secret(workload: &str) -> String {
     format!("{workload}-registry")
 }
 
-/// The same for a pod; `None` if it is not a task.
+/// The Secrets whose credentials a task uses if they exist: that of its service, and the logins of
+/// its namespace. Other pods have none.
+pub fn registry_secrets_of_pod(pod: &ObjectMeta) -> impl Iterator<Item = String> + use<> {
+    let service = pod.labels.as_ref().and_then(|labels| labels.get(names::LABEL_DOCKER_SERVICE));
+    let both = |service: &String| [registry_secret(service), registry_logins::SECRET.to_owned()];
+    service.map(both).into_iter().flatten()
+}
+
+/// What the names of the variables begin with that hold secret parts of a task's command, health
+/// check or other variables. `$(NAME)` stands for such a part.
+pub const SECRET_PART_PREFIX: &str = "PONTOON_SECRET_";
+
+/// Splits a text that begins with the reference to a secret part into its name and the rest.
 #[must_use]
-pub fn registry_secret_of_pod(pod: &ObjectMeta) -> Option<String> {
-    pod.labels.as_ref()?.get(names::LABEL_DOCKER_SERVICE).map(|service| registry_secret(service))
+pub fn secret_part_at(text: &str) -> Option<(&str, &str)> {
+    let inner = text.strip_prefix("$(")?;
+    let digits = inner.strip_prefix(SECRET_PART_PREFIX)?.bytes().take_while(u8::is_ascii_digit);
+    let (name, rest) = inner.split_at(SECRET_PART_PREFIX.len() + digits.count());
+    Some((name, rest.strip_prefix(')')?))
 }
 
 /// How often a Job was changed to run again: [`names::ANNOTATION_JOB_ITERATION`].

@@ -28,7 +28,7 @@ pub fn of_pod(pod: &Pod) -> Vec<PodReference> {
     let mut found = of_content(spec);
     let pull_secrets = spec.image_pull_secrets.iter().flatten().filter(|s| !s.name.is_empty());
     found.extend(pull_secrets.map(|secret| PodReference::new(SECRETS, &secret.name, Some(true))));
-    let of_service = docker::registry_secret_of_pod(&pod.metadata);
+    let of_service = docker::registry_secrets_of_pod(&pod.metadata);
     found.extend(of_service.map(|secret| PodReference::new(SECRETS, &secret, Some(true))));
     let inline = spec.volumes.iter().flatten().filter_map(|volume| volume.csi.as_ref());
     let of_drivers = inline.filter_map(|csi| csi.node_publish_secret_ref.as_ref());

@@ -4,6 +4,7 @@
 mod baseline;
 mod docker;
 mod pod;
+mod privileges;
 mod restricted;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use crate::validate::{ErrorList, FieldPath};
 use crate::version::KUBERNETES_MINOR;
 
 pub use pod::CheckedPod;
+pub use privileges::{beyond_baseline, with_access};
 
 /// The prefix of the labels of namespaces.
 const PREFIX: &str = "pod-security.kubernetes.io/";

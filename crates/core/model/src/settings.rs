@@ -219,8 +219,12 @@ pub const LOG_RETENTION: Setting = Setting {
     range: (1, 3_650 * DAY),
 };
 
+/// Whether a stack gets only what it was granted. Without it, each has all grants.
+pub const STACK_GRANTS: Setting =
+    flag("stack-grants", "limit each stack to what it was granted", "true");
+
 /// All settings.
-pub const ALL: [Setting; 38] = [
+pub const ALL: [Setting; 39] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     ENCRYPTION,
@@ -258,6 +262,7 @@ pub const ALL: [Setting; 38] = [
     REPLICA_VERIFY_INTERVAL,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
+    STACK_GRANTS,
     STORE_QUOTA,
 ];
 

@@ -7,10 +7,20 @@ use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use serde::{Deserialize, Serialize};
 
+use crate::grant::{self, Grants};
+use crate::names::NAMESPACE_DEFAULT;
 use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 
 /// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
 pub const STACKS_PROTOCOL: u32 = 8;
+/// The first one in which stacks can be in any namespace, follow repositories over SSH, and keep
+/// their variables in Secrets.
+pub const STACK_SECRETS_PROTOCOL: u32 = 9;
+/// The user who has written the files of a stack's version. The API server sets it.
+pub const ANNOTATION_AUTHOR: &str = "pontoon.io/author";
+/// The kinds of grants that the first commit of a newly followed repository gets without approval:
+/// those that the person holds who has named the repository. The API server sets it.
+pub const ANNOTATION_FIRST_COMMIT: &str = "pontoon.io/first-commit-grants";
 /// The user who has last changed a stack's specification. The API server sets it.
 pub const ANNOTATION_CHANGED_BY: &str = "pontoon.io/changed-by";
 /// The label of a deployment with the name of its stack.
@@ -23,6 +33,9 @@ pub const FINALIZER_SERVICES: &str = "pontoon.io/stack-services";
 pub const RESOURCE_BUILDS: &str = "builds";
 /// The resource on which `get`, `update` and `delete` allow pulls, pushes and deletions of images.
 pub const RESOURCE_IMAGES: &str = "images";
+
+/// The registry in the names of builds. It does not exist, so no pull can replace them.
+const BUILD_REGISTRY: &str = "stack.local";
 
 /// The size of a version's files and variables.
 pub const VERSION_BYTES_MAX: usize = 768 << 10;
@@ -48,6 +61,82 @@ pub fn deployment_name(stack: &str, number: u32) -> String {
     format!("{stack}-{number}")
 }
 
+/// The namespace and the name of a stack.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StackName {
+    pub namespace: String,
+    pub name: String,
+}
+
+impl StackName {
+    #[must_use]
+    pub fn new(namespace: &str, name: &str) -> Self {
+        Self { namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    #[must_use]
+    pub fn of(stack: &Stack) -> Self {
+        let namespace = stack.metadata.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT);
+        Self::new(namespace, stack.metadata.name.as_deref().unwrap_or_default())
+    }
+
+    /// The stack of an object in this namespace, from Docker's label of stacks.
+    #[must_use]
+    pub fn of_label(namespace: &str, label: &str) -> Option<Self> {
+        let name = match namespace {
+            NAMESPACE_DEFAULT => label,
+            _ => label.strip_prefix(namespace)?.strip_prefix('_')?,
+        };
+        Some(Self::new(namespace, name))
+    }
+
+    /// The value of Docker's label on its objects. Docker's clients know no namespaces, and must not
+    /// take the stacks of two for one.
+    #[must_use]
+    pub fn label(&self) -> String {
+        match self.namespace.as_str() {
+            NAMESPACE_DEFAULT => self.name.clone(),
+            namespace => format!("{namespace}_{}", self.name),
+        }
+    }
+
+    /// The user as whom the stack writes its objects.
+    #[must_use]
+    pub fn account(&self) -> String {
+        format!("system:stack:{}:{}", self.namespace, self.name)
+    }
+
+    /// How a command names it.
+    #[must_use]
+    pub fn argument(&self) -> String {
+        match self.namespace.as_str() {
+            NAMESPACE_DEFAULT => self.name.clone(),
+            namespace => format!("{} -n {namespace}", self.name),
+        }
+    }
+}
+
+/// What the names of a stack's builds begin with. Those of two stacks never do with the same.
+#[must_use]
+pub fn build_prefix(namespace: &str, stack: &str) -> String {
+    let is_plain = !["_-", "-_", "___"].iter().any(|signs| stack.contains(signs));
+    // No name of a stack has a dot.
+    let stack = if is_plain { stack.to_owned() } else { stack.replace('_', "0.0") };
+    match namespace {
+        NAMESPACE_DEFAULT => format!("{BUILD_REGISTRY}/{stack}/"),
+        _ => format!("{namespace}.{BUILD_REGISTRY}/{stack}/"),
+    }
+}
+
+/// The namespace of a stack's build; `None` for other images.
+#[must_use]
+pub fn build_namespace(image: &str) -> Option<&str> {
+    match image.split_once('/')?.0.strip_suffix(BUILD_REGISTRY)? {
+        "" => Some(NAMESPACE_DEFAULT),
+        prefix => prefix.strip_suffix('.'),
+    }
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -68,6 +157,17 @@ pub struct StackSpec {
     /// The branch whose commits become the version.
     #[serde(skip_serializing_if = "is_default")]
     pub git: Option<GitSource>,
+    /// What it may use besides its own objects; see [`grant`]. A stack that is older than grants has
+    /// none until the leader has given it what it uses.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grants: Option<Vec<String>>,
+}
+
+impl StackSpec {
+    #[must_use]
+    pub fn granted(&self) -> Grants {
+        grant::parse_all(self.grants.iter().flatten())
+    }
 }
 
 /// All that a deployment needs. Paths are relative to a root that has all files.
@@ -191,7 +291,8 @@ pub struct GitSource {
     /// The settings for commits without a Compose file.
     #[serde(skip_serializing_if = "is_default")]
     pub app: Option<AppSettings>,
-    /// A Secret with any of the keys `username`, `password`, `ca.crt` and `webhook`.
+    /// A Secret with any of the keys `username`, `password`, `ca.crt`, `ssh-privatekey`,
+    /// `known_hosts` and `webhook`.
     #[serde(skip_serializing_if = "is_default")]
     pub secret_name: String,
     /// 0 leaves it to the webhook.
@@ -200,6 +301,19 @@ pub struct GitSource {
     /// Any text. A change builds the newest commit again.
     #[serde(skip_serializing_if = "is_default")]
     pub request: String,
+}
+
+impl GitSource {
+    /// The user, host and port of a URL for SSH; `None` for other URLs.
+    #[must_use]
+    pub fn ssh_authority(&self) -> Option<&str> {
+        let authority = match self.url.strip_prefix("ssh://") {
+            Some(rest) => rest.split('/').next()?,
+            None if self.url.contains("://") => return None,
+            None => self.url.split_once(':').filter(|(front, _)| front.contains('@'))?.0,
+        };
+        Some(authority).filter(|authority| !authority.is_empty() && !authority.contains('/'))
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -221,6 +335,23 @@ pub struct StackStatus {
     /// When a webhook has last told of a push.
     #[serde(skip_serializing_if = "is_default")]
     pub notified_at: Option<Timestamp>,
+    /// How the services differ from what was deployed, a clause for each.
+    #[serde(skip_serializing_if = "is_default")]
+    pub drift: Vec<String>,
+    /// Whether its workloads have the values of variables, as those of an older version do.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_plain_variables: bool,
+    /// The key that the repository's SSH server has shown at first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host_key: Option<HostKey>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HostKey {
+    pub url: String,
+    /// In the format of `known_hosts`.
+    pub key: String,
 }
 
 /// The state of the newest commit. All fields are written, so that a merge patch replaces them.
@@ -235,6 +366,8 @@ pub struct GitStatus {
     pub is_building: bool,
     /// Why the commit was not deployed.
     pub build_error: String,
+    /// The grants that the commit waits for.
+    pub needs: Vec<String>,
     /// Why the repository cannot be read.
     pub fetch_error: String,
     pub since: Option<Timestamp>,
@@ -296,6 +429,25 @@ pub struct DeploymentStatus {
     pub images: BTreeMap<String, String>,
     pub urls: Vec<String>,
     pub log: LogTail,
+    /// The services as it has left them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub services: Option<Vec<ServiceRecord>>,
+    /// Whether those keep their variables in Secrets, and no older revision has them in plain text.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hides_variables: bool,
+}
+
+/// What tells whether a service was changed after its deployment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceRecord {
+    /// The name in Docker, without the namespace.
+    pub name: String,
+    pub image: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicas: Option<u64>,
+    /// Of the rest of its specification.
+    pub digest: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -326,7 +478,21 @@ impl DeploymentPhase {
 mod tests {
     use proptest::prelude::{prop, prop_assert, prop_assert_eq, proptest};
 
-    use super::LogTail;
+    use super::*;
+
+    #[test]
+    fn stacks_of_two_namespaces_share_no_name() {
+        for namespace in ["default", "team"] {
+            let stack = StackName::new(namespace, "a_-b");
+            let image = build_prefix(namespace, &stack.name) + "web:1";
+
+            assert_eq!(build_namespace(&image), Some(namespace));
+            assert_eq!(StackName::of_label(namespace, &stack.label()), Some(stack));
+        }
+        assert_eq!(build_prefix("default", "shop"), "stack.local/shop/");
+        assert_eq!(StackName::of_label("team", "shop"), None);
+        assert_eq!(build_namespace("haystack.local/shop/web"), None);
+    }
 
     proptest! {
         #[test]

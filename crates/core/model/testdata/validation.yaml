@@ -269,7 +269,11 @@
 - {name: a large hand, kind: PriorityLevelConfiguration, with: {spec: {limited: {lendablePercent: 101, limitResponse: {type: Queue, queuing: {handSize: 11}}}}}, faults: ["spec.limited.lendablePercent: Invalid", "spec.limited.limitResponse.queuing.handSize: Invalid"]}
 - {name: a volume of a CSI driver, kind: PersistentVolume, with: {spec: {hostPath: null, mountOptions: [ro], csi: {driver: example.com}}}, faults: ["spec.csi.volumeHandle: Required value"]}
 
-- {name: a stack in another namespace, kind: Stack, with: {metadata: {namespace: "n"}}, faults: ["metadata.namespace: Invalid value: \"n\": must be default"]}
+- {name: a stack in another namespace, kind: Stack, with: {metadata: {namespace: "n"}}}
+- {name: a stack whose label would be too long, kind: Stack, with: {metadata: {namespace: a-namespace-with-a-very-long-name, name: a-stack-with-a-long-name-of-its-own}}, faults: ["metadata.name: Invalid value"]}
+- {name: grants, kind: Stack, with: {spec: {grants: [port=80, "domain=*", root]}}, faults: ["spec.grants: Invalid value: \"root\": must be KIND=VALUE"]}
+- {name: a repository over SSH, kind: Stack, with: {spec: {git: {url: "git@git.test:me/shop.git"}}}}
+- {name: a password for SSH, kind: Stack, with: {spec: {git: {url: "ssh://a:b@git.test/shop"}}}, faults: ["spec.git.url: Forbidden: must have no password"]}
 - {name: a stack without a source, kind: Stack, with: {spec: {git: null}}, faults: ["spec.version.files: Required value"]}
 - {name: a repository on the manager's disk, kind: Stack, with: {spec: {git: {url: "file:///etc"}}}, faults: ["spec.git.url: Forbidden: must begin with https://"]}
 - {name: a password in the URL, kind: Stack, with: {spec: {git: {url: "https://a:b@git.test/shop"}}}, faults: ["spec.git.url: Forbidden: must have no credentials"]}

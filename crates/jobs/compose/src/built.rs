@@ -80,6 +80,13 @@ impl Stack {
         Ok(builds)
     }
 
+    /// The images of the services that are not built.
+    #[must_use]
+    pub fn pulled_images(&self) -> Vec<String> {
+        let pulled = self.containers().filter(|service| service.build.is_none());
+        pulled.map(|service| image_of(service).to_owned()).collect()
+    }
+
     /// Lets the services of a kept stack run their builds, on nodes of that architecture.
     pub(crate) fn use_builds(
         &mut self,
@@ -104,7 +111,7 @@ impl Stack {
     }
 
     /// Lets services run the images that they have run before, whatever their tags name now.
-    pub fn use_images(&mut self, images: &BTreeMap<String, String>) {
+    pub(crate) fn use_images(&mut self, images: &BTreeMap<String, String>) {
         for service in self.services.iter_mut().chain(&mut self.sidecars) {
             if let Some(image) = images.get(&service.name) {
                 service.set_image(image);

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
-use crate::kept::DEPLOYMENT_LABEL;
 use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
 use crate::service::{DependencyCondition, IMAGE_LABEL, StackService};
@@ -26,7 +25,6 @@ const LOOK_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 20
 /// How many successive checks have to find that all tasks run: some programs exit soon after their
 /// start.
 const STABLE_LOOKS: u32 = 5;
-const STABLE_LOOKS_OF_NEW: u32 = 16;
 /// The maximum number of attempts of an update that conflicts with others.
 const ATTEMPTS: u32 = 3;
 const OUT_OF_SEQUENCE: &str = "update out of sequence";
@@ -54,9 +52,6 @@ pub struct DeployOptions {
     /// command always waits for it.
     pub waits: bool,
     pub timeout: Duration,
-    /// Whether a manager deploys a kept stack. Then nothing is created on this machine, and only
-    /// changes are reported.
-    pub is_kept: bool,
 }
 
 /// Creates or updates the objects of a stack.
@@ -84,9 +79,7 @@ pub fn deploy<'d>(
             updates.map(|(name, service)| (name.clone(), service["UpdateStatus"].clone()));
         deployment.earlier_updates = updates.collect();
         stack.check_built_images(engine).await?;
-        if !options.is_kept {
-            deployment.create_directories().await?;
-        }
+        deployment.create_directories().await?;
         networks::create(engine, stack, report).await?;
         deployment.write_contents("secret", &stack.secrets).await?;
         deployment.write_contents("config", &stack.configs).await?;
@@ -108,17 +101,13 @@ pub fn deploy<'d>(
             if options.removes_orphans {
                 engine.delete(&format!("/services/{}", id(&service))).await?;
                 report(StackEvent::Done(format!("removed service {name}")));
-            } else if !options.is_kept {
+            } else {
                 let why = "is not in the files; --remove-orphans removes it";
                 report(StackEvent::Notice(format!("the service {name} {why}")));
             }
         }
         if !options.waits {
             return Ok(());
-        }
-        if let Some(step) = stack.services.last().filter(|last| last.step_before.is_some()) {
-            let names = BTreeSet::from([stack.full_name(&step.name)]);
-            return deployment.wait(&names, DependencyCondition::Completed).await;
         }
         let names = stack.services.iter().map(|service| stack.full_name(&service.name));
         deployment.wait(&names.collect(), DependencyCondition::Healthy).await
@@ -225,11 +214,6 @@ impl Deployment<'_> {
             (self.report)(StackEvent::Done(format!("created service {name}")));
             return Ok(());
         };
-        let run = &spec["Labels"][DEPLOYMENT_LABEL];
-        if run.is_string() && *run == present["Spec"]["Labels"][DEPLOYMENT_LABEL] {
-            return Ok(());
-        }
-
         let mut attempt = 1;
         loop {
             // Keep the counter: a change of it restarts the tasks.
@@ -240,11 +224,7 @@ impl Deployment<'_> {
             match self.engine.post(&update, &spec).await {
                 Ok(answer) => {
                     self.warn(&answer);
-                    if !self.options.is_kept
-                        || self.engine.get(&path).await?["Spec"] != present["Spec"]
-                    {
-                        (self.report)(StackEvent::Done(format!("updated service {name}")));
-                    }
+                    (self.report)(StackEvent::Done(format!("updated service {name}")));
                     return Ok(());
                 }
                 Err(failure)
@@ -335,11 +315,6 @@ impl Deployment<'_> {
         condition: DependencyCondition,
     ) -> ComposeResult<()> {
         let (start, timeout) = (Instant::now(), self.options.timeout);
-        // Only the tasks of an update are monitored by the cluster.
-        let is_new = |name: &String| !self.earlier_updates.contains_key(name);
-        let is_watched = self.options.is_kept && condition == DependencyCondition::Healthy;
-        let looks =
-            if is_watched && names.iter().any(is_new) { STABLE_LOOKS_OF_NEW } else { STABLE_LOOKS };
         let mut stable = 0;
         loop {
             let services = self.progress(names).await?;
@@ -352,20 +327,20 @@ impl Deployment<'_> {
                 ))
             });
             if let Some(failed) = failed {
-                return Err(failed.about_tasks());
+                return Err(failed);
             }
             let late = services.iter().filter(|(_, progress)| !progress.meets(condition));
             let first = late.clone().next().map_or("", |(name, _)| name.as_str());
             let waiting: Vec<String> =
                 late.map(|(name, progress)| format!("{name} {}", progress.describe())).collect();
             stable = if waiting.is_empty() { stable + 1 } else { 0 };
-            if stable == looks {
+            if stable == STABLE_LOOKS {
                 return Ok(());
             }
             let waiting = waiting.join(", ");
             if start.elapsed() >= timeout {
                 let why = format!("not everything runs after {} s: {waiting}", timeout.as_secs());
-                return Err(self.stack.error("service", first, why).about_tasks());
+                return Err(self.stack.error("service", first, why));
             }
             (self.report)(StackEvent::Waiting(waiting));
             tokio::time::sleep(LOOK_PAUSE).await;

@@ -11,7 +11,6 @@ use pontoon_docker_types::error::LOADED_IMAGE_HEADER;
 use pontoon_http::client::{self, BodyError, ResponseConnection};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
-use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
@@ -22,9 +21,6 @@ const API_VERSION: (u32, u32) = (1, 51);
 /// The timeout of a request. The creation of a network waits until an old one with its name is
 /// deleted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often the leader tries a request, and the pause in between.
-const KEPT_ATTEMPTS: u32 = 30;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The largest response: each config can have a megabyte.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
@@ -34,8 +30,6 @@ pub struct DockerEngine {
     socket: PathBuf,
     /// The first segment of all paths, such as `/v1.51`.
     version: String,
-    /// See [`Self::for_kept_stacks`].
-    is_for_kept: bool,
 }
 
 /// A response whose body is streamed.
@@ -52,7 +46,7 @@ impl DockerEngine {
     /// # Errors
     /// If no engine responds there.
     pub async fn connect(socket: &Path) -> Result<Self, ComposeError> {
-        let engine = Self { socket: socket.to_owned(), version: String::new(), is_for_kept: false };
+        let engine = Self { socket: socket.to_owned(), version: String::new() };
         let shown = socket.display();
         let answer = engine.answer(Method::GET, "/_ping", None).await;
         let (response, _connection) = answer.map_err(|failure| {
@@ -67,13 +61,6 @@ impl DockerEngine {
         Ok(Self { version: format!("/v{major}.{minor}"), ..engine })
     }
 
-    /// The same engine for the leader. It has no objects of other namespaces than `default`, whatever
-    /// their labels, and repeats requests while the cluster is unavailable.
-    #[must_use]
-    pub fn for_kept_stacks(self) -> Self {
-        Self { is_for_kept: true, ..self }
-    }
-
     /// Reads a JSON document.
     pub(crate) async fn get(&self, path: &str) -> ComposeResult<Value> {
         self.json(Method::GET, path, None).await
@@ -81,11 +68,6 @@ impl DockerEngine {
 
     /// Reads a list with the objects that match these filters.
     pub(crate) async fn list(&self, path: &str, filters: &Value) -> ComposeResult<Vec<Value>> {
-        let mut filters = filters.clone();
-        if self.is_for_kept && ["/networks", "/services"].contains(&path) {
-            filters["_namespace"] = serde_json::json!([NAMESPACE_DEFAULT]);
-        }
-
         let sign = if path.contains('?') { '&' } else { '?' };
         let path = format!("{path}{sign}filters={}", encode(&filters.to_string()));
         match self.get(&path).await? {
@@ -115,19 +97,7 @@ impl DockerEngine {
     }
 
     async fn json(&self, method: Method, path: &str, body: Option<&Value>) -> ComposeResult<Value> {
-        // Don't retry lookups in a registry: an unreachable one would delay the rollout.
-        let repeats = self.is_for_kept && !path.starts_with("/distribution/");
-        let mut attempts = 1;
-        let (response, _connection) = loop {
-            match self.answer(method.clone(), path, body).await {
-                Err(error) if repeats && error.is_transient() && attempts < KEPT_ATTEMPTS => {
-                    attempts += 1
-                }
-                answer => break answer?,
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        };
-
+        let (response, _connection) = self.answer(method, path, body).await?;
         let bytes = read(response).await?;
         if bytes.iter().all(u8::is_ascii_whitespace) {
             return Ok(Value::Null);
@@ -143,7 +113,7 @@ impl DockerEngine {
         path: &str,
         body: Option<&Value>,
     ) -> ComposeResult<(Response<Incoming>, ResponseConnection)> {
-        let failure = |error: &dyn Display| without_answer(path, error).transient();
+        let failure = |error: &dyn Display| without_answer(path, error);
         let content = body.map(Value::to_string).unwrap_or_default();
         let request = Request::builder()
             .method(method)
@@ -170,11 +140,7 @@ impl DockerEngine {
         let message = message.and_then(|value| Some(value["message"].as_str()?.to_owned()));
         let message = message.unwrap_or_else(|| format!("the engine answers {status}"));
         let error = ComposeError::new(message);
-        Err(match status.as_u16() {
-            502..=504 => error.transient(),
-            _ if is_loaded_image => error.about_loaded_image(),
-            _ => error,
-        })
+        Err(if is_loaded_image { error.about_loaded_image() } else { error })
     }
 }
 

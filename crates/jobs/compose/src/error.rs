@@ -16,13 +16,12 @@ pub struct ComposeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ErrorKind {
     Other,
-    Tasks,
-    Transient,
     LoadedImage,
 }
 
 /// A message of Docker's API without its prefix `rpc error: code = … desc = `.
-pub(crate) fn plain_message(message: &str) -> &str {
+#[must_use]
+pub fn plain_message(message: &str) -> &str {
     let rest = message.strip_prefix("rpc error: code = ");
     rest.and_then(|rest| rest.split_once(" desc = ")).map_or(message, |(_, text)| text)
 }
@@ -30,24 +29,6 @@ pub(crate) fn plain_message(message: &str) -> &str {
 impl ComposeError {
     pub(crate) fn new(message: impl Display) -> Self {
         Self { message: message.to_string(), kind: ErrorKind::Other }
-    }
-
-    /// Marks an error as that of tasks which do not run, unlike that of a request.
-    pub(crate) fn about_tasks(self) -> Self {
-        Self { kind: ErrorKind::Tasks, ..self }
-    }
-
-    pub(crate) fn is_about_tasks(&self) -> bool {
-        self.kind == ErrorKind::Tasks
-    }
-
-    /// Marks an error as one of a request that may succeed later.
-    pub(crate) fn transient(self) -> Self {
-        Self { kind: ErrorKind::Transient, ..self }
-    }
-
-    pub(crate) fn is_transient(&self) -> bool {
-        self.kind == ErrorKind::Transient
     }
 
     /// Marks the failed lookup in a registry of an image that was loaded into the cluster.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
+use pontoon_model::stack::StackName;
+
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
@@ -56,8 +58,17 @@ pub(crate) struct FileLoader<'l> {
     pub budget: Budget,
     /// Whether the project is only a text, without a directory.
     pub is_pasted: bool,
-    /// Whether the cluster keeps the project, and so has only the files that it reads.
-    pub is_kept: bool,
+    /// Set if the cluster keeps the project, and so has only the files that it reads.
+    pub kept: Option<KeptProject>,
+}
+
+/// How a project that the cluster keeps is read.
+pub(crate) struct KeptProject {
+    pub name: StackName,
+    /// Whether the values of variables are left out of the specifications.
+    pub hides_variables: bool,
+    /// Whether its Compose file is generated, so that all values in `environment` are variables.
+    pub is_app: bool,
 }
 
 impl<'l> FileLoader<'l> {
@@ -71,7 +82,7 @@ impl<'l> FileLoader<'l> {
             included: 0,
             budget: Budget::default(),
             is_pasted: false,
-            is_kept: false,
+            kept: None,
         }
     }
 
@@ -126,7 +137,8 @@ impl<'l> FileLoader<'l> {
         let mut expander = Expander::new(&find);
         node.map_texts("", &mut |text| {
             let expanded = expander.expand(text)?;
-            budget.spend(expanded.len().saturating_sub(text.len())).map(|()| expanded)
+            budget.spend(expanded.len().saturating_sub(text.len()))?;
+            Ok((expanded, expander.has_used_value))
         })?;
         unset.append(&mut expander.unset);
         Ok(())
@@ -164,7 +176,7 @@ impl<'l> FileLoader<'l> {
         if self.is_pasted && !text.starts_with('/') {
             return Err(format!("{IS_ALONE}; use a volume or an absolute path instead of {text}"));
         }
-        if self.is_kept && !text.starts_with('/') {
+        if self.kept.is_some() && !text.starts_with('/') {
             return Err(format!(
                 "the nodes do not have {text}; copy it into the image, use a volume for data, or \
                  bind single files or an absolute path of the nodes"

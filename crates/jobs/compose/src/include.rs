@@ -125,7 +125,13 @@ fn fill_in_variables(project: &mut YamlNode, loader: &FileLoader<'_>) {
             match environment.text().and_then(value) {
                 // The content of a secret or config.
                 Some(content) if section != "services" => {
-                    fields.insert("content".to_owned(), environment.instead(content));
+                    fields.insert(
+                        "content".to_owned(),
+                        YamlNode {
+                            place: environment.place.of_variable(),
+                            ..environment.instead(content)
+                        },
+                    );
                 }
                 _ => {
                     let mut environment = as_map(environment);
@@ -143,7 +149,7 @@ fn fill_in_variables(project: &mut YamlNode, loader: &FileLoader<'_>) {
 fn fill_in(own: &mut YamlMap, value: impl Fn(&str) -> Option<YamlValue>) {
     for (name, node) in own.iter_mut().filter(|(_, node)| node.value == YamlValue::Null) {
         if let Some(value) = value(name) {
-            node.value = value;
+            (node.value, node.place) = (value, node.place.of_variable());
         }
     }
 }

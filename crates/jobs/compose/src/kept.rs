@@ -3,7 +3,9 @@
 
 mod app;
 mod defaults;
+mod desired;
 mod domains;
+mod notices;
 mod outline;
 mod prepare;
 
@@ -15,13 +17,14 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{StackVersion, VERSION_BYTES_MAX};
+use pontoon_model::stack::{StackName, StackVersion, VERSION_BYTES_MAX};
 use serde_json::{Value, json};
 
 use self::app::AppFiles;
-pub(crate) use self::prepare::DEPLOYMENT_LABEL;
+pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
+pub use self::prepare::{DEPLOYMENT_LABEL, STEP_LABEL};
 use crate::error::{ComposeError, ComposeResult};
-use crate::files::{FileLoader, ProjectFiles, STDIN, normal};
+use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
 use crate::stack::Stack;
 use crate::variables::ComposeVariables;
@@ -69,7 +72,7 @@ pub fn kept_name(
 /// # Errors
 /// As those of [`crate::load`], and if the project is too large to keep.
 pub fn snapshot(
-    name: &str,
+    name: &StackName,
     options: &ProjectOptions,
     files: &dyn ProjectFiles,
     earlier: &StackVersion,
@@ -87,7 +90,7 @@ pub fn snapshot(
     };
 
     let recorder = Recorder { files, read: RefCell::default() };
-    let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version)?;
+    let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, false)?;
     version.environment.clone_from(&options.environment);
     version.environment.retain(|name, _| variables.was_read(name));
     version.environment.retain(|name, _| !earlier.variables.contains_key(name));
@@ -103,7 +106,7 @@ pub fn snapshot(
     let root = roots.find(|root| read.keys().all(|path| path.starts_with(root)));
     let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, version.clone());
     let is_whole = |kept: &StackVersion| {
-        let same = load_files(name, kept)
+        let same = load_files(name, kept, false)
             .map(|mut same| (take_build_secrets(&mut same), same.requests()).1);
         same.is_ok_and(|same| same == stack.requests())
     };
@@ -130,6 +133,9 @@ pub fn snapshot(
 fn take_build_secrets(stack: &mut Stack) -> Vec<Vec<u8>> {
     let builds = stack.containers().filter_map(|service| service.build.as_ref()?.as_ref().ok());
     let mut values = Vec::from_iter(builds.flat_map(|build| build.secrets.values().cloned()));
+    if values.is_empty() {
+        return values;
+    }
     let specs = String::from_iter(stack.containers().map(|service| service.spec.to_string()));
     let is_value = |request: &Value, value: &[u8]| request["Data"] == STANDARD.encode(value);
 
@@ -172,19 +178,31 @@ fn below(
     version
 }
 
-/// Loads a version, ready to be rolled out.
+/// Loads a version, with the values of its variables in place.
 ///
 /// # Errors
 /// If its files are invalid, or a service lacks its build.
-pub fn load_kept(name: &str, version: &StackVersion) -> Result<Stack, ComposeError> {
-    let mut stack = load_files(name, version)?;
+pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<Stack, ComposeError> {
+    load_ready(name, version, false)
+}
+
+fn load_ready(
+    name: &StackName,
+    version: &StackVersion,
+    hides_variables: bool,
+) -> ComposeResult<Stack> {
+    let mut stack = load_files(name, version, hides_variables)?;
     take_build_secrets(&mut stack);
     stack.use_builds(&version.builds)?;
     stack.services.iter_mut().for_each(|service| defaults::leave_no_gap(service, &stack.sidecars));
     Ok(stack)
 }
 
-fn load_files(name: &str, version: &StackVersion) -> ComposeResult<Stack> {
+fn load_files(
+    name: &StackName,
+    version: &StackVersion,
+    hides_variables: bool,
+) -> ComposeResult<Stack> {
     let paths = |all: &[String]| all.iter().map(PathBuf::from).collect();
     let options = ProjectOptions {
         files: paths(&version.compose_files),
@@ -194,22 +212,23 @@ fn load_files(name: &str, version: &StackVersion) -> ComposeResult<Stack> {
         env_files: paths(&version.env_files),
         environment: version.environment.clone(),
     };
-    load_with(name, options, version, version).map(|(stack, _)| stack)
+    load_with(name, options, version, version, hides_variables).map(|(stack, _)| stack)
 }
 
 fn load_with(
-    name: &str,
+    name: &StackName,
     mut options: ProjectOptions,
     files: &dyn ProjectFiles,
     version: &StackVersion,
+    hides_variables: bool,
 ) -> ComposeResult<(Stack, ComposeVariables)> {
-    options.name = Some(name.to_owned());
+    options.name = Some(name.name.clone());
     options.environment.extend(version.variables.clone());
     let app = AppFiles::of(version, &mut options, files)?;
 
     let files = app.as_ref().map_or(files, |app| app as &dyn ProjectFiles);
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
-    loader.is_kept = true;
+    loader.kept = Some(KeptProject { name: name.clone(), hides_variables, is_app: app.is_some() });
     let mut stack = project::load_by(&options, &mut loader)?;
     domains::add(&mut stack, &version.domains)?;
     Ok((stack, loader.variables))

@@ -4,8 +4,8 @@
 //! reads files. [`deploy()`] sends the requests that `docker stack deploy` sends, so that Docker's
 //! own clients know the stack, too. [`import()`] copies services from a Swarm.
 //!
-//! For a stack that the cluster keeps, [`snapshot`] saves what a project reads, [`load_kept`] loads
-//! that again, and a [`Rollout`] deploys it.
+//! For a stack that the cluster keeps, [`snapshot`] saves what a project reads, and a
+//! [`DesiredStack`] has the objects of that version.
 
 mod budget;
 mod built;
@@ -19,6 +19,7 @@ mod files;
 mod import;
 mod include;
 mod kept;
+mod limits;
 mod merge;
 mod names;
 mod objects;
@@ -26,7 +27,6 @@ mod pasted;
 mod progress;
 mod project;
 mod refusals;
-mod rollout;
 mod service;
 mod short;
 mod sidecars;
@@ -43,14 +43,16 @@ mod yaml;
 pub use built::{ImageBuild, remove_old_builds};
 pub use deploy::{DeployOptions, StackEvent, StackReporter, deploy, remove};
 pub use engine::DockerEngine;
-pub use error::ComposeError;
+pub use error::{ComposeError, plain_message};
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
-pub use kept::{has_compose_file, kept_name, load_kept, snapshot};
+pub use kept::{
+    DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, STEP_LABEL,
+    has_compose_file, kept_name, load_kept, snapshot,
+};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
-pub use rollout::{Rollout, RunningService};
-pub use service::{BuildSource, ServiceBuild};
+pub use service::{BuildSource, DependencyCondition, IMAGE_LABEL, ServiceBuild, ServiceDependency};
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
 pub use template::{Template, TemplateVariable, VariableKind, templates};

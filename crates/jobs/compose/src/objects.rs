@@ -6,13 +6,15 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pontoon_docker_types::CreateRequests;
+use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::{Map, Value, json};
 
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::FileLoader;
 use crate::names::{content_name, dns_name};
-use crate::refusals;
+use crate::{limits, refusals};
 
 /// The label by which Docker's clients find the objects of a stack.
 pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -54,8 +56,20 @@ impl ProjectScope<'_> {
 
     /// Labels, with that of the stack.
     pub(crate) fn labels(&self, mut labels: BTreeMap<String, String>) -> Value {
-        labels.insert(STACK_LABEL.to_owned(), self.name.to_owned());
+        let kept = self.loader.kept.as_ref();
+        let stack = kept.map_or_else(|| self.name.to_owned(), |kept| kept.name.label());
+        labels.insert(STACK_LABEL.to_owned(), stack);
         json!(labels)
+    }
+
+    /// Whether the values of variables are left out of the specifications.
+    pub(crate) fn hides_variables(&self) -> bool {
+        self.loader.kept.as_ref().is_some_and(|kept| kept.hides_variables)
+    }
+
+    /// Whether the project's volumes are claims: Docker's named volumes belong to `default`.
+    fn has_claims(&self) -> bool {
+        self.loader.kept.as_ref().is_some_and(|kept| kept.name.namespace != NAMESPACE_DEFAULT)
     }
 }
 
@@ -72,12 +86,27 @@ pub(crate) struct DeclaredObject {
     pub place: String,
     /// Why it cannot be created. That is an error only if a service uses it.
     pub problem: Option<ComposeError>,
+    /// Whether its content has the value of a variable.
+    pub has_variable: bool,
 }
 
 impl DeclaredObject {
+    /// Whether a config is kept as a secret, because it has the value of a variable. Others may use
+    /// one with a name of its own, so that stays a config.
+    pub(crate) fn is_hidden(&self, scope: &ProjectScope<'_>) -> bool {
+        self.has_variable && scope.hides_variables() && self.name.starts_with(&scope.scoped(""))
+    }
+
     /// An object that exists already.
     fn external(field: &ComposeField<'_>, name: String, wanted: String) -> Self {
-        Self { name, request: None, wanted, place: field.place(), problem: None }
+        Self {
+            name,
+            request: None,
+            wanted,
+            place: field.place(),
+            problem: None,
+            has_variable: false,
+        }
     }
 }
 
@@ -121,11 +150,13 @@ pub(crate) fn read_object(
 
 /// Reads a section of the file.
 pub(crate) fn read_section<T>(
+    scope: &ProjectScope<'_>,
     section: Option<&ComposeField<'_>>,
     mut read: impl FnMut(&str, &ComposeField<'_>) -> ComposeResult<T>,
 ) -> ComposeResult<BTreeMap<String, T>> {
     let mut objects = BTreeMap::new();
     for (name, field) in section.map(ComposeField::entries).transpose()?.unwrap_or_default() {
+        limits::OBJECTS.check(scope.loader, &field, objects.len() + 1)?;
         objects.insert(name.to_owned(), read(name, &field)?);
     }
     Ok(objects)
@@ -267,7 +298,22 @@ pub(crate) fn read_volume(
         put(&mut options, "DriverConfig", driver);
     }
     fields.finish(&[], notices)?;
-    Ok(DeclaredVolume { name, options })
+
+    let volume = DeclaredVolume { name, options };
+    Ok(if scope.has_claims() { in_namespace(volume) } else { volume })
+}
+
+/// A volume of the driver `local` as a claim. One that only mounts a share, a path or memory has no
+/// data of its own, and needs no name.
+fn in_namespace(mut volume: DeclaredVolume) -> DeclaredVolume {
+    let driver = volume.options.entry("DriverConfig").or_insert_with(|| json!({}));
+    if matches!(driver["Name"].as_str(), None | Some("local")) {
+        match driver["Options"]["type"].is_null() {
+            true => driver["Name"] = json!(DRIVER_DEFAULT_CLASS),
+            false => volume.name.clear(),
+        }
+    }
+    volume
 }
 
 /// Reads the options of a volume's driver. With `o: bind`, the device is a path of the host.
@@ -316,16 +362,19 @@ fn read_content(
             request.insert(member.to_owned(), json!({"Name": driver}));
         }
     }
+    let mut has_variable = false;
     let content = if let Some(file) = fields.take("file") {
         let path = scope.loader.host_path(file.node.place.directory(), &file.text()?);
         scope.loader.bytes(Path::new(&path)).map_err(|error| file.error(error))
     } else if let Some(variable) = fields.take("environment") {
         let name = variable.text()?;
+        has_variable = true;
         let value = scope.loader.variables.get(&name).map(|value| value.as_bytes().to_vec());
         let spent = scope.loader.budget.spend(value.as_ref().map_or(0, Vec::len));
         spent.map_err(|why| variable.error(why))?;
         value.ok_or_else(|| variable.error(format!("the variable {name} is not set")))
     } else if let Some(content) = fields.take("content") {
+        has_variable = content.node.place.template().is_some();
         Ok(content.text()?.into_bytes())
     } else {
         fields.finish(&[], notices)?;
@@ -341,5 +390,5 @@ fn read_content(
         return Ok(DeclaredObject { problem, ..object });
     }
     request.insert("Data".to_owned(), json!(STANDARD.encode(content?)));
-    Ok(DeclaredObject { request: Some(Value::Object(request)), ..object })
+    Ok(DeclaredObject { request: Some(Value::Object(request)), has_variable, ..object })
 }

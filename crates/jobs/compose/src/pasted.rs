@@ -109,7 +109,7 @@ fn refuse_references(root: &mut YamlNode, variables: &ComposeVariables) -> Compo
         let mut expander = Expander::new(&find);
         expander.expand(text)?;
         match expander.unset.first() {
-            None => Ok(text.to_owned()),
+            None => Ok((text.to_owned(), false)),
             Some(name) => Err(format!(
                 "{IS_ALONE}; add the value of {name} to the variables, or write a default as in \
                  ${{{name}:-VALUE}}, or `$$` for a dollar sign"

@@ -2,6 +2,7 @@
 //! field of the file that it refuses. Pure, except that a request may be read from files again.
 
 use pontoon_docker_types::{CreateRequests, manifests};
+use serde_json::json;
 
 use crate::error::{ComposeResult, plain_message};
 use crate::fields::ComposeField;
@@ -9,6 +10,8 @@ use crate::yaml::{YamlNode, YamlValue};
 
 /// The largest collection in which the cause of a refusal is looked for.
 const CHILDREN_MAX: usize = 200;
+/// How much is read again in that search.
+const SEARCH_BYTES_MAX: usize = 8 << 20;
 
 /// Why the API refuses requests; `None` if it takes them.
 pub(crate) fn refusal(requests: &CreateRequests) -> Option<String> {
@@ -26,8 +29,13 @@ pub(crate) fn check(
 ) -> ComposeResult<()> {
     let Some(why) = refusal(requests) else { return Ok(()) };
     let (mut cause, mut path) = (field.clone(), Vec::new());
+    let size = field.node.bytes() + json!(requests.services).to_string().len();
+    let mut attempts = 0..SEARCH_BYTES_MAX / size;
     loop {
-        let is_cause = |index: usize| {
+        let mut is_cause = |index: usize| {
+            if attempts.next().is_none() {
+                return false;
+            }
             let mut rest = field.node.clone();
             remove(&mut rest, &path, index);
             let requests = read(&ComposeField::new(field.path.as_str(), &rest));

@@ -5,6 +5,7 @@ mod build;
 mod deploy;
 mod environment;
 mod hardware;
+mod hidden;
 mod mounts;
 mod ports;
 mod program;
@@ -28,7 +29,7 @@ pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
 /// The label with the image's name in the file. If it has not changed, Docker's clients keep the
 /// digest of the running service.
-pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 pub(crate) const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
 const NO_TUNING: &str = "use `deploy.resources`";
@@ -92,7 +93,7 @@ pub(crate) struct DeclaredObjects {
 
 /// What a service waits for before it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum DependencyCondition {
+pub enum DependencyCondition {
     /// The other service exists.
     Started,
     /// All its tasks run, and are healthy if they have a health check.
@@ -103,7 +104,7 @@ pub(crate) enum DependencyCondition {
 
 /// A service that another one needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ServiceDependency {
+pub struct ServiceDependency {
     pub service: String,
     pub condition: DependencyCondition,
     /// Whether it is an error if the file does not have the other service.
@@ -133,8 +134,8 @@ pub(crate) struct StackService {
     pub host: Option<ServiceDependency>,
     /// What `x-pre_deploy` changes in the container.
     pub pre_deploy: Option<JsonMembers>,
-    /// The service whose `x-pre_deploy` this job runs.
-    pub step_before: Option<String>,
+    /// The values that the specification leaves out, by the names of their variables.
+    pub variables: BTreeMap<String, String>,
 }
 
 impl StackService {
@@ -171,6 +172,7 @@ struct ServiceContext<'c> {
     scope: &'c ProjectScope<'c>,
     objects: &'c DeclaredObjects,
     notices: &'c mut Vec<String>,
+    hidden: hidden::HiddenValues,
 }
 
 /// Translates a service, and checks that the API takes it.
@@ -228,7 +230,8 @@ fn read(
         notices.push(build.message(format!("the service runs the image {image}; {NO_SOURCE}")));
     }
 
-    let mut context = ServiceContext { name, scope, objects, notices };
+    let hidden = hidden::HiddenValues::new(scope.hides_variables());
+    let mut context = ServiceContext { name, scope, objects, notices, hidden };
     let build =
         build.filter(|_| !scope.loader.is_pasted).map(|field| build::read(&field, &context));
     let mut draft = ServiceDraft::default();
@@ -246,6 +249,7 @@ fn read(
         fields.take(known);
     }
     fields.finish(WITHOUT_EFFECT, context.notices)?;
+    let variables = context.hidden.values;
     let image = image.ok_or_else(|| field.error("needs the field `image`"))?;
     put(&mut draft.container, "Image", image.as_str());
     let spec = draft.finish(scope, name, image);
@@ -261,7 +265,7 @@ fn read(
         bound_files,
         host,
         pre_deploy,
-        step_before: None,
+        variables,
     })
 }
 

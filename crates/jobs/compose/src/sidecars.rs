@@ -2,7 +2,7 @@
 //! service, its host.
 
 use pontoon_docker_types::spec::{
-    LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_RESTART_ON_CHANGE, LABEL_SIDECARS,
+    LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_RESTART_ON_CHANGE, LABEL_SIDECARS, LABEL_VARIABLES,
 };
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use crate::service::{DependencyCondition, ServiceDependency, StackService};
 
 /// The beginning of the labels that Docker's clients give to all services.
 const DOCKER_LABELS: &str = "com.docker.";
-const OWN_LABELS: [&str; 2] = [LABEL_DEVICES, LABEL_PRIVILEGED];
+const OWN_LABELS: [&str; 3] = [LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_VARIABLES];
 
 /// Takes the sidecars out of the services. Their hosts get their dependencies and dependents.
 pub(crate) fn separate(
@@ -84,15 +84,6 @@ pub(crate) fn of<'s>(
     sidecars: &'s [StackService],
 ) -> impl Iterator<Item = &'s StackService> {
     sidecars.iter().filter(|one| one.host.as_ref().is_some_and(|host| host.service == service.name))
-}
-
-/// The images of the sidecars in a service's specification, in their order.
-pub(crate) fn images(spec: &Value) -> Vec<String> {
-    let all =
-        spec["Labels"][LABEL_SIDECARS].as_str().and_then(|text| serde_json::from_str(text).ok());
-    let image =
-        |one: Value| Some(one["TaskTemplate"]["ContainerSpec"]["Image"].as_str()?.to_owned());
-    all.into_iter().flat_map(|all: Vec<Value>| all).filter_map(image).collect()
 }
 
 /// The specification of a service with those of its sidecars.

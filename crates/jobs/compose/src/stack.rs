@@ -19,9 +19,9 @@ use crate::service::{
     self, DEFAULT_NETWORK, DeclaredObjects, DependencyCondition, NO_NETWORK, StackService,
     lone_network,
 };
-use crate::sidecars;
 use crate::subnets::NetworkDemand;
 use crate::yaml::{YamlNode, YamlValue};
+use crate::{limits, sidecars};
 
 /// The sections of a file that other modules read, or that have no effect.
 const OTHER_SECTIONS: [&str; 3] = ["models", "name", "version"];
@@ -49,12 +49,6 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// A stack without services.
-    #[must_use]
-    pub fn named(name: &str) -> Self {
-        Self { name: name.to_owned(), ..Self::default() }
-    }
-
     /// The name of a service in the cluster.
     pub(crate) fn full_name(&self, service: &str) -> String {
         dns_name(&format!("{}_{service}", self.name))
@@ -72,11 +66,13 @@ impl Stack {
     /// A message about the `service`, `network`, `secret` or `config` with this name in the
     /// cluster. It begins with the place in the files.
     pub(crate) fn message(&self, kind: &'static str, name: &str, why: impl Display) -> String {
-        let why = why.to_string();
-        match self.places.get(&(kind, name.to_owned())) {
-            Some(place) => format!("{place}: {}", plain_message(&why)),
-            None => format!("{kind} {name}: {}", plain_message(&why)),
-        }
+        format!("{}: {}", self.place(kind, name), plain_message(&why.to_string()))
+    }
+
+    /// The place in the files, or else the kind and the name.
+    pub(crate) fn place(&self, kind: &'static str, name: &str) -> String {
+        let place = self.places.get(&(kind, name.to_owned()));
+        place.cloned().unwrap_or_else(|| format!("{kind} {name}"))
     }
 
     /// An error with such a message.
@@ -129,15 +125,15 @@ pub(crate) fn translate(
         let why = "the section `services` is missing";
         return Err(ComposeError::new(format!("{}: {why}", root.place)));
     };
+    limits::SERVICES.check(loader, &services, services.entries()?.len())?;
     let active = active_services(&services, profiles)?;
     let names = services.entries()?.into_iter().map(|(name, _)| name.to_owned()).collect();
     objects.aliases = aliases(&active)?;
     add_lone_networks(&active, &scope, &mut objects.networks)?;
-    let mut services = Vec::new();
-    for (name, field) in &active {
-        services.push(service::translate(field, name, &scope, &objects, &mut notices)?);
-    }
+    let mut services = translate_services(&active, &scope, &objects, &mut notices)?;
     let bound_files = Vec::from_iter(services.iter().flat_map(|one| one.bound_files.clone()));
+    let hidden = objects.configs.extract_if(.., |_, config| config.is_hidden(&scope));
+    let hidden: BTreeMap<String, DeclaredObject> = hidden.collect();
     let sidecars = sidecars::separate(&mut services, &mut notices)?;
     run_once(&mut services);
     let used: BTreeSet<&String> = services.iter().flat_map(|service| &service.networks).collect();
@@ -149,7 +145,8 @@ pub(crate) fn translate(
         for object in declared.values() {
             places.insert((kind, object.name.clone()), object.place.clone());
             // A kept stack lacks the secrets of its builds.
-            let unused = object.problem.iter().filter(|_| !(loader.is_kept && kind == "secret"));
+            let unused =
+                object.problem.iter().filter(|_| !(loader.kept.is_some() && kind == "secret"));
             notices
                 .extend(unused.map(|why| format!("{why}; it is left out, as no service uses it")));
         }
@@ -167,13 +164,29 @@ pub(crate) fn translate(
         notices,
         networks: requests(objects.networks),
         external_networks,
-        secrets: [requests(objects.secrets), bound_files].concat(),
+        secrets: [requests(objects.secrets), requests(hidden), bound_files].concat(),
         configs: requests(objects.configs),
         services: in_order(services)?,
         sidecars,
         declared: names,
         places,
     })
+}
+
+fn translate_services(
+    active: &[(&str, ComposeField<'_>)],
+    scope: &ProjectScope<'_>,
+    objects: &DeclaredObjects,
+    notices: &mut Vec<String>,
+) -> ComposeResult<Vec<StackService>> {
+    let (mut services, mut ports) = (Vec::new(), 0);
+    for (name, field) in active {
+        let service = service::translate(field, name, scope, objects, notices)?;
+        ports += service.spec["EndpointSpec"]["Ports"].as_array().map_or(0, Vec::len);
+        limits::PORTS.check(scope.loader, field, ports)?;
+        services.push(service);
+    }
+    Ok(services)
 }
 
 /// Reads the sections with the objects to which services refer.
@@ -184,7 +197,7 @@ fn declared(
     notices: &mut Vec<String>,
 ) -> ComposeResult<DeclaredObjects> {
     let mut take = |name: &str| sections.remove(name);
-    let mut networks = read_section(take("networks").as_ref(), |name, field| {
+    let mut networks = read_section(scope, take("networks").as_ref(), |name, field| {
         read_object(ObjectKind::Network, scope, name, field, notices)
     })?;
     if !networks.contains_key(DEFAULT_NETWORK) {
@@ -193,11 +206,11 @@ fn declared(
         let network = read_object(ObjectKind::Network, scope, DEFAULT_NETWORK, &field, notices)?;
         networks.insert(DEFAULT_NETWORK.to_owned(), network);
     }
-    let volumes = read_section(take("volumes").as_ref(), |name, field| {
+    let volumes = read_section(scope, take("volumes").as_ref(), |name, field| {
         read_volume(scope, name, field, notices)
     })?;
     let mut contents = |section: &str, kind: ObjectKind| {
-        read_section(take(section).as_ref(), |name, field| {
+        read_section(scope, take(section).as_ref(), |name, field| {
             read_object(kind, scope, name, field, notices)
         })
     };

@@ -2,13 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use http_body_util::BodyExt;
-use parking_lot::Mutex;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 
@@ -22,8 +20,6 @@ use crate::stack::label_filter;
 const HEADER_BYTES: usize = 8;
 /// The longest line or frame.
 const FRAME_BYTES_MAX: usize = 16 << 20;
-const LINE_CHARS_MAX: usize = 300;
-const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The content type of the output of terminals, which has no frames.
 const RAW_STREAM: &str = "application/vnd.docker.raw-stream";
 
@@ -175,31 +171,6 @@ pub fn logs<'l>(
         }
         Ok(())
     })
-}
-
-/// The end of a task's output, each line indented and of a bounded length. Empty if the task's node
-/// does not answer.
-pub(crate) async fn last_lines(engine: &DockerEngine, task: &str, count: u32) -> Vec<String> {
-    let lines = Mutex::new(Vec::new());
-    let receive = |_: &str, bytes: &[u8]| {
-        let text = String::from_utf8_lossy(bytes);
-        let shown =
-            |line: &str| format!("  {}", String::from_iter(line.chars().take(LINE_CHARS_MAX)));
-        let mut lines = lines.lock();
-        lines.extend(text.lines().map(shown));
-        let excess = lines.len().saturating_sub(count as usize);
-        lines.drain(..excess);
-        Ok(())
-    };
-    let reading = async {
-        let answer =
-            engine.stream(&format!("/tasks/{task}/logs?stdout=1&stderr=1&tail={count}")).await?;
-        let names = [(String::new(), String::new())].into();
-        StackLogReader { engine, service: "", names }.copy(answer, &receive).await
-    };
-
-    drop(tokio::time::timeout(LAST_LINES_TIMEOUT, reading).await);
-    lines.into_inner()
 }
 
 struct StackLogReader<'l> {

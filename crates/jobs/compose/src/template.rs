@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{LABEL_TEMPLATES, StackVersion};
+use pontoon_model::stack::{LABEL_TEMPLATES, StackName, StackVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ComposeError;
@@ -105,7 +105,7 @@ impl Template {
     /// If that is nothing, or the file is invalid with these values.
     pub fn version(
         &self,
-        stack: &str,
+        stack: &StackName,
         earlier: &StackVersion,
         mut fill: impl FnMut(VariableKind) -> Option<String>,
     ) -> Result<StackVersion, ComposeError> {
@@ -159,12 +159,17 @@ mod tests {
         assert_eq!(all.len(), BUILT_IN.len());
         for template in all {
             let fill = |kind| (kind != VariableKind::Text).then(|| "a.test".to_owned());
-            let version = template.version("shop", &StackVersion::default(), fill).unwrap();
-            let stack = crate::load_kept("shop", &version).unwrap();
+            let version = template
+                .version(&StackName::new("default", "shop"), &StackVersion::default(), fill)
+                .unwrap();
+            let stack = crate::load_kept(&StackName::new("default", "shop"), &version).unwrap();
             assert_eq!(stack.notices, [""; 0], "{}", template.name);
 
             // A second deployment must not lock the application out of its database.
-            assert_eq!(template.version("shop", &version, |_| None).unwrap(), version);
+            assert_eq!(
+                template.version(&StackName::new("default", "shop"), &version, |_| None).unwrap(),
+                version
+            );
         }
     }
 
@@ -178,7 +183,9 @@ mod tests {
             )
         };
         let template = parse("{variables: {SITE: {kind: host}}}").unwrap();
-        let error = template.version("shop", &StackVersion::default(), |_| None).unwrap_err();
+        let error = template
+            .version(&StackName::new("default", "shop"), &StackVersion::default(), |_| None)
+            .unwrap_err();
         assert_eq!(error.to_string(), "the template t needs --host HOST");
 
         assert!(

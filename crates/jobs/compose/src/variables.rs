@@ -57,11 +57,13 @@ pub(crate) struct Expander<'v> {
     find: &'v dyn Fn(&str) -> Option<String>,
     /// The variables with neither a value nor a default, which expand to an empty string.
     pub unset: BTreeSet<String>,
+    /// Whether the last string has got the value of a variable.
+    pub has_used_value: bool,
 }
 
 impl<'v> Expander<'v> {
     pub(crate) fn new(find: &'v dyn Fn(&str) -> Option<String>) -> Self {
-        Self { find, unset: BTreeSet::new() }
+        Self { find, unset: BTreeSet::new(), has_used_value: false }
     }
 
     /// Expands the variables in a string.
@@ -69,6 +71,7 @@ impl<'v> Expander<'v> {
     /// # Errors
     /// If the string is malformed, or a required variable is not set.
     pub(crate) fn expand(&mut self, text: &str) -> Result<String, String> {
+        self.has_used_value = false;
         self.expand_at(text, 0)
     }
 
@@ -119,7 +122,10 @@ impl<'v> Expander<'v> {
         let mut signs = operation.chars();
         match (signs.next(), value) {
             (None, _) if counts_empty => Ok(self.value(name)),
-            (Some('-' | '?'), Some(value)) => Ok(value),
+            (Some('-' | '?'), Some(value)) => {
+                self.has_used_value |= !value.is_empty();
+                Ok(value)
+            }
             (Some('-'), None) => self.expand_at(signs.as_str(), depth + 1),
             (Some('+'), Some(_)) => self.expand_at(signs.as_str(), depth + 1),
             (Some('+'), None) => Ok(String::new()),
@@ -137,6 +143,7 @@ impl<'v> Expander<'v> {
         if value.is_none() {
             self.unset.insert(name.to_owned());
         }
+        self.has_used_value |= value.as_ref().is_some_and(|value| !value.is_empty());
         value.unwrap_or_default()
     }
 }

@@ -44,9 +44,20 @@ struct YamlFile {
 pub(crate) struct YamlPosition {
     file: Arc<YamlFile>,
     line: u64,
+    /// The text that stands there, if it has got the value of a variable.
+    template: Option<Arc<str>>,
 }
 
 impl YamlPosition {
+    pub(crate) fn template(&self) -> Option<&str> {
+        self.template.as_deref()
+    }
+
+    /// The same position, for a value that is that of a variable.
+    pub(crate) fn of_variable(&self) -> Self {
+        Self { template: Some("".into()), ..self.clone() }
+    }
+
     /// The directory of the relative paths in the file.
     pub(crate) fn directory(&self) -> &Path {
         &self.file.directory
@@ -126,21 +137,26 @@ impl YamlNode {
         }
     }
 
-    /// Replaces each string by the result of a function. `path` is that of this node.
+    /// Replaces each string by the result of a function, which also says whether it has used the
+    /// value of a variable. `path` is that of this node.
     ///
     /// # Errors
     /// The function's, with the place and the path of the string.
     pub(crate) fn map_texts(
         &mut self,
         path: &str,
-        replace: &mut dyn FnMut(&str) -> Result<String, String>,
+        replace: &mut impl FnMut(&str) -> Result<(String, bool), String>,
     ) -> ComposeResult<()> {
         match &mut self.value {
             YamlValue::Null => Ok(()),
             YamlValue::Text(text) => {
                 let path = path.trim_start_matches('.');
                 let error = |why| ComposeError::new(format!("{}: {path}: {why}", self.place));
-                *text = replace(text).map_err(error)?;
+                let (replaced, has_variable) = replace(text).map_err(error)?;
+                let written = std::mem::replace(text, replaced);
+                if has_variable {
+                    self.place.template = Some(written.into());
+                }
                 Ok(())
             }
             YamlValue::List(items) => items
@@ -165,7 +181,7 @@ pub(crate) fn documents(name: &str, directory: &Path, text: &str) -> ComposeResu
         .map_err(|(line, why)| ComposeError::new(format!("{name}:{line}: {why}")))?;
     let file = Arc::new(YamlFile { name: name.to_owned(), directory: directory.to_owned() });
     if parsed.is_empty() {
-        let place = YamlPosition { file, line: 1 };
+        let place = YamlPosition { file, line: 1, template: None };
         return Ok(vec![YamlNode { place, value: YamlValue::Null, merging: Merging::Usual }]);
     }
     let source = SourceText { file, text: &text };
@@ -284,7 +300,7 @@ impl SourceText<'_> {
         let end = start.and_then(|start| start.checked_add(index(span.byte_len())?));
         let lines = [parsed.referenced.line(), parsed.defined.line()];
         let line = lines.into_iter().find(|line| *line > 0).unwrap_or(1);
-        let place = YamlPosition { file: self.file.clone(), line };
+        let place = YamlPosition { file: self.file.clone(), line, template: None };
         let merging = self.merging(&place, start)?;
         let nodes = |items: Vec<Spanned<ParsedValue>>| {
             items.into_iter().map(|item| self.node(item)).collect::<ComposeResult<_>>()

@@ -2,32 +2,45 @@
 //! leader continues where the last one has stopped.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pontoon_compose::{DockerEngine, Rollout, RunningService, StackEvent, load_kept};
+use k8s_openapi::api::core::v1::Node;
+use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent, StackReporter};
+use pontoon_model::grant::{self, Grants};
 use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
-    DeploymentPhase, DeploymentStatus, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
+    DeploymentPhase, DeploymentStatus, STACK_SECRETS_PROTOCOL, Stack, StackDeployment,
+    TIMEOUT_SECONDS_DEFAULT,
 };
 use pontoon_model::status::Status;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 
+use crate::account::Account;
 use crate::keeper::{Keeper, patch_status};
-use crate::{history, log, site};
+use crate::needs::{Scope, advice};
+use crate::reader::StackReader;
+use crate::rollout::{self, Rollout};
+use crate::site::{self, RunningService};
+use crate::{drift, history, images, log};
 
 struct Run<'r> {
     keeper: &'r Keeper,
     deployment: &'r StackDeployment,
     earlier: &'r [StackDeployment],
-    engine: DockerEngine,
     timeout: Duration,
-    /// That of the stack.
-    uid: &'r str,
-    /// That of the stack when this began.
+    /// Those of the stack when this began.
+    salt: &'r str,
+    grants: Grants,
     generation: Option<i64>,
+    hides_variables: bool,
+    /// Whether the services that exist have proven that they keep running.
+    is_settled: bool,
+    /// The objects of the deployment, with their images pinned.
+    desired: OnceCell<Result<Arc<DesiredStack>, String>>,
     status: watch::Sender<DeploymentStatus>,
     /// An older status must not overwrite a newer one.
     saving: tokio::sync::Mutex<()>,
@@ -42,17 +55,22 @@ pub(crate) async fn carry_out(
 ) -> Result<(), Status> {
     keeper.host.view.wait_until_synced().await;
     let seconds = stack.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+    let follows_success =
+        earlier.last().is_some_and(|last| last.status.phase == DeploymentPhase::Succeeded);
     let run = Run {
         keeper,
         deployment,
         earlier,
-        engine: keeper.engine().await?,
         timeout: Duration::from_secs(seconds.into()),
-        uid: stack.metadata.uid.as_deref().unwrap_or_default(),
+        salt: stack.metadata.uid.as_deref().unwrap_or_default(),
+        grants: stack.spec.granted(),
         generation: stack
             .metadata
             .generation
             .filter(|_| history::is_wanted(stack, &deployment.spec)),
+        hides_variables: keeper.objects().store().protocol() >= STACK_SECRETS_PROTOCOL,
+        is_settled: follows_success && deployment.status == DeploymentStatus::default(),
+        desired: OnceCell::new(),
         status: watch::Sender::new(deployment.status.clone()),
         saving: tokio::sync::Mutex::default(),
     };
@@ -64,33 +82,38 @@ pub(crate) async fn carry_out(
 
 impl Run<'_> {
     async fn phases(&self) -> Result<(), Status> {
+        let report = |event| self.report(event);
         loop {
             let phase = self.status.borrow().phase;
             let next = match phase {
                 // A newer version waits for the steps: a migration must not be cut off.
                 DeploymentPhase::Preparing => self
-                    .prepare()
+                    .prepare(&report)
                     .await
                     .map_or_else(|why| self.fail(why), |()| DeploymentPhase::RollingOut),
-                DeploymentPhase::RollingOut => match self.unless_replaced(self.roll_out()).await {
-                    Some(result) => {
-                        result.map_or_else(|why| self.fail(why), |()| DeploymentPhase::Succeeded)
+                DeploymentPhase::RollingOut => {
+                    match self.unless_replaced(self.roll_out(&report)).await {
+                        Some(result) => result
+                            .map_or_else(|why| self.fail(why), |()| DeploymentPhase::Succeeded),
+                        None => DeploymentPhase::Superseded,
                     }
-                    None => DeploymentPhase::Superseded,
-                },
-                DeploymentPhase::RollingBack => {
-                    self.unless_replaced(self.roll_back()).await.unwrap_or(DeploymentPhase::Failed)
                 }
+                DeploymentPhase::RollingBack => self
+                    .unless_replaced(self.roll_back(&report))
+                    .await
+                    .unwrap_or(DeploymentPhase::Failed),
                 _ => return Ok(()),
             };
 
             self.status.send_modify(|status| {
                 (status.phase, status.finished_at) = (next, next.is_final().then(Timestamp::now));
                 status.progress.clear();
+                status.hides_variables |=
+                    next == DeploymentPhase::Superseded && self.hides_variables;
             });
             self.save().await?;
             if phase == DeploymentPhase::Preparing {
-                self.rollout(&self.nothing(), &|event| self.report(event)).remove_steps().await;
+                rollout::remove_steps(&self.account(), &report).await;
             }
         }
     }
@@ -99,7 +122,8 @@ impl Run<'_> {
         let _turn = self.saving.lock().await;
         let name = self.deployment.metadata.name.as_deref().unwrap_or_default();
         let status = json!(*self.status.borrow());
-        patch_status(self.keeper.objects(), STACK_DEPLOYMENTS, name, status).await
+        let (objects, namespace) = (self.keeper.objects(), &self.keeper.name.namespace);
+        patch_status(objects, STACK_DEPLOYMENTS, namespace, name, status).await
     }
 
     /// `None` if the stack asks for another deployment before the work is done.
@@ -129,82 +153,134 @@ impl Run<'_> {
 
     /// Records the cause of a failure, and returns the phase after it.
     fn fail(&self, cause: String) -> DeploymentPhase {
-        self.status.send_modify(|status| status.cause = cause);
+        self.status.send_modify(|status| {
+            (status.cause, status.hides_variables) = (cause, self.hides_variables)
+        });
         match history::current(self.earlier) {
             Some(_) => DeploymentPhase::RollingBack,
             None => DeploymentPhase::Failed,
         }
     }
 
-    fn nothing(&self) -> pontoon_compose::Stack {
-        pontoon_compose::Stack::named(&self.keeper.name)
+    fn account(&self) -> Account<'_> {
+        Account::new(&self.keeper.host, &self.keeper.name, &self.deployment.spec.user)
+    }
+
+    /// The account that writes the objects of a version.
+    fn account_for(&self, desired: &DesiredStack) -> Account<'_> {
+        let host = &self.keeper.host;
+        if !host.reader.enforces_grants() {
+            return self.account();
+        }
+        let scope = Scope::new(desired, host.reader.names.clone(), &host.view.read());
+        self.account().limited_to(scope, self.grants.clone())
     }
 
     fn rollout<'a>(
-        &'a self,
-        stack: &'a pontoon_compose::Stack,
-        report: &'a pontoon_compose::StackReporter<'a>,
+        &self,
+        account: &'a Account<'a>,
+        desired: &'a DesiredStack,
+        report: &'a StackReporter<'a>,
     ) -> Rollout<'a> {
-        Rollout { engine: &self.engine, stack, timeout: self.timeout, report }
-    }
-
-    /// The version of a deployment. One that has run gets the images that it had, and runs no job again.
-    fn load(&self, deployment: &StackDeployment) -> Result<pontoon_compose::Stack, String> {
-        let mut stack = load_kept(&self.keeper.name, &deployment.spec.version)
-            .map_err(|why| why.to_string())?;
-        stack.name_by_content(self.uid);
-        if deployment.spec.number == self.deployment.spec.number {
-            stack.mark_jobs(deployment.spec.number);
-        } else {
-            stack.use_images(&deployment.status.images);
-            stack.leave_out_jobs();
+        // The steps may have changed services.
+        let is_settled = self.is_settled && desired.steps.is_empty();
+        Rollout {
+            account,
+            desired,
+            timeout: self.timeout,
+            is_settled,
+            report,
+            warned: Default::default(),
         }
-        Ok(stack)
     }
 
-    /// The deployment that this one goes back to, if it is a rollback.
-    fn origin(&self) -> Option<&StackDeployment> {
-        self.earlier.iter().find(|one| Some(one.spec.number) == self.deployment.spec.rollback_to)
-    }
+    /// The objects of a deployment. One that has run gets the images that it had, and runs no job again.
+    async fn load(
+        &self,
+        deployment: &StackDeployment,
+        hides_variables: bool,
+        report: &StackReporter<'_>,
+    ) -> Result<Arc<DesiredStack>, String> {
+        let (host, number) = (&self.keeper.host, deployment.spec.number);
+        let has_run = number != self.deployment.spec.number;
+        let inputs = DeploymentInputs {
+            salt: self.salt.to_owned(),
+            hides_variables,
+            nodes: host.view.read().list::<Node>(None).count() as u64,
+            number,
+            former_images: has_run.then(|| deployment.status.images.clone()),
+        };
 
-    async fn prepare(&self) -> Result<(), String> {
-        if self.origin().is_some() {
-            return Ok(());
+        let mut desired =
+            StackReader::desired(&self.keeper.name, &deployment.spec.version, inputs).await?;
+        if !has_run && self.status.borrow().log.text.is_empty() {
+            desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
-        let (stack, report) = (self.load(self.deployment)?, |event| self.report(event));
-        if self.status.borrow().log.text.is_empty() {
-            stack.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
-        }
-        site::check_free(&self.keeper.host, &stack)?;
-
-        let rollout = self.rollout(&stack, &report);
-        rollout.run_steps(self.deployment.spec.number).await.map_err(|why| why.to_string())
+        images::pin(host, &mut desired, has_run, report).await?;
+        Ok(Arc::new(desired))
     }
 
-    async fn roll_out(&self) -> Result<(), String> {
-        let (stack, report) =
-            (self.load(self.origin().unwrap_or(self.deployment))?, |event| self.report(event));
-        let rollout = self.rollout(&stack, &report);
-        let services = rollout.replace_services().await.map_err(|why| why.to_string())?;
-        site::check(&self.keeper.host, &services, &report).await?;
-        rollout.remove_others().await;
+    /// The objects that this deployment is to bring about.
+    async fn desired(&self, report: &StackReporter<'_>) -> Result<Arc<DesiredStack>, String> {
+        let is_origin = |earlier: &&StackDeployment| {
+            Some(earlier.spec.number) == self.deployment.spec.rollback_to
+        };
+        let deployment = self.earlier.iter().find(is_origin).unwrap_or(self.deployment);
+        self.desired
+            .get_or_init(|| self.load(deployment, self.hides_variables, report))
+            .await
+            .clone()
+    }
+
+    /// Refuses what can be known beforehand, and runs the steps.
+    async fn prepare(&self, report: &StackReporter<'_>) -> Result<(), String> {
+        let (host, desired) = (&self.keeper.host, self.desired(report).await?);
+        let missing =
+            grant::missing(&host.reader.needs_of(Arc::clone(&desired)).await?, &self.grants);
+        if !missing.is_empty() && host.reader.enforces_grants() {
+            return Err(advice(&desired.name, &missing));
+        }
+        site::check_free(host, &desired)?;
+
+        self.rollout(&self.account_for(&desired), &desired, report).run_steps().await
+    }
+
+    async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
+        let (host, desired) = (&self.keeper.host, self.desired(report).await?);
+        let account = self.account_for(&desired);
+        self.rollout(&account, &desired, report).replace_services().await?;
+        let services = site::running(&desired, &host.view.read());
+        site::check(host, &services, report).await?;
+        rollout::remove_others(&account, &desired, report).await;
+
+        let was_hidden = history::hides_variables(self.earlier);
+        let is_hidden = self.hides_variables
+            && (was_hidden || rollout::forget_revisions(&account, report).await);
+        if !self.hides_variables && !self.deployment.spec.version.variables.is_empty() {
+            let until =
+                "until all managers have run a version that keeps them in Secrets for an hour";
+            report(StackEvent::Notice(format!("the variables are in plain text {until}")));
+        }
 
         let urls = services.iter().flat_map(|service| self.urls(service)).collect();
-        let images = services.into_iter().flat_map(|service| service.images).collect();
+        let images = desired.services.iter().flat_map(|service| service.images()).collect();
         self.status.send_modify(|status| (status.urls, status.images) = (urls, images));
+        self.record(&desired, is_hidden);
         Ok(())
     }
 
-    async fn roll_back(&self) -> DeploymentPhase {
+    async fn roll_back(&self, report: &StackReporter<'_>) -> DeploymentPhase {
         let Some(good) = history::current(self.earlier) else { return DeploymentPhase::Failed };
-        let (number, report) = (good.spec.number, |event| self.report(event));
+        let number = good.spec.number;
         report(StackEvent::Done(format!("going back to deployment {number}")));
 
+        // In the form that it had, so that the services which were not touched stay.
         let restore = async {
-            let stack = self.load(good)?;
-            let rollout = self.rollout(&stack, &report);
-            rollout.replace_services().await.map_err(|why| why.to_string())?;
-            rollout.remove_others().await;
+            let desired = self.load(good, good.status.hides_variables, report).await?;
+            let account = self.account_for(&desired);
+            self.rollout(&account, &desired, report).replace_services().await?;
+            rollout::remove_others(&account, &desired, report).await;
+            self.record(&desired, good.status.hides_variables);
             Ok::<(), String>(())
         };
         let Err(why) = restore.await else { return DeploymentPhase::RolledBack };
@@ -214,6 +290,14 @@ impl Run<'_> {
         DeploymentPhase::Failed
     }
 
+    /// Notes the state of the services, from which they can drift.
+    fn record(&self, desired: &DesiredStack, hides_variables: bool) {
+        let services = Some(drift::records(desired, &self.keeper.host.view.read()));
+        self.status.send_modify(|status| {
+            (status.services, status.hides_variables) = (services, hides_variables)
+        });
+    }
+
     fn urls(&self, service: &RunningService) -> Vec<String> {
         let sites = service.routes.iter().map(|route| {
             let scheme = if route.scheme == Scheme::Http { "http" } else { "https" };
@@ -221,9 +305,7 @@ impl Run<'_> {
         });
         // A port in a Compose file may be that of a database.
         let scheme = if self.deployment.spec.version.app.is_some() { "http://" } else { "" };
-        let ports = service.ports.iter().filter_map(|port| u16::try_from(*port).ok());
-        let ports = ports
-            .map(|port| format!("{scheme}{}", SocketAddr::new(self.keeper.host.address, port)));
-        sites.chain(ports).collect()
+        let address = |port: &u16| SocketAddr::new(self.keeper.host.address, *port);
+        sites.chain(service.ports.iter().map(|port| format!("{scheme}{}", address(port)))).collect()
     }
 }

@@ -1,63 +1,52 @@
 //! Follows a stack's branch. A new commit is built on the leader, and then becomes the stack's
 //! version, as if a client had deployed it. Until then nothing that runs is touched.
 
+mod approval;
+mod builder;
+mod fetch;
 mod setback;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Secret;
 use pontoon_backoff::Schedule;
-use pontoon_builder::{BuildGuest, BuildSummary, Builder, LocalBuild, order_build, serve_build};
 use pontoon_compose::ProjectOptions;
-use pontoon_git::{GitCommit, GitRequest};
-use pontoon_image::{Digest, Scratch};
-use pontoon_model::resource::STACKS;
+use pontoon_git::GitCommit;
+use pontoon_image::Digest;
+use pontoon_model::grant;
 use pontoon_model::stack::{
-    ANNOTATION_CHANGED_BY, GitSource, GitStatus, POLL_SECONDS_DEFAULT, Stack, StackVersion,
+    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, GitSource, GitStatus, POLL_SECONDS_DEFAULT, Stack,
+    StackVersion,
 };
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::watch;
 
+use self::builder::OwnBuilder;
+use self::fetch::{Checkout, fetch};
+pub use self::fetch::{KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME};
 use self::setback::Setback;
-use crate::keeper::{Keeper, NAMESPACE, patch_status};
-use crate::log::{BuildLines, save_changes};
+use crate::keeper::Keeper;
+use crate::log::save_changes;
+use crate::needs::advice;
 use crate::source::{Source, SourceBuilder, SourceTree};
 
-/// The keys in the Secret of a repository.
-pub const KEY_USERNAME: &str = "username";
-pub const KEY_PASSWORD: &str = "password";
-pub const KEY_CA: &str = "ca.crt";
-/// Forges take any user with a token.
-const USERNAME_DEFAULT: &str = "git";
 /// The user in the history.
 const USER: &str = "git";
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(300));
-const STREAM_BYTES: usize = 256 << 10;
 
 /// Follows whichever branch the stack names. Never returns.
 pub(crate) async fn run(keeper: &Keeper) {
+    // An older stack gets its grants first.
+    keeper.wait_for(|stack| stack.spec.grants.is_some()).await;
     loop {
         let git = keeper.stack.borrow().spec.git.clone();
         let following = async {
             match &git {
                 Some(git) => follow(keeper, git).await,
                 None if keeper.stack.borrow().status.git.is_none() => {}
-                None => {
-                    keeper
-                        .retry(|| {
-                            patch_status(
-                                keeper.objects(),
-                                STACKS,
-                                &keeper.name,
-                                json!({"git": null}),
-                            )
-                        })
-                        .await
-                }
+                None => keeper.retry(|| keeper.patch_status(json!({"git": null}))).await,
             }
             std::future::pending().await
         };
@@ -82,7 +71,7 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
             }
             Err(setback) => {
                 let error = &setback.message;
-                tracing::info!(stack = %keeper.name, %error, "cannot follow a branch");
+                tracing::info!(stack = keeper.name.label(), %error, "cannot follow a branch");
 
                 failing_since = setback.retry_in.and(Some(began));
                 tokio::time::sleep(setback.least_wait()).await;
@@ -90,12 +79,13 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
             }
         };
 
-        // Variables may be what a failed build has lacked.
+        // Variables may be what a failed build has lacked, and grants what a commit waits for.
         let has_news = |newer: &Stack| {
             newer.status.notified_at > stack.status.notified_at
                 || (newer.metadata.generation > stack.metadata.generation
                     && (newer.spec.version.variables != stack.spec.version.variables
-                        || newer.spec.version.domains != stack.spec.version.domains))
+                        || newer.spec.version.domains != stack.spec.version.domains
+                        || newer.spec.grants != stack.spec.grants))
         };
         drop(tokio::time::timeout(pause, keeper.wait_for(has_news)).await);
     }
@@ -120,9 +110,7 @@ async fn check(
 ) -> Result<(), Setback> {
     let known = stack.status.git.clone().unwrap_or_default();
     let status = watch::Sender::new(GitStatus { request: git.request.clone(), ..known.clone() });
-    let save = |status: GitStatus| {
-        patch_status(keeper.objects(), STACKS, &keeper.name, json!({ "git": status }))
-    };
+    let save = |status: GitStatus| keeper.patch_status(json!({ "git": status }));
 
     let result = tokio::select! {
         result = update(keeper, git, stack, &status) => result,
@@ -157,7 +145,7 @@ async fn update(
         fetch(keeper, git, false).await?
     };
     let attempts = [None, Some(earlier)].map(|failed_with| attempt(git, &newest.id, failed_with));
-    if attempts.contains(&status.borrow().attempt) {
+    if attempts.contains(&status.borrow().attempt) && !is_approved(keeper, stack) {
         return Ok(());
     }
 
@@ -173,12 +161,30 @@ async fn update(
         Err(setback) if setback.retry_in.is_some() => return Err(setback),
         result => result.err().map(|setback| setback.message),
     };
+    if failure.is_some() {
+        keeper.retry(|| narrow_first_commit(keeper)).await;
+    }
     status.send_if_modified(|status| {
         status.attempt = attempt(git, &status.commit, failure.is_some().then_some(earlier));
         (status.build_error, status.since) = (failure.unwrap_or_default(), Some(Timestamp::now()));
         false
     });
     Ok(())
+}
+
+/// Whether the commit that has waited for grants may go on.
+fn is_approved(keeper: &Keeper, stack: &Stack) -> bool {
+    let awaited = grant::parse_all(stack.status.git.iter().flat_map(|git| &git.needs));
+    let has_all = || grant::missing(&awaited, &stack.spec.granted()).is_empty();
+    !awaited.is_empty() && (has_all() || !keeper.host.reader.enforces_grants())
+}
+
+async fn narrow_first_commit(keeper: &Keeper) -> Result<(), Status> {
+    let mut stack = keeper.newest().await?;
+    match approval::narrow(&mut stack) {
+        true => keeper.objects().update_as(&stack).await.map(drop),
+        false => Ok(()),
+    }
 }
 
 /// Fetches the newest commit, builds it, and makes it the stack's version.
@@ -189,11 +195,10 @@ async fn deploy(
     status: &watch::Sender<GitStatus>,
 ) -> Result<(), Setback> {
     let _turn = keeper.builds.acquire().await;
-    let (GitCommit { id: commit, submodules }, directory) = fetch(keeper, git, true).await?;
+    let (GitCommit { id: commit, submodules, .. }, directory) = fetch(keeper, git, true).await?;
     status.send_modify(|status| status.commit.clone_from(&commit));
 
-    let (builder, scope) = (keeper.host.builder.clone(), format!("stack {}", keeper.name));
-    let mut builder = OwnBuilder { builder, scope, status, retry_in: None };
+    let mut builder = OwnBuilder::new(keeper, status);
     builder.note(&format!("fetched commit {commit}"));
     submodules
         .iter()
@@ -203,59 +208,11 @@ async fn deploy(
     let result = match built {
         Ok(version) => {
             let version = StackVersion { commit, ..version };
-            keeper.retry(|| publish(keeper, git, &version)).await
+            keeper.retry(|| publish(keeper, git, &version, status)).await
         }
         Err(why) => Err(why),
     };
     result.map_err(|message| Setback { message, retry_in: builder.retry_in, is_of_build: true })
-}
-
-/// A directory that is deleted off the runtime's threads.
-struct Checkout(Option<Scratch>, PathBuf);
-
-impl Drop for Checkout {
-    fn drop(&mut self) {
-        if let (Some(directory), Ok(runtime)) =
-            (self.0.take(), tokio::runtime::Handle::try_current())
-        {
-            runtime.spawn_blocking(move || drop(directory));
-        }
-    }
-}
-
-async fn fetch(
-    keeper: &Keeper,
-    git: &GitSource,
-    wants_files: bool,
-) -> Result<(GitCommit, Checkout), Setback> {
-    let mut data = match git.secret_name.as_str() {
-        "" => Default::default(),
-        name => {
-            let secret = keeper.objects().get_as::<Secret>(NAMESPACE, name).await;
-            secret.map_err(Setback::of_secret)?.data.unwrap_or_default()
-        }
-    };
-    let mut text =
-        |key| data.remove(key).map(|value| String::from_utf8_lossy(&value.0).trim().to_owned());
-    let username = text(KEY_USERNAME).unwrap_or_else(|| USERNAME_DEFAULT.to_owned());
-
-    let directory = keeper.host.images.images().store.scratch();
-    let directory = directory.map_err(|why| Setback::own(why.to_string()))?;
-    let request = GitRequest {
-        url: git.url.clone(),
-        branch: git.branch.clone(),
-        login: text(KEY_PASSWORD).map(|password| (username, password)),
-        ca: text(KEY_CA).unwrap_or_default().into_bytes(),
-        directory: directory.path().canonicalize().map_err(|why| Setback::own(why.to_string()))?,
-        wants_files,
-    };
-    let checkout = Checkout(Some(directory), request.work_tree());
-    let commit = pontoon_git::run(&request).await.map_err(|error| Setback {
-        message: format!("read {}: {error}", git.url),
-        retry_in: error.retry_in,
-        is_of_build: false,
-    })?;
-    Ok((commit, checkout))
 }
 
 async fn build(
@@ -275,7 +232,7 @@ async fn build(
     };
     let earlier =
         &StackVersion { app: git.app.clone().or_else(|| earlier.app.clone()), ..earlier.clone() };
-    let tree = SourceTree::Confined(checkout.1.clone());
+    let tree = SourceTree::Confined(checkout.files.clone());
     let version = Source { stack: &keeper.name, tree: &tree, options: &options, earlier }
         .build(builder)
         .await?;
@@ -291,6 +248,7 @@ async fn publish(
     keeper: &Keeper,
     git: &GitSource,
     version: &StackVersion,
+    status: &watch::Sender<GitStatus>,
 ) -> Result<Result<(), String>, Status> {
     let mut stack = keeper.newest().await?;
     if stack.spec.git.as_ref() != Some(git) {
@@ -299,55 +257,28 @@ async fn publish(
 
     // They may have changed during the build.
     stack.spec.version = version.inheriting(&stack.spec.version);
+    let reader = &keeper.host.reader;
+    let needs = match reader.needs(&keeper.name, &stack.spec.version).await {
+        Ok(needs) => needs,
+        Err(why) => return Ok(Err(why)),
+    };
+    let awaited = approval::take_grants(&mut stack, &needs, reader.enforces_grants());
+    if !awaited.is_empty() {
+        status.send_if_modified(|status| {
+            status.needs = grant::texts(&awaited);
+            false
+        });
+        return Ok(Err(advice(&keeper.name, &awaited)));
+    }
+
     (stack.spec.request, stack.spec.rollback_to) =
         (format!("{}/{}", git.request, version.commit), None);
-    stack
-        .metadata
-        .annotations
-        .get_or_insert_default()
-        .insert(ANNOTATION_CHANGED_BY.to_owned(), USER.to_owned());
+    let annotations = stack.metadata.annotations.get_or_insert_default();
+    annotations.extend(
+        [ANNOTATION_CHANGED_BY, ANNOTATION_AUTHOR].map(|name| (name.to_owned(), USER.to_owned())),
+    );
     match keeper.objects().update_as(&stack).await {
         Err(status) if status.is_conflict() || status.code >= 500 => Err(status),
         result => Ok(result.map(drop).map_err(|status| status.message)),
-    }
-}
-
-/// Builds a repository on this node, with the same restrictions as a user's build.
-struct OwnBuilder<'o> {
-    builder: Builder,
-    scope: String,
-    status: &'o watch::Sender<GitStatus>,
-    /// That of the last build, if it has failed at a registry that is busy or down.
-    retry_in: Option<Duration>,
-}
-
-impl SourceBuilder for OwnBuilder<'_> {
-    fn note(&mut self, text: &str) {
-        self.status.send_modify(|status| status.log.push(&format!("{text}\n")));
-    }
-
-    fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
-        let (client, server) = tokio::io::duplex(STREAM_BYTES);
-        let guest = BuildGuest { scope: self.scope.clone(), check_names: Box::new(|_| Ok(())) };
-        let serving = serve_build(self.builder.clone(), Box::new(server), Some(guest));
-
-        // The client reads files on its thread. It ends when the server is dropped.
-        let (status, runtime) = (self.status.clone(), tokio::runtime::Handle::current());
-        let ordering = tokio::task::spawn_blocking(move || {
-            let mut lines = BuildLines::default();
-            let mut report = |event| {
-                let text = lines.text(&event);
-                status.send_if_modified(|status| {
-                    status.log.push(&String::from_utf8_lossy(&text));
-                    !text.is_empty()
-                });
-            };
-            runtime.block_on(order_build(Box::new(client), &build, &mut report))
-        });
-        Box::pin(async move {
-            let (built, served) = tokio::join!(ordering, serving);
-            self.retry_in = served.err().and_then(|error| error.retry_in);
-            built.map_err(|why| why.to_string())?.map_err(|why| why.to_string())
-        })
     }
 }

@@ -22,6 +22,15 @@ pub(crate) fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
     history.iter().rfind(|one| one.status.phase == DeploymentPhase::Succeeded)
 }
 
+/// Whether no workload and no revision has the value of a variable, as far as the history shows.
+/// A deployment that has not succeeded has replaced nothing for good.
+pub(crate) fn hides_variables(history: &[StackDeployment]) -> bool {
+    match current(history) {
+        Some(current) => current.status.hides_variables,
+        None => history.iter().all(|deployment| deployment.status.hides_variables),
+    }
+}
+
 /// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
 /// is the last good one with another version before it, so that each rollback goes further back.
 #[must_use]
@@ -83,14 +92,20 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
 pub(crate) fn summary(history: &[StackDeployment]) -> Option<Value> {
     let (newest, current) = (history.last()?, current(history));
     let created = newest.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    Some(json!({
+    let mut status = json!({
         "latest": newest.spec.number,
         "phase": newest.status.phase,
         "cause": newest.status.cause,
         "since": newest.status.finished_at.or(created),
         "current": current.map_or(0, |one| one.spec.number),
         "urls": current.map_or(&[][..], |one| &one.status.urls),
-    }))
+    });
+
+    // A deployment changes the services itself, and puts back what has drifted.
+    if !newest.status.phase.is_final() {
+        status["drift"] = Value::Null;
+    }
+    Some(status)
 }
 
 /// The deployments to keep, and those to delete.

@@ -1,7 +1,9 @@
 //! The leader's task for one stack: it starts a deployment for each change, keeps the history, and
 //! removes the services when the stack is deleted.
 
-use std::collections::BTreeMap;
+mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,32 +11,35 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use parking_lot::Mutex;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
-use pontoon_compose::{DockerEngine, Rollout, StackEvent};
 use pontoon_distribution::changes;
 use pontoon_distribution::records::ImageRecords;
-use pontoon_model::names::{FINALIZER_ORPHAN, NAMESPACE_DEFAULT};
+use pontoon_docker_types::spec;
+use pontoon_model::names::FINALIZER_ORPHAN;
 use pontoon_model::resource::{Resource, STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::stack::{FINALIZER_SERVICES, LABEL_STACK, Stack, StackDeployment};
+use pontoon_model::stack::{
+    FINALIZER_SERVICES, LABEL_STACK, ServiceRecord, Stack, StackDeployment, StackName, build_prefix,
+};
 use pontoon_model::status::Status;
 use pontoon_store::Read;
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::source::repository_prefix;
-use crate::{StackHost, deployment, follow, history};
+use crate::account::Account;
+use crate::needs::workloads_of;
+use crate::{StackHost, deployment, follow, history, rollout};
 
-/// The namespace of all stacks.
-pub const NAMESPACE: Option<&str> = Some(NAMESPACE_DEFAULT);
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 /// How long a build waits for its deployment, as while the next service is built.
 const BUILD_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 
 pub(crate) struct Keeper {
     pub host: Arc<StackHost>,
-    pub name: String,
+    pub name: StackName,
     /// The newest state that the watch has delivered.
     pub stack: watch::Receiver<Stack>,
+    /// Told when one of the stack's services may have changed.
+    pub touched: Arc<Notify>,
     /// Shared by all keepers.
     pub polls: Arc<Semaphore>,
     pub builds: Arc<Semaphore>,
@@ -49,20 +54,28 @@ pub(crate) struct Keeper {
 pub async fn patch_status(
     objects: &Objects,
     resource: &'static Resource,
+    namespace: &str,
     name: &str,
     status: Value,
 ) -> Result<(), Status> {
     let (patch, options) = (Patch::Merge(json!({ "status": status })), WriteOptions::default());
-    objects.patch(resource, NAMESPACE, name, &patch, WrittenPart::Status, &options).await.map(drop)
+    objects
+        .patch(resource, Some(namespace), name, &patch, WrittenPart::Status, &options)
+        .await
+        .map(drop)
 }
 
 impl Keeper {
     pub(crate) async fn run(self) {
         let deploying = async {
             loop {
-                let generation = self.retry(|| self.reconcile()).await;
+                let (generation, records) = self.retry(|| self.reconcile()).await;
                 let changed = self.wait_for(|stack| stack.metadata.generation > generation);
-                drop(tokio::time::timeout(BUILD_LIFETIME, changed).await);
+                tokio::select! {
+                    biased;
+                    _ = tokio::time::timeout(BUILD_LIFETIME, changed) => {}
+                    () = self.report_drift(&records) => {}
+                }
             }
         };
         tokio::select! {
@@ -78,7 +91,15 @@ impl Keeper {
     }
 
     pub(crate) async fn newest(&self) -> Result<Stack, Status> {
-        self.objects().get_as(NAMESPACE, &self.name).await
+        self.objects().get_as(self.namespace(), &self.name.name).await
+    }
+
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        Some(&self.name.namespace)
+    }
+
+    pub(crate) async fn patch_status(&self, status: Value) -> Result<(), Status> {
+        patch_status(self.objects(), STACKS, &self.name.namespace, &self.name.name, status).await
     }
 
     pub(crate) async fn wait_for(&self, condition: impl FnMut(&Stack) -> bool) {
@@ -98,20 +119,20 @@ impl Keeper {
                 Ok(result) => return result,
                 Err(status) if status.is_conflict() => {}
                 Err(status) => {
-                    tracing::warn!(stack = self.name, error = status.message, "cannot keep a stack")
+                    tracing::warn!(
+                        stack = self.name.label(),
+                        error = status.message,
+                        "cannot keep a stack"
+                    )
                 }
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    pub(crate) async fn engine(&self) -> Result<DockerEngine, Status> {
-        let engine = DockerEngine::connect(&self.host.docker_socket).await;
-        engine.map(DockerEngine::for_kept_stacks).map_err(|why| Status::internal(why.to_string()))
-    }
-
-    /// Deploys until the newest version has had its deployment. Returns its generation.
-    async fn reconcile(&self) -> Result<Option<i64>, Status> {
+    /// Deploys until the newest version has had its deployment. Returns its generation, and the
+    /// records of the services.
+    async fn reconcile(&self) -> Result<(Option<i64>, Vec<ServiceRecord>), Status> {
         loop {
             let mut stack = self.newest().await?;
             let finalizers = stack.metadata.finalizers.get_or_insert_default();
@@ -121,8 +142,11 @@ impl Keeper {
             }
 
             let history = self.history(&stack).await?;
+            if stack.spec.grants.is_none() {
+                self.inherit_grants(&mut stack, &history).await?;
+            }
             if let Some(status) = history::summary(&history) {
-                patch_status(self.objects(), STACKS, &self.name, status).await?;
+                self.patch_status(status).await?;
             }
             if let Some((last, earlier)) =
                 history.split_last().filter(|(last, _)| !last.status.phase.is_final())
@@ -132,16 +156,17 @@ impl Keeper {
                 self.create(&stack, next).await?;
             } else {
                 self.prune(&stack, &history).await?;
-                return Ok(stack.metadata.generation);
+                return Ok((stack.metadata.generation, self.survey(&stack, &history).await?));
             }
         }
     }
 
     /// The deployments, the oldest first. Those of an earlier stack with this name are deleted.
     async fn history(&self, stack: &Stack) -> Result<Vec<StackDeployment>, Status> {
-        let labels = ParsedLabelSelector::parse(&format!("{LABEL_STACK}={}", self.name)).ok();
+        let labels = ParsedLabelSelector::parse(&format!("{LABEL_STACK}={}", self.name.name)).ok();
         let options = ListOptions { labels, ..ListOptions::default() };
-        let mut all: Vec<StackDeployment> = self.objects().list_as(NAMESPACE, &options).await?;
+        let mut all: Vec<StackDeployment> =
+            self.objects().list_as(self.namespace(), &options).await?;
 
         let is_own = |one: &StackDeployment| {
             let mut owners = one.metadata.owner_references.iter().flatten();
@@ -158,7 +183,7 @@ impl Keeper {
         next.metadata.owner_references = Some(vec![OwnerReference {
             api_version: STACKS.api_version(),
             kind: STACKS.kind.to_owned(),
-            name: self.name.clone(),
+            name: self.name.name.clone(),
             uid: stack.metadata.uid.clone().unwrap_or_default(),
             ..OwnerReference::default()
         }]);
@@ -168,7 +193,7 @@ impl Keeper {
         let refusal =
             created.as_ref().err().filter(|status| status.code < 500).map(|status| &status.message);
         if refusal.is_some() || !stack.status.refusal.is_empty() {
-            patch_status(self.objects(), STACKS, &self.name, json!({ "refusal": refusal })).await?;
+            self.patch_status(json!({ "refusal": refusal })).await?;
         }
         created
     }
@@ -177,7 +202,7 @@ impl Keeper {
         let name = deployment.metadata.name.as_deref().unwrap_or_default();
         match self
             .objects()
-            .delete(STACK_DEPLOYMENTS, NAMESPACE, name, &DeleteOptions::default())
+            .delete(STACK_DEPLOYMENTS, self.namespace(), name, &DeleteOptions::default())
             .await
         {
             Err(status) if !status.is_not_found() => Err(status),
@@ -187,10 +212,7 @@ impl Keeper {
 
     /// Deletes old deployments with their builds, and builds that have never been deployed.
     async fn prune(&self, stack: &Stack, history: &[StackDeployment]) -> Result<(), Status> {
-        let (engine, nothing) = (self.engine().await?, pontoon_compose::Stack::named(&self.name));
-        let rollout =
-            Rollout { engine: &engine, stack: &nothing, timeout: Duration::ZERO, report: &drop };
-        let mut used = rollout.images().await.map_err(|why| Status::internal(why.to_string()))?;
+        let mut used = self.running_images();
         let (kept, expired) = history::partition(history);
         let versions = kept.iter().map(|one| &one.spec.version).chain([&stack.spec.version]);
         used.extend(
@@ -216,10 +238,21 @@ impl Keeper {
         Ok(())
     }
 
+    /// The images of all services with the stack's label, also of those whose profiles are off.
+    fn running_images(&self) -> BTreeSet<String> {
+        let cache = self.host.view.read();
+        let pods = workloads_of(&self.name, &cache)
+            .filter_map(|workload| spec::pod_template(workload)?.spec.as_ref());
+        pods.flat_map(|pod| &pod.containers)
+            .filter_map(|container| container.image.clone())
+            .collect()
+    }
+
     /// The names of all builds for this stack.
     async fn images(&self) -> Result<Vec<String>, Status> {
         let records = ImageRecords(self.host.objects.store().clone());
-        let builds = records.with_prefix(&repository_prefix(&self.name), Read::Local).await;
+        let prefix = build_prefix(&self.name.namespace, &self.name.name);
+        let builds = records.with_prefix(&prefix, Read::Local).await;
         let builds = builds.map_err(|error| Status::internal(error.message))?;
         Ok(builds.iter().map(|build| build.reference.to_string()).collect())
     }
@@ -245,17 +278,12 @@ impl Keeper {
 
         // Services of this name that it has never deployed are not its own.
         if !has(FINALIZER_ORPHAN) && stack.status.latest > 0 {
-            let notice = Mutex::new(String::new());
-            let note = |event| {
-                if let StackEvent::Notice(text) = event {
-                    *notice.lock() = text;
-                }
-            };
-            if let Err(error) =
-                pontoon_compose::remove(&self.engine().await?, &self.name, &note).await
+            // The audit log has the person beside the deletion of the stack.
+            let account = self.name.account();
+            if let Err(cause) =
+                rollout::remove_all(&Account::new(&self.host, &self.name, &account)).await
             {
-                let cause = format!("{error}: {}", notice.into_inner());
-                patch_status(self.objects(), STACKS, &self.name, json!({ "cause": cause })).await?;
+                self.patch_status(json!({ "cause": cause })).await?;
                 return Err(Status::internal(cause));
             }
         }

@@ -1,13 +1,18 @@
-//! Runs a keeper for each stack while this manager leads.
+//! Runs a keeper for each stack while this manager leads, and wakes it when its services change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
 use pontoon_apiserver::{Informer, InformerUpdate};
-use pontoon_model::resource::STACKS;
-use pontoon_model::stack::Stack;
-use tokio::sync::{Semaphore, watch};
+use pontoon_cache::{Cache, CacheChange, CachedObject};
+use pontoon_docker_types::spec::WorkloadKind;
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
+use pontoon_model::resource::{AUTOSCALERS, SERVICES, STACKS};
+use pontoon_model::stack::{Stack, StackName};
+use pontoon_services::named;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::StackHost;
@@ -17,41 +22,112 @@ use crate::keeper::Keeper;
 const POLLS_MAX: usize = 8;
 const BUILDS_MAX: usize = 4;
 
+struct RunningKeeper {
+    stack: watch::Sender<Stack>,
+    touched: Arc<Notify>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Keepers {
+    host: Arc<StackHost>,
+    polls: Arc<Semaphore>,
+    builds: Arc<Semaphore>,
+    running: HashMap<StackName, RunningKeeper>,
+}
+
 /// Dropping the future stops all keepers. The next leader continues from the objects.
 pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
-    let (polls, builds) =
-        (Arc::new(Semaphore::new(POLLS_MAX)), Arc::new(Semaphore::new(BUILDS_MAX)));
-    let mut keepers: HashMap<String, (watch::Sender<Stack>, AbortOnDropHandle<()>)> =
-        HashMap::new();
+    let mut changes = host.view.subscribe();
+    let mut keepers = Keepers {
+        host,
+        polls: Arc::new(Semaphore::new(POLLS_MAX)),
+        builds: Arc::new(Semaphore::new(BUILDS_MAX)),
+        running: HashMap::new(),
+    };
 
-    while let Some(update) = informer.next().await {
-        let InformerUpdate::Change(change) = update else { continue };
-        let Some(stack) = change.object.and_then(|object| object.typed::<Stack>().ok()) else {
-            keepers.remove(&change.name);
-            continue;
+    loop {
+        tokio::select! {
+            update = informer.next() => match update {
+                Some(InformerUpdate::Change(change)) => {
+                    let name = StackName::new(change.namespace.as_deref().unwrap_or_default(), &change.name);
+                    keepers.set(name, change.object.and_then(|object| object.typed().ok()));
+                }
+                Some(_) => {}
+                None => return,
+            },
+            change = changes.recv() => match change {
+                Ok(change) => keepers.wake(&change),
+                Err(RecvError::Lagged(_)) => keepers.running.values().for_each(|keeper| keeper.touched.notify_one()),
+                Err(RecvError::Closed) => return,
+            },
+        }
+    }
+}
+
+impl Keepers {
+    fn set(&mut self, name: StackName, stack: Option<Stack>) {
+        let Some(stack) = stack else {
+            self.running.remove(&name);
+            return;
         };
-
-        let known = keepers.get(&change.name).map(|(sender, _)| sender);
+        let known = self.running.get(&name).map(|keeper| &keeper.stack);
         if let Some(sender) =
             known.filter(|known| known.borrow().metadata.uid == stack.metadata.uid)
         {
             sender.send_replace(stack);
-            continue;
+            return;
         }
+
         let (sender, stack) = watch::channel(stack);
-        let (host, name) = (Arc::clone(&host), change.name.clone());
+        let touched = Arc::new(Notify::new());
         let keeper = Keeper {
-            host,
-            name,
+            host: Arc::clone(&self.host),
+            name: name.clone(),
             stack,
-            polls: polls.clone(),
-            builds: builds.clone(),
+            touched: Arc::clone(&touched),
+            polls: Arc::clone(&self.polls),
+            builds: Arc::clone(&self.builds),
             unused: Default::default(),
         };
-        keepers.insert(
-            change.name,
-            (sender, AbortOnDropHandle::new(tokio::spawn(keeper.run().boxed()))),
-        );
+        let task = AbortOnDropHandle::new(tokio::spawn(keeper.run().boxed()));
+        self.running.insert(name, RunningKeeper { stack: sender, touched, _task: task });
     }
+
+    fn wake(&self, change: &CacheChange) {
+        let key = &change.key;
+        let is_part =
+            WorkloadKind::of(key.resource).is_some() || key.is(SERVICES) || key.is(AUTOSCALERS);
+        if self.running.is_empty() || !is_part || is_only_status(change) {
+            return;
+        }
+
+        let stacks = change.states().filter_map(|entry| stack_of(entry, &self.host.view.read()));
+        stacks
+            .filter_map(|stack| self.running.get(&stack))
+            .for_each(|keeper| keeper.touched.notify_one());
+    }
+}
+
+fn is_only_status(change: &CacheChange) -> bool {
+    change.old.as_ref().zip(change.new.as_ref()).is_some_and(|(old, new)| {
+        let (before, after) = (old.meta(), new.meta());
+        (&before.labels, &before.annotations, before.is_terminating())
+            == (&after.labels, &after.annotations, after.is_terminating())
+            && old.has_same_spec(new)
+    })
+}
+
+/// The stack of a workload, or of the workload that a Service or an autoscaler is named after.
+fn stack_of(entry: &CachedObject, cache: &Cache) -> Option<StackName> {
+    let meta = entry.meta();
+    let namespace = meta.namespace.as_deref()?;
+    let of_workload = || {
+        let name = meta.labels.get(LABEL_DOCKER_SERVICE).unwrap_or(&meta.name);
+        named(cache, namespace, name)?.workload.meta().labels.get(LABEL_DOCKER_STACK).cloned()
+    };
+    StackName::of_label(
+        namespace,
+        &meta.labels.get(LABEL_DOCKER_STACK).cloned().or_else(of_workload)?,
+    )
 }

@@ -7,17 +7,20 @@ use std::time::Duration;
 use http::header::{HOST, USER_AGENT};
 use http::{Request, StatusCode};
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_compose::{RunningService, StackEvent, StackReporter};
+use pontoon_cache::Cache;
+use pontoon_compose::{DesiredService, DesiredStack, StackEvent, StackReporter};
 use pontoon_dial::tls::{self, Trust};
+use pontoon_docker_types::spec::published_ports;
 use pontoon_http::{BoxedStream, client, full};
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem::{self, ProblemKind};
 use pontoon_model::names::{INGRESS_CLASS, LABEL_DOCKER_STACK};
+use pontoon_model::stack::StackName;
+use pontoon_services::named;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::StackHost;
-use crate::keeper::NAMESPACE;
 
 const PAUSE: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +29,38 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
 const PATIENCE_WITH_ERROR: Duration = Duration::from_secs(2);
 const CONFLICTS: [ProblemKind; 2] = [ProblemKind::HostConflict, ProblemKind::PathConflict];
+
+/// How a service of the stack is reached.
+pub(crate) struct RunningService {
+    /// That of its workload.
+    uid: String,
+    pub routes: Vec<LabelRoute>,
+    /// The TCP ports that are open on all nodes.
+    pub ports: Vec<u16>,
+    has_health_check: bool,
+}
+
+pub(crate) fn running(desired: &DesiredStack, cache: &Cache) -> Vec<RunningService> {
+    let running = |service: &DesiredService| {
+        let (found, spec) =
+            (named(cache, &desired.name.namespace, &service.spec.name)?, &service.spec);
+        let ports = found.service().map(published_ports).unwrap_or_default().into_iter();
+        let check = spec.task_template.container_spec.healthcheck.as_ref();
+        let is_off = spec.mode.tasks_at_once() == Some(0);
+        Some(RunningService {
+            uid: found.workload.meta().uid.clone(),
+            routes: if is_off { Vec::new() } else { service.routes() },
+            ports: ports
+                .filter(|port| port.protocol == "tcp")
+                .map(|port| port.published_port)
+                .collect(),
+            has_health_check: check
+                .and_then(|check| check.test.first())
+                .is_some_and(|kind| kind != "NONE"),
+        })
+    };
+    desired.services.iter().filter_map(running).collect()
+}
 
 enum Obstacle {
     /// It may pass by itself.
@@ -37,8 +72,9 @@ enum Obstacle {
 }
 
 /// Refuses a route that another application has. It would get the route when that one is removed.
-pub(crate) fn check_free(host: &StackHost, stack: &pontoon_compose::Stack) -> Result<(), String> {
-    let (cache, routes) = (host.view.read(), stack.routes());
+pub(crate) fn check_free(host: &StackHost, desired: &DesiredStack) -> Result<(), String> {
+    let routes = Vec::from_iter(desired.services.iter().flat_map(DesiredService::routes));
+    let cache = host.view.read();
     for ingress in cache.list::<Ingress>(None).filter(|_| !routes.is_empty()) {
         let has = |route: &&LabelRoute| {
             let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
@@ -64,13 +100,16 @@ pub(crate) fn check_free(host: &StackHost, stack: &pontoon_compose::Stack) -> Re
             continue;
         }
 
-        let owner = owner.flatten().filter(|_| meta.namespace.as_deref() == NAMESPACE);
-        let holder =
-            match owner.and_then(|(_, workload)| workload.meta().labels.get(LABEL_DOCKER_STACK)) {
-                Some(name) if *name == stack.name => continue,
-                Some(name) => format!("the stack {name}"),
-                None => "another application; see `pontoon ingress ls`".to_owned(),
-            };
+        let label = owner
+            .flatten()
+            .and_then(|(_, workload)| workload.meta().labels.get(LABEL_DOCKER_STACK));
+        let stack = label.and_then(|label| StackName::of_label(meta.namespace.as_deref()?, label));
+        // The stacks of other namespaces are not the deployer's business.
+        let holder = match stack.filter(|stack| stack.namespace == desired.name.namespace) {
+            Some(stack) if stack == desired.name => continue,
+            Some(stack) => format!("the stack {}", stack.name),
+            None => "another application; see `pontoon ingress ls`".to_owned(),
+        };
         return Err(format!(
             "the site {}{} belongs to {holder}",
             route.host,
@@ -164,8 +203,7 @@ fn addresses(
     let cache = host.view.read();
     let has_host = |ingress: &Ingress| {
         let mut rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
-        ingress.metadata.namespace.as_deref() == NAMESPACE
-            && rules.any(|rule| rule.host.as_ref() == Some(&route.host))
+        rules.any(|rule| rule.host.as_ref() == Some(&route.host))
     };
     let ingress = cache.controlled::<Ingress>(&service.uid).find(|ingress| has_host(ingress));
     let ingress = ingress

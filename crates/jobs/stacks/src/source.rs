@@ -7,34 +7,26 @@ use std::path::{Component, Path, PathBuf};
 
 use futures::future::BoxFuture;
 use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
-use pontoon_compose::{BuildSource, ImageBuild, LocalFiles, ProjectFiles, ProjectOptions};
-use pontoon_model::stack::{ServiceImage, StackVersion};
+use pontoon_compose::{
+    BuildSource, ComposeError, ImageBuild, LocalFiles, ProjectFiles, ProjectOptions,
+};
+use pontoon_model::stack::{ServiceImage, StackName, StackVersion, build_prefix};
 
-/// The registry in the names of builds. It does not exist, so no pull can replace them.
-const REGISTRY: &str = "stack.local";
+use crate::reader::off_runtime;
+
 /// The name of the context among a build's directories.
 const CONTEXT: &str = "";
 /// More than a builder accepts, so that its error names the limit.
 const DOCKERFILE_BYTES_MAX: u64 = 7 << 20;
 
-/// What the names of a stack's builds begin with. Those of two stacks never do with the same.
-#[must_use]
-pub fn repository_prefix(stack: &str) -> String {
-    let is_plain = !["_-", "-_", "___"].iter().any(|signs| stack.contains(signs));
-    match is_plain {
-        true => format!("{REGISTRY}/{stack}/"),
-        // No name of a stack has a dot.
-        false => format!("{REGISTRY}/{}/", stack.replace('_', "0.0")),
-    }
-}
-
-fn repository(stack: &str, service: &str) -> String {
+fn repository(stack: &StackName, service: &str) -> String {
     let words = service.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let name = Vec::from_iter(words).join("-").to_lowercase();
-    repository_prefix(stack) + if name.is_empty() { "service" } else { &name }
+    build_prefix(&stack.namespace, &stack.name) + if name.is_empty() { "service" } else { &name }
 }
 
 /// Where the paths of a project lead.
+#[derive(Clone)]
 pub enum SourceTree {
     /// To this computer's files.
     Local,
@@ -147,7 +139,7 @@ pub trait SourceBuilder {
 
 /// The source of a stack.
 pub struct Source<'s> {
-    pub stack: &'s str,
+    pub stack: &'s StackName,
     pub tree: &'s SourceTree,
     pub options: &'s ProjectOptions,
     /// The version whose variables and settings the new one gets.
@@ -163,12 +155,11 @@ impl Source<'_> {
         &self,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<StackVersion, String> {
-        let loaded = pontoon_compose::snapshot(self.stack, self.options, self.tree, self.earlier);
-        let (stack, mut version) = loaded.map_err(|why| why.to_string())?;
+        let (builds, mut version) = self.read().await?;
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
 
-        for wanted in stack.all_builds().map_err(|why| why.to_string())? {
+        for wanted in builds {
             let service = &wanted.service;
             builder.note(&format!("building {service}"));
             wanted
@@ -199,8 +190,20 @@ impl Source<'_> {
             version.builds.insert(wanted.service, ServiceImage { image, architecture, ports });
         }
 
-        pontoon_compose::load_kept(self.stack, &version).map_err(|why| why.to_string())?;
-        Ok(version)
+        let stack = self.stack.clone();
+        let check = move || pontoon_compose::load_kept(&stack, &version).map(|_| version);
+        off_runtime(move || check().map_err(|why| why.to_string())).await
+    }
+
+    /// The images to build, and the version without them.
+    async fn read(&self) -> Result<(Vec<ImageBuild>, StackVersion), String> {
+        let (name, tree) = (self.stack.clone(), self.tree.clone());
+        let (options, earlier) = (self.options.clone(), self.earlier.clone());
+        let read = move || {
+            let (stack, version) = pontoon_compose::snapshot(&name, &options, &tree, &earlier)?;
+            Ok((stack.all_builds()?, version))
+        };
+        off_runtime(move || read().map_err(|why: ComposeError| why.to_string())).await
     }
 }
 
@@ -215,7 +218,7 @@ mod tests {
     #[test]
     fn each_stack_has_valid_repositories_of_its_own() {
         let stacks = ["a-b", "a_b", "a__b", "a___b", "a_-b", "a-_b"];
-        let names = stacks.map(|stack| repository(stack, "_Web.1"));
+        let names = stacks.map(|stack| repository(&StackName::new("default", stack), "_Web.1"));
         for (position, name) in names.iter().enumerate() {
             assert!(name.parse::<ImageReference>().is_ok(), "{name}");
             assert!(!names[..position].contains(name), "{name}");

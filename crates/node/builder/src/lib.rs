@@ -11,6 +11,7 @@ mod download;
 mod error;
 mod events;
 mod files;
+mod finder;
 mod images;
 mod request;
 mod run;
@@ -24,7 +25,8 @@ pub use download::run_if_download;
 pub use error::{BuildError, BuildResult};
 pub use events::{BuildEvent, Reporter, StepKind, StepOutcome, StepReporter};
 pub use images::{ImageArchive, ImageHost, NewImages};
-pub use request::{BuildClient, BuildLimits, BuildRequest, SECRET_BYTES_MAX};
+pub use request::{BuildClient, BuildLimits, BuildRequest, CheckImage, SECRET_BYTES_MAX};
 pub use stream::{
     BuildGuest, BuildOrder, BuildSummary, LocalBuild, STREAM_PROTOCOL, order_build, serve_build,
+    serve_build_with_logins,
 };

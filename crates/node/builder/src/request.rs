@@ -54,6 +54,9 @@ pub struct BuildRequest {
     pub inputs: BTreeMap<String, BuiltImage>,
 }
 
+/// Says why a guest may not read the image with this fully qualified name.
+pub type CheckImage = dyn Fn(&ImageReference) -> Result<(), String> + Send + Sync;
+
 /// What a build asks of its client, when it needs it.
 pub trait BuildClient: Send + Sync {
     /// A context, with at least the paths that match these patterns.
@@ -69,4 +72,9 @@ pub trait BuildClient: Send + Sync {
 
     /// The credentials for the registry of an image, whose name is fully qualified.
     fn keychain<'a>(&'a self, image: &'a ImageReference) -> BoxFuture<'a, BuildResult<Keychain>>;
+
+    /// `None` if the client may read all images of the node.
+    fn image_check(&self) -> Option<&CheckImage> {
+        None
+    }
 }

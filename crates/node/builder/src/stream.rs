@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 pub use self::client::{LocalBuild, order_build};
-pub use self::server::{BuildGuest, serve_build};
+pub use self::server::{BuildGuest, serve_build, serve_build_with_logins};
 use crate::context::ContextEntry;
 use crate::events::BuildEvent;
 

@@ -20,4 +20,4 @@ pub mod respond;
 pub mod spec;
 pub mod stream;
 
-pub use manifests::{CreateRequests, manifests};
+pub use manifests::{AssumedReferences, CreateRequests, manifests};

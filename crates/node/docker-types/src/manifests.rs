@@ -1,6 +1,7 @@
 //! The objects that Docker's requests create, for clients that write manifests for `kubectl`. Pure:
 //! assumes that the objects exist to which the requests refer.
 
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{NETWORKS, Resource, SERVICES};
 use serde_json::{Value, json};
 
@@ -50,7 +51,8 @@ fn typed(resource: &Resource, mut object: Value) -> Value {
 fn service(request: Value) -> DockerResult<Vec<Value>> {
     let spec = spec::parse(request)?;
     check_name(&spec.name)?;
-    let mut objects = spec::build(&spec, &ServiceTarget::new(&spec.name), &AssumedReferences)?;
+    let target = ServiceTarget::new(NAMESPACE_DEFAULT, &spec.name);
+    let mut objects = spec::build(&spec, &target, &AssumedReferences)?;
     names::set_labels(&mut objects.workload, &objects.labels);
     let workload = typed(objects.kind.resource(), objects.workload);
     let service = objects.service.map(|service| typed(SERVICES, service));
@@ -58,7 +60,7 @@ fn service(request: Value) -> DockerResult<Vec<Value>> {
 }
 
 /// [`References`] to objects that are assumed to exist.
-struct AssumedReferences;
+pub struct AssumedReferences;
 
 impl References for AssumedReferences {
     fn find(&self, kind: ReferenceKind, target: &str) -> Option<ReferencedObject> {

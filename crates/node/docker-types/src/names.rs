@@ -112,8 +112,8 @@ pub fn set_annotation(object: &mut Value, name: &str, text: Option<String>) {
     set_member(object, "annotations", Some(name), text.map(Value::String));
 }
 
-/// The metadata of a new object for something with this name in Docker.
-pub(crate) fn new_metadata(name: &str, labels: &Labels) -> Value {
+/// The metadata of a new object in `default` for something with this name in Docker.
+pub fn new_metadata(name: &str, labels: &Labels) -> Value {
     let object_name = object_name(name);
     let mut object = json!({"metadata": {"name": object_name, "namespace": NAMESPACE_DEFAULT}});
     set_labels(&mut object, labels);

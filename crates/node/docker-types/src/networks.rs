@@ -168,6 +168,11 @@ pub fn check_supported(body: &NewNetworkBody) -> DockerResult<()> {
     }
 }
 
+/// The error for a name that another network has.
+pub fn already_exists(name: &str) -> DockerError {
+    DockerError::conflict(format!("network with name {name} already exists"))
+}
+
 pub fn unsupported(option: &str, advice: &str) -> DockerError {
     DockerError::unsupported(format!("the network option {option} is not supported: {advice}"))
 }

@@ -31,7 +31,7 @@ mod updates;
 mod volume_options;
 mod workload;
 
-use k8s_openapi::api::core::v1::{Container, Pod, Service};
+use k8s_openapi::api::core::v1::{Container, Pod, PodTemplateSpec, Service};
 use pontoon_cache::CachedObject;
 use pontoon_go_compat::json as go_json;
 use pontoon_model::autoscale_label::LABEL_AUTOSCALE;
@@ -40,7 +40,7 @@ use pontoon_model::ingress_label::LABEL_ROUTES;
 use pontoon_model::names::{
     ANNOTATION_DOCKER_DEFAULTS, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART_ON_CHANGE,
     ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE, ANNOTATION_WAIT_FOR_NODE,
-    LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT,
+    LABEL_DOCKER_SERVICE,
 };
 use serde_json::{Value, json};
 
@@ -61,18 +61,17 @@ pub(crate) use files::CONTENT_KEY;
 use own_labels::OwnLabels;
 pub use own_labels::{
     LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_READY_PORT, LABEL_RESTART_ON_CHANGE, LABEL_SCHEDULE,
-    LABEL_SIDECARS,
+    LABEL_SIDECARS, LABEL_VARIABLES,
 };
 pub use placement::placement_warnings;
 use references::NoReferences;
-pub(crate) use references::ReferencedObject;
-pub use references::{ReferenceKind, References};
+pub use references::{InNamespace, ReferenceKind, ReferencedObject, References};
 pub use refused::{Refused, RefusedOption, check_options, refuse};
 pub use service::{
     DockerServiceSpec, DockerTaskSpec, EndpointSpec, LogDriver, PublishedPort, ResourceAmounts,
-    TaskResources,
+    ServiceMode, TaskResources,
 };
-pub use volume_options::take_volume_options;
+pub use volume_options::{DRIVER_DEFAULT_CLASS, take_volume_options};
 pub use workload::WorkloadKind;
 use workload::WorkloadParts;
 
@@ -105,10 +104,10 @@ pub struct ServiceTarget {
 
 impl ServiceTarget {
     /// The workload of a new service.
-    pub fn new(docker_name: &str) -> Self {
+    pub fn new(namespace: &str, docker_name: &str) -> Self {
         let name = names::object_name(docker_name);
         Self {
-            namespace: NAMESPACE_DEFAULT.to_owned(),
+            namespace: namespace.to_owned(),
             docker_name: docker_name.to_owned(),
             container: name.clone(),
             selector: Labels::from([(LABEL_DOCKER_SERVICE.to_owned(), name.clone())]),
@@ -182,6 +181,7 @@ pub fn build(
     files::write(container, references, &mut draft)?;
     task.log_driver.iter().try_for_each(|driver| logs::write(driver, &mut draft))?;
     program::write_ready_port(own.ready_port, &mut draft);
+    program::write_secret_variables(own.variables.as_deref(), &mut draft);
     own.sidecars.iter().try_for_each(|label| sidecars::write(label, references, &mut draft))?;
     let networks = if task.networks.is_empty() { &spec.networks } else { &task.networks };
     let networks = attachments::write(networks, references, &mut draft)?;
@@ -222,15 +222,21 @@ pub fn build(
         (LABEL_AUTOSCALE, own.autoscale),
         (LABEL_READY_PORT, own.ready_port.map(|port| port.to_string())),
         (LABEL_SIDECARS, own.sidecars),
+        (LABEL_VARIABLES, own.variables),
     ] {
         names::set_annotation(&mut workload, name, value);
     }
     Ok(ServiceObjects { kind, workload, service, labels })
 }
 
+/// The template of a workload's pods.
+pub fn pod_template(workload: &CachedObject) -> Option<&PodTemplateSpec> {
+    Some(workload::read(workload)?.template)
+}
+
 /// The labels of a workload's pods.
 pub fn pod_labels(workload: &CachedObject) -> Option<&Labels> {
-    workload::read(workload)?.template.metadata.as_ref()?.labels.as_ref()
+    pod_template(workload)?.metadata.as_ref()?.labels.as_ref()
 }
 
 /// The name of the container that is the service's.
@@ -281,6 +287,7 @@ pub fn read(
         autoscale: meta.annotations.get(LABEL_AUTOSCALE).cloned(),
         ready_port: meta.annotations.get(LABEL_READY_PORT).and_then(|port| port.parse().ok()),
         sidecars: meta.annotations.get(LABEL_SIDECARS).cloned(),
+        variables: meta.annotations.get(LABEL_VARIABLES).cloned(),
     };
     let mut labels = names::shown_labels(meta);
     own.add_to(&mut labels);

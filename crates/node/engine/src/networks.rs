@@ -8,7 +8,7 @@ mod known;
 mod lookup;
 
 pub(crate) use addresses::member_address;
-pub use bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID, DOCKER_OPTIONS, already_exists};
+pub use bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID, DOCKER_OPTIONS};
 pub use bridges::{create_bridge, default_network, remove_bridge};
 pub use endpoint::{EndpointBody, format_mac};
 pub use known::KnownNetwork;

@@ -131,7 +131,7 @@ impl Keychain {
     }
 
     /// The credentials for a repository, the most specific first.
-    pub(crate) fn matching(&self, registry: &str, repository: &str) -> Vec<&RegistryCredentials> {
+    pub fn matching(&self, registry: &str, repository: &str) -> Vec<&RegistryCredentials> {
         let matching = self.keys.iter().filter(|(scope, _)| scope.matches(registry, repository));
         matching.map(|(_, credentials)| credentials).collect()
     }

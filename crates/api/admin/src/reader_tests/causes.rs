@@ -100,6 +100,9 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::LastJobFailed(text()),
         AppCause::AutoscalerFailed(text()),
         AppCause::NotDeployed { stack: text(), what: text(), why: text() },
+        AppCause::AwaitsApproval { commit: text(), command: text() },
+        AppCause::Drifted { stack: text(), differences: text() },
+        AppCause::PlainVariables { stack: text() },
     ])
 }
 

@@ -14,11 +14,10 @@ use pontoon_model::names::{
 use pontoon_model::networks::NetworkAttachment;
 use pontoon_model::object::{Meta, Object};
 use pontoon_model::resource::{Resource, SERVICES};
+use pontoon_services::{FoundService, previous};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::find::FoundService;
-use super::previous;
 use crate::tasks::TaskCounts;
 use crate::version::{VersionView, iteration};
 
@@ -74,7 +73,7 @@ impl DockerServiceView {
         let updated = meta.annotations.get(ANNOTATION_DOCKER_UPDATED);
         Some(Self {
             id: found.id(),
-            version: VersionView { index: index(found) },
+            version: VersionView { index: found.revision() },
             updated_at: updated.cloned().unwrap_or_else(|| created.clone()),
             created_at: created,
             endpoint: endpoint(service, &spec),
@@ -85,12 +84,6 @@ impl DockerServiceView {
             spec,
         })
     }
-}
-
-/// The revision of the last write to the objects of a service.
-pub(super) fn index(found: &FoundService) -> u64 {
-    let endpoint = found.endpoint.as_ref().map(|entry| entry.meta().resource_version);
-    found.workload.meta().resource_version.max(endpoint.unwrap_or(0))
 }
 
 fn previous_spec(workload: &CachedObject, cache: &Cache) -> Option<DockerServiceSpec> {

@@ -17,11 +17,11 @@ use pontoon_docker_types::stream::{FrameKind, StreamFormat};
 use pontoon_docker_types::{spec, stream as output};
 use pontoon_http::{Body, percent};
 use pontoon_model::resource::PODS;
+use pontoon_services::tasks::{Task, TaskService, of_service};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 
-use super::collect::{Task, TaskService, of_service};
 use super::view::{container_id, node_id};
 use crate::host::{ClusterAccess, SwarmHost};
 use crate::server::{Engines, SwarmServer};
@@ -107,6 +107,39 @@ pub(crate) fn task_logs(
         Some((Ok(line), receiver))
     });
     Ok(output::output(call, format, lines))
+}
+
+impl SwarmServer {
+    /// The end of a task's output, up to this number of lines; what has arrived if its node fails.
+    pub async fn last_output(&self, access: &ClusterAccess, task: &Task, count: u32) -> Vec<u8> {
+        let Some(source) = TaskLog::new(task, &access.view.read()) else { return Vec::new() };
+        let format = StreamFormat::of_terminal(spec::has_terminal(&task.service.workload));
+        let (lines, mut receiver) = mpsc::channel(LINES_WAITING);
+        let reader = TaskLogReader {
+            engines: Arc::clone(&self.engines),
+            format,
+            has_details: false,
+            has_timestamps: false,
+            query: format!("stdout=1&stderr=1&tail={count}"),
+            query_late: String::new(),
+            lines,
+        };
+
+        let reading = async move {
+            if let Ok(Some(body)) = reader.open(&source, &reader.query).await {
+                drop(reader.copy(&source, body, &mut None).await);
+            }
+        };
+        let collecting = async move {
+            let header = if format == StreamFormat::Raw { 0 } else { HEADER_BYTES };
+            let mut output = Vec::new();
+            while let Some(line) = receiver.recv().await.filter(|_| output.len() < FRAME_MAX) {
+                output.extend_from_slice(line.get(header..).unwrap_or_default());
+            }
+            output
+        };
+        futures::join!(reading, collecting).1
+    }
 }
 
 fn query(call: &DockerCall, names: &[&str]) -> String {

@@ -8,12 +8,11 @@ use pontoon_docker_types::{engine, id};
 use pontoon_model::names::ANNOTATION_ATTACHMENTS;
 use pontoon_model::networks::NetworkAttachment;
 use pontoon_model::{docker, task_runs};
+use pontoon_services::tasks::{Task, TaskSource, container_status};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::collect::{Task, TaskSource};
 use super::networks;
-use super::state::container_status;
 use crate::version::{VersionView, iteration};
 
 /// Docker's JSON for a task.

@@ -2,27 +2,20 @@
 //! `bridge` connects only containers of this node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Response, StatusCode};
-use pontoon_apiserver::WriteOptions;
-use pontoon_cache::Key;
-use pontoon_docker_swarm::{ClusterAccess, SwarmState};
+use pontoon_docker_swarm::SwarmState;
 use pontoon_docker_types::call::{DockerCall, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::check_name;
 use pontoon_docker_types::networks::{
-    NewNetworkBody, builtin, check_supported, is_overlay, object,
+    NewNetworkBody, already_exists, builtin, check_supported, is_overlay, object,
 };
 use pontoon_docker_types::{id, respond};
-use pontoon_engine::networks::{already_exists, create_bridge, known, uses_pod_network};
+use pontoon_engine::networks::{create_bridge, known, uses_pod_network};
 use pontoon_http::Body;
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::object::Object;
-use pontoon_model::resource::NETWORKS;
-use pontoon_model::status::{InnerReason, Status};
-use serde_json::{Value, json};
-use tokio::sync::broadcast::error::RecvError;
+use serde_json::json;
 
 use super::bridge_request;
 use super::connect::record;
@@ -31,9 +24,6 @@ use crate::server::DockerServer;
 
 /// The longest name of a network with the driver `bridge`, which can have any characters.
 const NAME_MAX: usize = 255;
-/// How long to wait for the deletion of a network of the same name, which ends when its last tasks
-/// have stopped.
-const DELETION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn create(
     server: &DockerServer,
@@ -92,7 +82,9 @@ async fn create_object(
     let network = object(body, node.as_deref())?;
     Ok(match cluster {
         Some(access) => {
-            let created = write(&access, network, &body.name).await?;
+            let created =
+                pontoon_services::networks::create(&access, NAMESPACE_DEFAULT, network, &body.name)
+                    .await?;
             id::from_uid(&created.meta.uid).unwrap_or_default()
         }
         None => {
@@ -116,56 +108,4 @@ fn check_network_name(name: &str, is_overlay: bool) -> DockerResult<()> {
 fn not_on_workers() -> DockerError {
     let message = "Cannot create a multi-host network from a worker node. Please create the network from a manager node.";
     DockerError::new(StatusCode::FORBIDDEN, message)
-}
-
-/// Creates the object. If a network of this name is being deleted, waits until it is gone: stacks
-/// are often deployed again as soon as they are removed.
-pub(super) async fn write(
-    access: &ClusterAccess,
-    network: Value,
-    name: &str,
-) -> DockerResult<Object> {
-    let object_name = network["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-    let key = Key::new(NETWORKS, Some(NAMESPACE_DEFAULT), &object_name);
-    let options = WriteOptions::by("docker");
-    let create = |network: Value| {
-        access.objects.create(NETWORKS, Some(NAMESPACE_DEFAULT), network, &options)
-    };
-    let mut created = create(network.clone()).await;
-    if matches!(&created, Err(status) if status.is_already_exists())
-        && tokio::time::timeout(DELETION_TIMEOUT, wait_until_gone(access, &key)).await.is_ok()
-    {
-        created = create(network).await;
-    }
-    let created = created.map_err(|status| creation_error(status, name))?;
-    access.view.apply_written(created.clone());
-    Ok(created)
-}
-
-/// Waits while the object is being deleted.
-async fn wait_until_gone(access: &ClusterAccess, key: &Key) {
-    let mut changes = access.view.subscribe();
-    let is_leaving = || {
-        let cache = access.view.read();
-        cache.entry(key).is_some_and(|entry| entry.meta().is_terminating())
-    };
-    while is_leaving() {
-        if matches!(changes.recv().await, Err(RecvError::Closed)) {
-            return;
-        }
-    }
-}
-
-fn creation_error(status: Status, name: &str) -> DockerError {
-    if status.is_already_exists() {
-        return already_exists(name);
-    }
-    let overlaps = status.inner_reason == Some(InnerReason::SubnetOverlaps);
-    let details = status.details.as_ref().filter(|_| overlaps);
-    let overlap = details.and_then(|details| details.causes.first());
-    let Some(overlap) = overlap else { return status.into() };
-    DockerError::new(
-        StatusCode::FORBIDDEN,
-        format!("Pool overlaps with other one on this address space: {}", overlap.message),
-    )
 }

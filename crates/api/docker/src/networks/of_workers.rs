@@ -16,7 +16,7 @@ use pontoon_model::resource::NETWORKS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{create, delete_object};
+use super::delete_object;
 use crate::host::OwnNetworkRequest;
 use crate::swarm_view::usable;
 
@@ -48,7 +48,9 @@ pub(crate) fn handle_network_request<'a>(
                     return Err(DockerError::bad_request(why));
                 }
                 let (network, name) = own(node, &network)?;
-                let created = create::write(access, network, &name).await?;
+                let created =
+                    pontoon_services::networks::create(access, NAMESPACE_DEFAULT, network, &name)
+                        .await?;
                 Ok(vec![created.value().map_err(DockerError::internal)?])
             }
             OwnNetworkRequest::Delete { name, uid } => {

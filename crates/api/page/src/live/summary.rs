@@ -5,7 +5,7 @@ use pontoon_diagnosis::words::cut;
 use pontoon_index::backups::BackupSummary;
 use pontoon_index::fields::{Amount, Fields};
 use pontoon_index::row::{List, seen};
-use pontoon_model::resource::{NAMESPACES, NODES, PODS};
+use pontoon_model::resource::{NAMESPACES, NODES, PODS, STACKS};
 use serde::Serialize;
 
 use super::source::Manager;
@@ -18,6 +18,8 @@ pub(super) struct Cluster {
     #[serde(skip_serializing_if = "Option::is_none")]
     no_quorum: Option<String>,
     namespaces: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stack_namespaces: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     nodes: Option<Readiness>,
     pods: Readiness,
@@ -53,13 +55,15 @@ pub(super) fn cluster(scene: Scene<'_>) -> Cluster {
             || access.by_namespace.contains_key(*namespace)
             || (access.everywhere.covers(pods) && tables.loads.contains_key(*namespace))
     };
+    let known = || tables.namespaces.iter().filter(is_known).cloned();
     let problems = tables.rows(List::Problems, "");
     let problems = problems.filter_map(|row| seen(row, access.within(&row.namespace)));
     let nodes = access.everywhere.has(NODES).then(|| of_nodes(scene));
     Cluster {
         managers: managers.all.clone(),
         no_quorum: managers.no_quorum.as_deref().map(cut),
-        namespaces: tables.namespaces.iter().filter(is_known).cloned().collect(),
+        namespaces: known().collect(),
+        stack_namespaces: known().filter(|name| access.within(name).has(STACKS)).collect(),
         nodes: nodes.map(|(readiness, ..)| readiness),
         pods: readiness,
         cpu: nodes

@@ -15,9 +15,11 @@ use pontoon_docker_swarm::{SwarmManager, SwarmMembership, SwarmState, SwarmTrust
 use pontoon_docker_types::error::DockerError;
 use pontoon_engine::{containers, mirrors, volumes};
 use pontoon_http::Body;
+use pontoon_services::ClusterAccess;
 use pontoon_stacks::StackHost;
 
 use super::ClusterMember;
+use super::stacks::{self, StackServices};
 
 impl ClusterMember {
     /// The parts of this member that APIs use.
@@ -54,6 +56,7 @@ impl ClusterMember {
     ) {
         let (context, is_first) = (self.context(), self.inner.docker.get().is_none());
         let Some(manager) = context.manager.clone().filter(|_| is_first) else { return };
+        let Some(own) = &self.inner.manager else { return };
 
         self.spawn_until_stop(pontoon_admin::share(daemon, &*manager.kube));
         self.spawn_until_stop(pontoon_registry::run(
@@ -63,16 +66,19 @@ impl ClusterMember {
         ));
         self.spawn_until_stop(pontoon_deploy::serve(
             &manager,
+            &own.stack_guard,
             server.builder().clone(),
             context.stop.clone(),
         ));
+        let access = ClusterAccess { objects: manager.objects.clone(), view: manager.view.clone() };
         self.start_leader_jobs(Arc::new(StackHost {
+            reader: stacks::reader(&self.inner.config, &manager.view),
             objects: manager.objects,
             view: manager.view,
             address: context.membership.addresses().public,
             builder: server.builder().clone(),
-            docker_socket: self.inner.config.docker_socket(),
             images,
+            services: Box::new(StackServices { server: server.clone(), access }),
             stop: context.stop.clone(),
         }));
     }

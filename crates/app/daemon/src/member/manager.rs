@@ -25,6 +25,7 @@ use pontoon_cluster::signing::{RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::transport::RaftTransport;
 use pontoon_config::DaemonConfig;
+use pontoon_deploy::StackGuard;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ManagerContext};
 use pontoon_index::SharedIndex;
@@ -78,6 +79,7 @@ pub(crate) struct Manager {
     pub quorum: Quorum,
     pub(crate) removal: NodeRemoval,
     pub(crate) kube: KubeApi,
+    pub(super) stack_guard: Arc<StackGuard>,
     /// Applies the reports of agents.
     pub(super) report_handler: ReportHandler,
     /// The runtime of the store. It runs until this is dropped.
@@ -104,8 +106,7 @@ impl Manager {
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
-        let address = (membership.listen_ip(config.listen_ip()), membership.ports.manager).into();
-        let socket = listen::bind(address).await.map_err(|e| RpcError::conflict(e.to_string()))?;
+        let socket = bind_manager_port(config, membership).await?;
         let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);
         let store = open_store(config, membership, tls, gossip.members(), &threads).await?;
@@ -138,8 +139,8 @@ impl Manager {
             leader_contact,
             shared: Arc::default(),
         };
-        let usage = ClusterUsage::new(&membership.node, &dialer, &view, &node_records);
-        let kube = KubeApi::new(objects.clone(), proxy(), token_keys.clone(), &quorum, stop);
+        let (guarded, stack_guard) = super::stacks::guard(config, &objects, &view);
+        let kube = KubeApi::new(guarded, proxy(), token_keys.clone(), &quorum, stop);
         let access = Access::new(&records, &kube, &token_keys, context);
         let senders = RecordSenders {
             node_records: records_sender,
@@ -150,6 +151,7 @@ impl Manager {
         };
 
         let manager = Self {
+            usage: ClusterUsage::new(&membership.node, &dialer, &view, &node_records),
             store,
             records,
             dialer,
@@ -160,11 +162,11 @@ impl Manager {
             assignment_source,
             quorum,
             kube,
+            stack_guard,
             report_handler: reports,
             threads,
             access,
             snapshots: SnapshotSchedule::new(config, &membership.cluster),
-            usage,
             recorder,
             conditions: watch::Sender::default(),
         };
@@ -359,6 +361,14 @@ fn settings(
         api_port: membership.cluster_ports.kube,
         ..ClusterSettings::default()
     }
+}
+
+async fn bind_manager_port(
+    config: &DaemonConfig,
+    membership: &Membership,
+) -> Result<TcpListener, RpcError> {
+    let address = (membership.listen_ip(config.listen_ip()), membership.ports.manager).into();
+    listen::bind(address).await.map_err(|error| RpcError::conflict(error.to_string()))
 }
 
 /// Opens the raft store on its own runtime.

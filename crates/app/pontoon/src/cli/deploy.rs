@@ -1,10 +1,12 @@
-//! Options of `deploy`, `rollback`, `stack` and `template`.
+//! Options of `deploy`, `rollback`, `stack`, `template` and `registry`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use pontoon_model::grant::Grant;
 use pontoon_model::ingress_label::port_number;
 use pontoon_model::stack::DomainTarget;
+use pontoon_model::validate::name::dns_label;
 
 use super::values::{host_name, number, replicas, time_to_live};
 
@@ -21,6 +23,18 @@ pub(crate) struct ClusterChoice {
     pub context: Option<String>,
 }
 
+/// Which namespace a command is for.
+#[derive(Args)]
+pub(crate) struct NamespaceChoice {
+    /// Namespace, which has stacks, volumes, networks, secrets and logins of its own
+    #[arg(long, short, global = true, default_value = "default", value_parser = namespace)]
+    pub namespace: String,
+}
+
+fn namespace(text: &str) -> Result<String, String> {
+    dns_label(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
+}
+
 /// Options of `deploy`.
 #[derive(Args)]
 pub(crate) struct DeployOptions {
@@ -30,6 +44,8 @@ pub(crate) struct DeployOptions {
     /// Name of the stack [default: that in the Compose file, or of the directory or repository]
     #[arg(long, short = 'p', visible_alias = "project-name", value_name = "NAME")]
     pub name: Option<String>,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
     /// Deploy a template of `pontoon template ls` in place of a directory; --host fills in its site
     #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy"])]
     pub template: Option<String>,
@@ -45,6 +61,12 @@ pub(crate) struct DeployOptions {
     /// File with variables, relative to DIR; repeatable [default: .env, for a Compose file]
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
+    /// Also grant the stack this, such as 'domain=*.example.com' for later commits; repeatable
+    #[arg(long, value_name = "KIND=VALUE")]
+    pub grant: Vec<Grant>,
+    /// Don't store your `docker login` for the registries of the images in the namespace
+    #[arg(long)]
+    pub no_registry_auth: bool,
     /// Run all steps of the builds, even if they are cached
     #[arg(long, conflicts_with = "git")]
     pub no_cache: bool,
@@ -103,12 +125,21 @@ pub(crate) struct GitOptions {
     /// Certificate of the Git server's own authority
     #[arg(long, value_name = "FILE", requires = "git")]
     pub git_ca: Option<PathBuf>,
+    /// Private SSH key that may read the repository, such as a deploy key
+    #[arg(long, value_name = "FILE", requires = "git")]
+    pub git_key_file: Option<PathBuf>,
+    /// The SSH server's keys, as in known_hosts [default: the first key that it shows]
+    #[arg(long, value_name = "FILE", requires = "git")]
+    pub git_known_hosts: Option<PathBuf>,
     /// Time between two looks for a new commit; 0 leaves it to the webhook [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = time_to_live, requires = "git")]
     pub poll: Option<u32>,
     /// Make a new secret for the repository's webhook, and print it
     #[arg(long, requires = "git")]
     pub webhook: bool,
+    /// File with the webhook's secret, such as GitLab's signing token, or - for standard input
+    #[arg(long, value_name = "FILE", requires = "git", conflicts_with = "webhook")]
+    pub webhook_secret_file: Option<PathBuf>,
 }
 
 /// `NAME=VALUE`, or `NAME` with the value that it has in the shell.
@@ -132,6 +163,8 @@ pub(crate) struct RollbackOptions {
     #[arg(long, value_name = "NUMBER", value_parser = number::<u32>)]
     pub to: Option<u32>,
     #[command(flatten)]
+    pub namespace: NamespaceChoice,
+    #[command(flatten)]
     pub cluster: ClusterChoice,
 }
 
@@ -141,6 +174,8 @@ pub(crate) struct StackOptions {
     #[command(subcommand)]
     pub command: StackCommand,
     #[command(flatten)]
+    pub namespace: NamespaceChoice,
+    #[command(flatten)]
     pub cluster: ClusterChoice,
 }
 
@@ -148,7 +183,11 @@ pub(crate) struct StackOptions {
 pub(crate) enum StackCommand {
     /// List the stacks
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon stack ls")]
-    Ls,
+    Ls {
+        /// List those of all namespaces
+        #[arg(long, short = 'A')]
+        all_namespaces: bool,
+    },
     /// Show a stack's state, source and files, and the names of its variables
     #[command(
         after_help = "Examples:\n  pontoon stack show shop\n  pontoon stack show shop -o yaml     with all values"
@@ -215,6 +254,32 @@ pub(crate) enum StackCommand {
         /// The stack
         stack: String,
     },
+    /// Put back the services that were removed or changed by hand, as the last good deployment had them
+    #[command(after_help = "Examples:\n  pontoon stack restore shop")]
+    Restore {
+        /// The stack
+        stack: String,
+    },
+    /// Let a stack use something besides its own objects, which approves a commit that waits for it
+    #[command(
+        after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, image, host-path, host-port, device, capability and privilege."
+    )]
+    Grant {
+        /// The stack
+        stack: String,
+        /// The grants
+        #[arg(required = true, value_name = "KIND=VALUE")]
+        grants: Vec<Grant>,
+    },
+    /// Take back grants that the stack's version does not need
+    #[command(after_help = "Examples:\n  pontoon stack revoke shop host-path=/srv/shop")]
+    Revoke {
+        /// The stack
+        stack: String,
+        /// The grants, as `stack show` lists them
+        #[arg(required = true, value_name = "KIND=VALUE")]
+        grants: Vec<Grant>,
+    },
     /// Stop following a branch; the stack keeps running
     #[command(after_help = "Examples:\n  pontoon stack unfollow shop")]
     Unfollow {
@@ -273,5 +338,43 @@ pub(crate) enum TemplateCommand {
     Rm {
         /// The source, as `template ls` names it
         source: String,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct RegistryOptions {
+    #[command(subcommand)]
+    pub command: RegistryCommand,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum RegistryCommand {
+    /// List the logins, without their passwords
+    #[command(visible_alias = "list", after_help = "Examples:\n  pontoon registry ls")]
+    Ls,
+    /// Store a login, with which the namespace's stacks pull and build
+    #[command(
+        after_help = "Examples:\n  pontoon registry login ghcr.io --username ci --password-stdin < token.txt"
+    )]
+    Login {
+        /// The registry; docker.io is Docker Hub
+        #[arg(value_name = "HOST[:PORT][/PATH]")]
+        registry: String,
+        /// User at the registry
+        #[arg(long, short, value_name = "NAME")]
+        username: String,
+        /// Read the password or token from standard input
+        #[arg(long, required = true)]
+        password_stdin: bool,
+    },
+    /// Remove a login
+    #[command(after_help = "Examples:\n  pontoon registry logout ghcr.io")]
+    Logout {
+        /// The registry, as `registry ls` names it
+        registry: String,
     },
 }

@@ -16,6 +16,7 @@ use pontoon_config::docker_socket_in;
 use pontoon_deploy::BUILDS_PATH;
 use pontoon_http::{Body, BoxedStream, client, full};
 use pontoon_image::ImageReference;
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_stacks::{BuildLines, SourceTree, build_of, read_dockerfile};
 use pontoon_units::format_progress;
 use serde_json::{Value, json};
@@ -55,7 +56,7 @@ pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Resul
 
     let cluster = DaemonClient::choose(global, &options.cluster).await?;
     let stream = match cluster.is_remote() {
-        true => connect_to_manager(&cluster, "").await?,
+        true => connect_to_manager(&cluster, NAMESPACE_DEFAULT, "").await?,
         false => connect_to_node(global).await?,
     };
     let id = self::order(stream, build).await?.id;
@@ -88,7 +89,7 @@ fn parse_names(names: &[String]) -> anyhow::Result<Vec<ImageReference>> {
 }
 
 /// The file in which `docker login` keeps credentials.
-fn docker_config() -> Option<Value> {
+pub(super) fn docker_config() -> Option<Value> {
     let default = || std::env::home_dir().map(|home| home.join(".docker"));
     let directory = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(default)?;
     serde_json::from_slice(&std::fs::read(directory.join("config.json")).ok()?).ok()
@@ -136,9 +137,12 @@ async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
 /// Opens a stream to a manager's builder, for a stack or for none.
 pub(super) async fn connect_to_manager(
     cluster: &DaemonClient,
+    namespace: &str,
     stack: &str,
 ) -> anyhow::Result<BoxedStream> {
-    let response = cluster.send(upgrade_request(&format!("{BUILDS_PATH}/{stack}"))?).await?;
+    let response = cluster
+        .send(upgrade_request(&format!("{BUILDS_PATH}/{stack}?namespace={namespace}"))?)
+        .await?;
     match response.status() {
         StatusCode::NOT_FOUND => upgraded(response).await,
         _ => upgraded(error_for_status(response).await?).await,

@@ -34,7 +34,6 @@ pub(super) async fn run(
                 removes_orphans: remove_orphans,
                 waits: !detach,
                 timeout: Duration::from_secs(wait_timeout.into()),
-                is_kept: false,
             };
             let name = stack.name.clone();
             up(&engine(client, global).await?, global, stack, (build, options)).await?;

@@ -8,22 +8,26 @@ use http::Method;
 use pontoon_builder::{BuildSummary, LocalBuild};
 use pontoon_compose::{LocalFiles, ProjectOptions};
 use pontoon_deploy::{KEY_WEBHOOK, webhook_path};
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec};
-use pontoon_stacks::{KEY_CA, KEY_PASSWORD, KEY_USERNAME, Source, SourceBuilder, SourceTree};
+use pontoon_stacks::{
+    KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, Source, SourceBuilder,
+    SourceTree,
+};
 use serde_json::{Map, Value, json};
 
-use super::build;
 use super::stack::client::{StackClient, new_request};
-use super::stack::wait;
+use super::stack::{grants, wait};
+use super::{build, registry};
 use crate::cli::{AppOptions, DeployOptions, GitOptions, Global};
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, is_not_found};
 use crate::output;
 
 const ONLY_FOR_APPS: &str = "--host, --port, --publish, --replicas and --pre-deploy are for a \
     project without a Compose file; write `x-ports`, `ports`, `deploy.replicas` or `x-pre_deploy` there";
 const NEEDS_EDIT: &str = "keep the repository's credentials in a Secret, which takes the role edit";
-const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const NAMESPACES: &str = "/api/v1/namespaces";
 
 pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Result<()> {
     let name = name(&options)?;
@@ -31,7 +35,8 @@ pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Resu
         return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
     }
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
-    let client = StackClient { cluster, name: &name };
+    let client = StackClient { cluster, namespace: &options.namespace.namespace, name: &name };
+    create_namespace(client).await?;
 
     let stack = match (&options.repository.git, &options.template) {
         (Some(url), _) => follow(client, &options, url).await?,
@@ -39,13 +44,42 @@ pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Resu
         (None, None) => send(client, &options).await?,
     };
     if options.detach {
-        let text = format!("{name} is being deployed; see `pontoon stack history {name}`");
+        let text = format!(
+            "{name} is being deployed; see `pontoon stack history {}`",
+            client.id().argument()
+        );
         return output::print_result(global.output, &json!({ "stack": name }), &text);
     }
     match options.repository.git {
         Some(_) => wait::for_commit(client, &stack, global.output).await,
         None => wait::for_version(client, &stack, global.output).await,
     }
+}
+
+/// Creates the stack's namespace if it is missing. Whoever may not look it up learns that later.
+async fn create_namespace(client: StackClient<'_>) -> anyhow::Result<()> {
+    let name = client.namespace;
+    if name == NAMESPACE_DEFAULT
+        || !client
+            .cluster
+            .get(&format!("{NAMESPACES}/{name}"))
+            .await
+            .is_err_and(|error| is_not_found(&error))
+    {
+        return Ok(());
+    }
+
+    let created = client.cluster.post(NAMESPACES, &json!({"metadata": {"name": name}})).await;
+    created.with_context(|| format!("create the namespace {name}"))?;
+    output::note(&format!("created namespace {name}"));
+    Ok(())
+}
+
+/// Sets what the options say for all sources of a stack.
+pub(super) fn apply_options(spec: &mut StackSpec, options: &DeployOptions) {
+    spec.version.variables.extend(options.env.clone());
+    spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
+    grants::add(spec, &options.grant);
 }
 
 /// The project in a directory, with the variables of the shell.
@@ -116,7 +150,7 @@ async fn send(client: StackClient<'_>, options: &DeployOptions) -> anyhow::Resul
     earlier.variables.extend(options.env.clone());
     configure(&mut earlier.app, &options.app);
     let source = Source {
-        stack: client.name,
+        stack: &client.id(),
         tree: &SourceTree::Local,
         options: &project,
         earlier: &earlier,
@@ -126,14 +160,18 @@ async fn send(client: StackClient<'_>, options: &DeployOptions) -> anyhow::Resul
     let mut version = source.build(&mut builder).await.map_err(anyhow::Error::msg)?;
     version.commit = pontoon_git::head(&project.directory).unwrap_or_default();
 
+    if !options.no_registry_auth {
+        let images = pontoon_compose::load_kept(&client.id(), &version)?.pulled_images();
+        registry::store_own_logins(client.cluster, client.namespace, &images).await;
+    }
+
     let request = new_request();
     let replace = |stack: &mut Stack| {
         let spec = &mut stack.spec;
         // Others may have changed them during the build.
         spec.version = version.inheriting(&spec.version);
-        spec.version.variables.extend(options.env.clone());
         (spec.request, spec.rollback_to) = (request.clone(), None);
-        spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
+        apply_options(spec, options);
         Ok(())
     };
     client.change(replace).await
@@ -156,7 +194,12 @@ impl SourceBuilder for ClusterBuilder<'_> {
         Box::pin(async move {
             let built = async {
                 build::order(
-                    build::connect_to_manager(self.client.cluster, self.client.name).await?,
+                    build::connect_to_manager(
+                        self.client.cluster,
+                        self.client.namespace,
+                        self.client.name,
+                    )
+                    .await?,
                     wanted,
                 )
                 .await
@@ -180,16 +223,17 @@ async fn follow(
     let same = present.filter(|git| git.url == url).unwrap_or_default();
 
     let credentials = credentials(given)?;
+    let secrets = format!("{NAMESPACES}/{}/secrets", client.namespace);
     let mut secret_name = same.secret_name.clone();
     let is_new = secret_name.is_empty() && !credentials.is_empty();
     if is_new {
         secret_name = format!("{}-git-{request:.6}", client.name.replace('_', "-"));
         let secret = json!({"metadata": {"name": secret_name}, "stringData": credentials});
-        client.cluster.post(SECRETS, &secret).await.context(NEEDS_EDIT)?;
+        client.cluster.post(&secrets, &secret).await.context(NEEDS_EDIT)?;
     } else if !credentials.is_empty() {
         client
             .cluster
-            .merge(&format!("{SECRETS}/{secret_name}"), &json!({ "stringData": credentials }))
+            .merge(&format!("{secrets}/{secret_name}"), &json!({ "stringData": credentials }))
             .await?;
     }
 
@@ -200,26 +244,27 @@ async fn follow(
         ..with_options(same, version.app, options)
     };
     let follow = |stack: &mut Stack| {
-        stack.spec.version.variables.extend(options.env.clone());
         stack.spec.git = Some(git.clone());
-        stack.spec.timeout_seconds = options.timeout.or(stack.spec.timeout_seconds);
+        apply_options(&mut stack.spec, options);
         Ok(())
     };
     let stack = client.change(follow).await;
 
     if is_new {
-        let path = format!("{SECRETS}/{secret_name}");
+        let path = format!("{secrets}/{secret_name}");
         match &stack {
             Ok(stack) => drop(client.cluster.merge(&path, &owned_by(stack)).await?),
             Err(_) => drop(client.cluster.call(Method::DELETE, &path, None).await),
         }
     }
     if let (Ok(_), Some(Value::String(secret))) = (&stack, credentials.get(KEY_WEBHOOK)) {
-        let path = webhook_path(client.name);
+        let path = webhook_path(&client.id());
         output::note(&format!(
             "webhook: https://HOST{path}, where HOST is the page's, or a manager with port 6443"
         ));
-        output::note(&format!("secret of the webhook: {secret}"));
+        if given.webhook {
+            output::note(&format!("secret of the webhook: {secret}"));
+        }
     }
     stack
 }
@@ -265,11 +310,14 @@ fn credentials(options: &GitOptions) -> anyhow::Result<Map<String, Value>> {
         };
         text.with_context(|| format!("read {}", path.display()))
     };
+    let generated = options.webhook.then(|| new_request() + &new_request());
     let values = [
         (KEY_USERNAME, options.git_user.clone()),
         (KEY_PASSWORD, options.git_token_file.as_ref().map(read).transpose()?),
         (KEY_CA, options.git_ca.as_ref().map(read).transpose()?),
-        (KEY_WEBHOOK, options.webhook.then(|| new_request() + &new_request())),
+        (KEY_SSH_KEY, options.git_key_file.as_ref().map(read).transpose()?),
+        (KEY_KNOWN_HOSTS, options.git_known_hosts.as_ref().map(read).transpose()?),
+        (KEY_WEBHOOK, options.webhook_secret_file.as_ref().map(read).transpose()?.or(generated)),
     ];
     Ok(values
         .into_iter()

@@ -1,6 +1,7 @@
 //! `pontoon stack` and `pontoon rollback`.
 
 pub(super) mod client;
+pub(super) mod grants;
 mod show;
 pub(super) mod wait;
 
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use pontoon_compose::LocalFiles;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackSpec};
+use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec};
 use serde_json::json;
 
 use self::client::{StackClient, new_request};
@@ -23,9 +24,12 @@ const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Result<()> {
     let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
-    let of = |name| StackClient { cluster, name };
+    let namespace = &options.namespace.namespace;
+    let of = |name| StackClient { cluster, namespace, name };
     match &options.command {
-        StackCommand::Ls => show::list(cluster, output).await,
+        StackCommand::Ls { all_namespaces } => {
+            show::list(cluster, (!all_namespaces).then_some(namespace), output).await
+        }
         StackCommand::Show { stack } => show::stack(of(stack), output).await,
         StackCommand::History { stack } => show::history(of(stack), output).await,
         StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
@@ -42,7 +46,10 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
                 names.iter().try_for_each(|name| {
                     let removed = spec.version.variables.remove(name).map(drop);
                     removed.with_context(|| {
-                        format!("variable {name} not found; see `pontoon stack show {stack}`")
+                        format!(
+                            "variable {name} not found; see `pontoon stack show {}`",
+                            of(stack).id().argument()
+                        )
                     })
                 })
             };
@@ -62,23 +69,52 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
             deploy_change(of(stack), output, set).await
         }
         StackCommand::Redeploy { stack } => redeploy(of(stack), output).await,
-        StackCommand::Unfollow { stack } => {
-            let unfollow = |spec: &mut StackSpec| {
-                ensure!(
-                    spec.version.has_source(),
-                    "{stack} has never been built; `pontoon stack rm {stack}` removes it"
-                );
-                spec.git.take().map(drop).with_context(|| format!("{stack} follows no branch"))
-            };
-            change(of(stack), unfollow).await?;
-            output::print_result(
-                output,
-                &json!({ "stack": stack }),
-                &format!("{stack} follows no branch now"),
-            )
-        }
+        StackCommand::Restore { stack } => restore(of(stack), output).await,
+        StackCommand::Grant { stack, grants } => grants::give(of(stack), grants, output).await,
+        StackCommand::Revoke { stack, grants } => grants::revoke(of(stack), grants, output).await,
+        StackCommand::Unfollow { stack } => unfollow(of(stack), output).await,
         StackCommand::Rm { stack } => remove(of(stack), output).await,
     }
+}
+
+async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let (name, argument) = (client.name, client.id().argument());
+    let unfollow = |spec: &mut StackSpec| {
+        ensure!(
+            spec.version.has_source(),
+            "{name} has never been built; `pontoon stack rm {argument}` removes it"
+        );
+        spec.git.take().map(drop).with_context(|| format!("{name} follows no branch"))
+    };
+    change(client, unfollow).await?;
+    output::print_result(
+        output,
+        &json!({ "stack": name }),
+        &format!("{name} follows no branch now"),
+    )
+}
+
+/// Deploys the last good deployment again, with its images, and without its steps and jobs.
+async fn restore(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let (stack, name) = (client.get().await?, client.name);
+    let current = client.deployment(stack.status.current).await?;
+    let current = current.with_context(|| format!("no deployment of {name} has succeeded"))?;
+    if current.spec.version != stack.spec.version {
+        output::note(&format!("giving up the version of deployment {}", stack.status.latest));
+    }
+    go_back(client, &current, output).await
+}
+
+async fn go_back(
+    client: StackClient<'_>,
+    target: &StackDeployment,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let restore = |spec: &mut StackSpec| {
+        (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(target.spec.number));
+        Ok(())
+    };
+    deploy_change(client, output, restore).await
 }
 
 /// Warns of variables that the stack's files do not use.
@@ -90,7 +126,7 @@ async fn note_unused(
     let loaded = |name: &str, value: &str| {
         let mut version = version.clone();
         version.variables.insert(name.to_owned(), value.to_owned());
-        pontoon_compose::load_kept(client.name, &version).ok()
+        pontoon_compose::load_kept(&client.id(), &version).ok()
     };
 
     // What only builds use is in no service.
@@ -131,7 +167,7 @@ async fn deploy_change(
         (spec.request, spec.rollback_to) = (request.clone(), None);
         edit(spec)?;
         if spec.version.has_source() {
-            pontoon_compose::load_kept(client.name, &spec.version)?;
+            pontoon_compose::load_kept(&client.id(), &spec.version)?;
         } else if let Some(git) = &mut spec.git {
             git.request.clone_from(&request);
         }
@@ -151,7 +187,7 @@ async fn deploy_change(
             Some(host) => anyhow!(
                 "{text}\nThe stack keeps the domain, so later deployments may fail, too; \
                  `pontoon stack domain {} {host} --remove` removes it.",
-                client.name
+                client.id().argument()
             ),
             None => error,
         }
@@ -176,10 +212,10 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
             .context("name the stack, or run this in its directory")?,
     };
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
-    let client = StackClient { cluster, name: &name };
+    let client = StackClient { cluster, namespace: &options.namespace.namespace, name: &name };
     let (stack, history) = (client.get().await?, client.history().await?);
 
-    let advice = format!("see `pontoon stack history {name}`");
+    let advice = format!("see `pontoon stack history {}`", client.id().argument());
     let target = match options.to {
         Some(number) => history
             .iter()
@@ -196,11 +232,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
 
     let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
     output::note(&format!("going back to deployment {number}{until}"));
-    let restore = |spec: &mut StackSpec| {
-        (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(number));
-        Ok(())
-    };
-    deploy_change(client, global.output, restore).await
+    go_back(client, target, global.output).await
 }
 
 async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {

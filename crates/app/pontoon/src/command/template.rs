@@ -11,6 +11,7 @@ use pontoon_compose::{Template, TemplateVariable, VariableKind};
 use pontoon_git::GitRequest;
 use pontoon_http::percent::encode;
 use pontoon_model::docker_volumes::docker_name;
+use pontoon_model::names::ANNOTATION_DOCKER_NAME;
 use pontoon_model::stack::{LABEL_TEMPLATES, Stack};
 use pontoon_model::validate::name::dns_label;
 use serde_json::json;
@@ -21,7 +22,6 @@ use crate::client::{DaemonClient, already_exists, explain_not_found, is_refusal}
 use crate::output::{self, Stdout, TextTable};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
-const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 const PREFIX: &str = "pontoon-templates-";
 
 pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Result<()> {
@@ -121,9 +121,9 @@ pub(super) async fn deploy(
         }
 
         let password = |kind| (kind == VariableKind::Password).then(new_request);
-        spec.version = template.version(client.name, &earlier, password)?;
+        spec.version = template.version(&client.id(), &earlier, password)?;
         (spec.request, spec.rollback_to) = (request.clone(), None);
-        spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
+        super::deploy::apply_options(spec, options);
         Ok(())
     };
     let stack = client.change(replace).await?;
@@ -131,15 +131,26 @@ pub(super) async fn deploy(
     if !template.note.is_empty() {
         output::note(&output::one_line(&template.note.replace("STACK", client.name)));
     }
-    output::note(&format!("`pontoon stack show {} -o yaml` prints the variables", client.name));
+    output::note(&format!(
+        "`pontoon stack show {} -o yaml` prints the variables",
+        client.id().argument()
+    ));
     Ok(stack)
 }
 
 /// A volume that a stack of this name has left behind, as far as the user may see.
 async fn old_volume(client: StackClient<'_>) -> Option<String> {
-    let mut list = client.cluster.get(CLAIMS).await.ok()?;
+    let mut list = client
+        .cluster
+        .get(&format!("/api/v1/namespaces/{}/persistentvolumeclaims", client.namespace))
+        .await
+        .ok()?;
     let claims: Vec<PersistentVolumeClaim> = serde_json::from_value(list["items"].take()).ok()?;
-    let mut names = claims.iter().filter_map(|claim| docker_name(&claim.metadata));
+    let mut names = claims.iter().filter_map(|claim| {
+        let of_class =
+            || claim.metadata.annotations.as_ref()?.get(ANNOTATION_DOCKER_NAME).map(String::as_str);
+        docker_name(&claim.metadata).or_else(of_class)
+    });
     names.find(|name| name.starts_with(&format!("{}_", client.name))).map(str::to_owned)
 }
 

@@ -32,6 +32,20 @@ pub enum AppCause {
         what: String,
         why: String,
     },
+    /// A commit needs more than its stack was granted. `command` grants that.
+    AwaitsApproval {
+        commit: String,
+        command: String,
+    },
+    /// The services of a stack are not what it has deployed.
+    Drifted {
+        stack: String,
+        differences: String,
+    },
+    /// The workloads of a stack have the values of its variables.
+    PlainVariables {
+        stack: String,
+    },
 }
 
 impl AppCause {
@@ -58,6 +72,17 @@ impl AppCause {
             Self::NotDeployed { stack, what, why } => {
                 format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
             }
+            Self::AwaitsApproval { commit, command } => format!(
+                "Commit {commit:.12} waits for approval, because it uses what the stack was not \
+                 granted; if that is intended, run `{command}`"
+            ),
+            Self::Drifted { stack, differences } => format!(
+                "It differs from its deployment (`pontoon stack restore {stack}` puts that back): {differences}"
+            ),
+            Self::PlainVariables { stack } => format!(
+                "Its variables are in plain text in its workloads, where the role view reads them; \
+                 `pontoon stack redeploy {stack}` moves them into Secrets, and restarts their tasks"
+            ),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler does not scale: {}", clause(why))
             }

@@ -66,9 +66,12 @@ impl Cause {
             Self::Backup(BackupCause::CopiesStopped(_))
             | Self::Claim(ClaimCause::Unreplicated(_)) => Topic::Copies,
             Self::Backup(_) => Topic::Backup,
-            Self::App(AppCause::NotDeployed { .. } | AppCause::RepositoryUnreadable(_)) => {
-                Topic::Deployment
-            }
+            Self::App(
+                AppCause::NotDeployed { .. }
+                | AppCause::AwaitsApproval { .. }
+                | AppCause::RepositoryUnreadable(_),
+            ) => Topic::Deployment,
+            Self::App(AppCause::PlainVariables { .. }) => Topic::Secrets,
             _ => Topic::Health,
         }
     }
@@ -163,6 +166,9 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::AutoscalerFailed(_) => "Not scaling",
         AppCause::RepositoryUnreadable(_) => "Repository unreadable",
         AppCause::NotDeployed { .. } => "Deployment failed",
+        AppCause::AwaitsApproval { .. } => "Approval needed",
+        AppCause::Drifted { .. } => "Drifted",
+        AppCause::PlainVariables { .. } => "Variables exposed",
     }
 }
 

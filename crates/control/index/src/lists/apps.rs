@@ -15,6 +15,7 @@ use pontoon_model::names::{
     ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
 };
 use pontoon_model::resource::JOBS;
+use pontoon_model::stack::StackName;
 
 use super::changes;
 use super::context::{Context, Rows, printed};
@@ -141,7 +142,11 @@ impl<'c> App<'c> {
         let meta = self.entry.meta();
         self.is_of_swarm().then(|| Swarm {
             service: cut(docker_name(&meta.name, Some(&meta.annotations))),
-            stack: meta.labels.get(LABEL_DOCKER_STACK).cloned(),
+            stack: meta.labels.get(LABEL_DOCKER_STACK).map(|label| {
+                let stack =
+                    StackName::of_label(meta.namespace.as_deref().unwrap_or_default(), label);
+                stack.map_or_else(|| label.clone(), |stack| stack.name)
+            }),
             mode: self.workload.mode,
         })
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pontoon_cache::{CachedObject, Key};
+use pontoon_diagnosis::cause::Topic;
 use pontoon_diagnosis::words::cut;
 use pontoon_diagnosis::{Cause, Finding, State};
 use pontoon_model::stack::{DeploymentPhase, Stack, StackStatus};
@@ -25,7 +26,9 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let is_former = matches!(phase, Some(DeploymentPhase::Preparing | DeploymentPhase::RolledBack));
     let mut findings = pontoon_diagnosis::stack::findings(stack);
     // Any further finding comes first, and is about a version that has no deployment yet.
-    let has_failed = findings.len() == 1
+    let of_versions =
+        findings.iter().filter(|finding| finding.cause.topic() == Topic::Deployment).count();
+    let has_failed = of_versions == 1
         && matches!(phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack));
 
     let fields = StackFields {
@@ -47,7 +50,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
 
     // The app is the problem, so the stack only repeats its state.
     let worst = apps.iter().min_by_key(|app| app.state).filter(|app| app.state != State::Fine);
-    let repeated = worst.filter(|_| findings.is_empty()).and_then(|app| {
+    let repeated = worst.filter(|_| of_versions == 0).and_then(|app| {
         let (finding, name) = (app.findings.first()?, app.title.as_ref().unwrap_or(&app.name));
         let cause = Cause::Member(name.clone(), Box::new(finding.cause.clone()));
         let repeated = Finding::new(finding.state, pontoon_diagnosis::Show::Pods, cause);
@@ -76,6 +79,7 @@ fn status(stack: &Stack, fields: &StackFields) -> String {
         None => "Pending",
         Some(phase) if !phase.is_final() || phase == DeploymentPhase::Superseded => "Deploying",
         _ if fields.current == 0 => "Not deployed",
+        _ if !stack.status.drift.is_empty() => "Drifted",
         _ if fields.ready == fields.apps => RUNNING,
         _ => return format!("{}/{} services ready", fields.ready, fields.apps),
     };

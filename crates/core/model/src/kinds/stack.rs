@@ -1,11 +1,12 @@
 //! Stacks: Compose projects that the cluster keeps and deploys.
 
+use crate::grant::{GRANTS_MAX, Grant};
 use crate::ingress_label;
-use crate::names::NAMESPACE_DEFAULT;
 use crate::printer::value::{integer, list, scalar, shortened, text};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
-use crate::stack::{GitSource, Stack, VERSION_BYTES_MAX};
+use crate::stack::{GitSource, Stack, StackName, VERSION_BYTES_MAX};
+use crate::validate::name::LABEL_MAX;
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
 /// Leaves room for the name of a service.
@@ -69,9 +70,10 @@ impl Typed for Stack {
 
     fn validate(&self, errors: &mut ErrorList) {
         let (spec, version) = (&self.spec, SPEC.child("version"));
-        if let Some(other) = self.metadata.namespace.as_ref().filter(|n| *n != NAMESPACE_DEFAULT) {
-            let why = "must be default, where Docker's services are";
-            errors.invalid(&FieldPath::root("metadata").child("namespace"), other, why);
+        let name = StackName::of(self);
+        if name.label().len() > LABEL_MAX && name.name.len() <= NAME_MAX {
+            let why = format!("must have fewer than {LABEL_MAX} characters with the namespace");
+            errors.invalid(&FieldPath::root("metadata").child("name"), &name.name, &why);
         }
         if spec.version.bytes() > VERSION_BYTES_MAX {
             errors.too_long(&version, VERSION_BYTES_MAX);
@@ -104,21 +106,39 @@ impl Typed for Stack {
         if let Some(git) = &spec.git {
             check_git(git, &SPEC.child("git"), errors);
         }
+        check_grants(spec.grants.as_deref().unwrap_or_default(), errors);
+    }
+}
+
+fn check_grants(grants: &[String], errors: &mut ErrorList) {
+    let at = SPEC.child("grants");
+    if grants.len() > GRANTS_MAX {
+        errors.forbidden(&at, &format!("must have at most {GRANTS_MAX} items"));
+        return;
+    }
+    for text in grants {
+        if let Err(why) = text.parse::<Grant>() {
+            errors.invalid(&at, text, &why);
+        }
     }
 }
 
 fn check_git(git: &GitSource, at: &FieldPath<'_>, errors: &mut ErrorList) {
     // The errors leave out the URL, which may have a password.
     let rest = git.url.strip_prefix("https://").or_else(|| git.url.strip_prefix("http://"));
-    match rest.and_then(|rest| rest.split('/').next()).filter(|host| !host.is_empty()) {
-        None => errors.forbidden(
+    let authority = rest.and_then(|rest| rest.split('/').next()).filter(|host| !host.is_empty());
+    match (authority, git.ssh_authority()) {
+        (None, None) => errors.forbidden(
             &at.child("url"),
-            "must begin with https:// or http://; SSH and local paths are not supported",
+            "must begin with https://, http:// or ssh://, or be USER@HOST:PATH",
         ),
-        Some(host) if host.contains('@') => {
+        (Some(host), _) if host.contains('@') => {
             errors.forbidden(&at.child("url"), "must have no credentials; put them in a Secret");
         }
-        Some(_) => {}
+        (_, Some(host)) if host.rsplit_once('@').is_some_and(|(user, _)| user.contains(':')) => {
+            errors.forbidden(&at.child("url"), "must have no password; use a deploy key");
+        }
+        _ => {}
     }
 
     let is_special = |c: char| c.is_control() || " ~^:?*[\\".contains(c);

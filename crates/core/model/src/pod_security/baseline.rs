@@ -12,7 +12,7 @@ use crate::names::ANNOTATION_CONTAINER;
 /// The types of AppArmor and seccomp profiles that confine a container.
 pub(super) const CONFINED: &[&str] = &["Localhost", "RuntimeDefault"];
 
-const CAPABILITIES: &[&str] = &[
+pub(super) const CAPABILITIES: &[&str] = &[
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",

@@ -48,7 +48,7 @@ pub(super) fn check(pod: &CheckedPod<'_>, is_restricted: bool) -> Option<Violati
     (!forbidden.is_empty()).then_some(Violation { reason: "Docker settings", detail })
 }
 
-fn forbidden(
+pub(super) fn forbidden(
     settings: &ContainerSettings,
     pod: &CheckedPod<'_>,
     is_restricted: bool,
@@ -66,7 +66,7 @@ fn forbidden(
                 forbidden.extend(raised.map(|name| format!("the ulimit {name}")));
             }
             "volumes" => forbidden.extend(settings.volumes.iter().filter_map(|(name, volume)| {
-                let what = volume_fault(volume, pod.namespace, is_restricted)?;
+                let what = volume_fault(volume, may_have_name(pod, name), is_restricted)?;
                 Some(format!("{what} for volume {}", quoted([name])))
             })),
             "sidecars" => {
@@ -90,13 +90,24 @@ fn set_fields(settings: &impl Serialize) -> Map<String, Value> {
 
 /// Named volumes belong to the namespace `default`, like everything of Docker's, and are to its
 /// pods what claims are: only somebody who is above the level can have made one of a path of the
-/// node.
-fn volume_fault(volume: &VolumeSettings, namespace: &str, is_restricted: bool) -> Option<String> {
+/// node. The name of a claim's volume is only shown to Docker's clients.
+fn may_have_name(pod: &CheckedPod<'_>, name: &str) -> bool {
+    let mut volumes = pod.spec["volumes"].as_array().into_iter().flatten();
+    let is_claim = |volume: &Value| volume["persistentVolumeClaim"].is_object();
+    pod.namespace == NAMESPACE_DEFAULT
+        || volumes.find(|volume| volume["name"] == name).is_some_and(is_claim)
+}
+
+fn volume_fault(
+    volume: &VolumeSettings,
+    may_have_name: bool,
+    is_restricted: bool,
+) -> Option<String> {
     let mut fields = set_fields(volume).into_iter().map(|(field, _)| field);
     if let Some(field) = fields.find(|field| !HARMLESS_OF_VOLUME.contains(&field.as_str())) {
         return Some(field);
     }
-    if !volume.name.is_empty() && namespace != NAMESPACE_DEFAULT {
+    if !volume.name.is_empty() && !may_have_name {
         return Some(format!("a name outside of the namespace {NAMESPACE_DEFAULT}"));
     }
     match volume.options.get("type").map(String::as_str) {
@@ -146,5 +157,17 @@ mod tests {
         }
         assert!(forbidden("shop", &volume(json!({}))).unwrap().starts_with("a name outside"));
         assert_eq!(forbidden("shop", &json!({"volumes": {"anonymous": {}}})), None);
+    }
+
+    #[test]
+    fn only_a_claim_has_a_name_in_another_namespace() {
+        let settings = json!({"volumes": {"v": {"name": "a", "class": {"name": "local"}}}});
+        for (source, is_forbidden) in [("persistentVolumeClaim", false), ("emptyDir", true)] {
+            let pod = json!({
+                "metadata": {"annotations": {ANNOTATION_CONTAINER: settings.to_string()}},
+                "spec": {"volumes": [{"name": "v", source: {}}]},
+            });
+            assert_eq!(check(&CheckedPod::new(&pod, "shop"), false).is_some(), is_forbidden);
+        }
     }
 }

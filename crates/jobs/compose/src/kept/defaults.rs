@@ -53,7 +53,10 @@ fn ports(spec: &Value) -> impl Iterator<Item = &Value> {
 fn may_overlap(spec: &Value) -> bool {
     let task = &spec["TaskTemplate"];
     let items = |list: &'_ Value| list.as_array().cloned().unwrap_or_default();
-    let is_shared = |mount: &Value| mount["Source"].is_string() && mount["ReadOnly"] != true;
+    let is_shared = |mount: &Value| {
+        let has_device = mount["VolumeOptions"]["DriverConfig"]["Options"]["device"].is_string();
+        (mount["Source"].is_string() || has_device) && mount["ReadOnly"] != true
+    };
     !items(&task["ContainerSpec"]["Mounts"]).iter().any(is_shared)
         && !items(&task["Networks"]).iter().any(|network| network["Target"] == "host")
         && !ports(spec).any(|port| port["PublishMode"] == "host")

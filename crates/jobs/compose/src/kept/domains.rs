@@ -52,7 +52,7 @@ pub(super) fn add(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::StackVersion;
+    use pontoon_model::stack::{StackName, StackVersion};
 
     use super::*;
 
@@ -63,7 +63,8 @@ mod tests {
             domains: [(host.to_owned(), DomainTarget { service: service.to_owned(), port })].into(),
             ..StackVersion::default()
         };
-        let stack = crate::load_kept("shop", &version).map_err(|error| error.to_string())?;
+        let stack = crate::load_kept(&StackName::new("default", "shop"), &version)
+            .map_err(|error| error.to_string())?;
         let routes = stack
             .services
             .iter()

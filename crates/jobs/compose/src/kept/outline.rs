@@ -30,6 +30,6 @@ impl Stack {
                 "volumes": Vec::from_iter(volumes.filter_map(|mount| mount["Source"].as_str())),
             })
         };
-        self.services.iter().filter(|service| service.step_before.is_none()).map(describe).collect()
+        self.services.iter().map(describe).collect()
     }
 }

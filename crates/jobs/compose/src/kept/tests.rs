@@ -5,6 +5,10 @@ use pontoon_model::stack::ServiceImage;
 use super::*;
 use crate::files::tests::FilesInMemory;
 
+fn shop() -> StackName {
+    StackName::new("default", "shop")
+}
+
 fn kept(files: &[(&str, &str)], environment: &[(&str, &str)]) -> ComposeResult<StackVersion> {
     let environment = environment.iter().map(|(name, value)| (name.to_string(), value.to_string()));
     let options = ProjectOptions {
@@ -13,7 +17,7 @@ fn kept(files: &[(&str, &str)], environment: &[(&str, &str)]) -> ComposeResult<S
         ..ProjectOptions::default()
     };
     let (_, mut version) =
-        snapshot("shop", &options, &FilesInMemory::new(files), &StackVersion::default())?;
+        snapshot(&shop(), &options, &FilesInMemory::new(files), &StackVersion::default())?;
     let built = ServiceImage {
         image: "built:1".to_owned(),
         ports: vec![443, 8000],
@@ -24,7 +28,7 @@ fn kept(files: &[(&str, &str)], environment: &[(&str, &str)]) -> ComposeResult<S
 }
 
 fn of_text(text: &str) -> Stack {
-    load_kept("shop", &kept(&[("/home/me/shop/compose.yaml", text)], &[]).unwrap()).unwrap()
+    load_kept(&shop(), &kept(&[("/home/me/shop/compose.yaml", text)], &[]).unwrap()).unwrap()
 }
 
 #[test]
@@ -46,7 +50,7 @@ secrets: {npm: {file: ~/.npmrc}, token: {environment: TOKEN}}";
 
     assert_eq!(Vec::from_iter(version.files.keys()), ["common.env", "shop/compose.yaml"]);
     assert_eq!(Vec::from_iter(version.environment.keys()), ["HOME", "USED"]);
-    let stack = load_kept("shop", &version).unwrap();
+    let stack = load_kept(&shop(), &version).unwrap();
     assert_eq!((stack.secrets.len(), stack.notices.len()), (0, 0));
     assert_eq!(
         stack.services[0].spec["TaskTemplate"]["ContainerSpec"]["Env"],
@@ -60,7 +64,7 @@ fn files_that_are_named_by_their_whole_path_keep_it() {
     let version =
         kept(&[("/home/me/shop/compose.yaml", text), ("/home/me/shop/a.env", "A=1")], &[]).unwrap();
     assert_eq!(version.directory, "home/me/shop");
-    assert!(load_kept("shop", &version).is_ok());
+    assert!(load_kept(&shop(), &version).is_ok());
 }
 
 #[test]
@@ -71,7 +75,7 @@ fn the_settings_of_a_dockerfile_are_literal() {
     assert!(version.files.is_empty());
     version.variables.insert("B".to_owned(), "${A} \"$$\": #ü\n".to_owned());
 
-    let spec = &load_kept("shop", &version).unwrap().services[0].spec;
+    let spec = &load_kept(&shop(), &version).unwrap().services[0].spec;
     assert_eq!(spec["TaskTemplate"]["ContainerSpec"]["Env"], json!(["B=${A} \"$$\": #ü\n"]));
     assert_eq!(spec["Labels"]["pontoon.ready-port"], "8000");
 }

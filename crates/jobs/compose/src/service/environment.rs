@@ -1,12 +1,14 @@
 //! Reads the variables and the labels of a service's containers, which can also be in files.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::Path;
 
 use super::ServiceContext;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
+use crate::short::pair;
 use crate::variables::unset_notice;
 
 /// Reads `env_file` and `environment`, which has precedence. A variable without a value gets that
@@ -16,37 +18,61 @@ pub(super) fn read_environment(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<Vec<String>> {
-    let variables = &context.scope.loader.variables;
-    let mut all = fields.read("environment", ComposeField::pairs)?.unwrap_or_default();
+    let loader = context.scope.loader;
+    let field = fields.take("environment");
+    let mut all = field.as_ref().map(ComposeField::pairs).transpose()?.unwrap_or_default();
+    // The text in the Compose file of each value that comes from a variable, wholly or in part.
+    let mut templates = field.as_ref().map(templates).unwrap_or_default();
+    if loader.kept.as_ref().is_some_and(|kept| kept.is_app) {
+        templates = all.keys().map(|name| (name.clone(), "")).collect();
+    }
+
     for (name, value) in all.iter_mut().filter(|(_, value)| value.is_none()) {
-        *value = variables.get(name).map(str::to_owned);
-        let spent = context.scope.loader.budget.spend(value.as_ref().map_or(0, String::len));
+        *value = loader.variables.get(name).map(str::to_owned);
+        let spent = loader.budget.spend(value.as_ref().map_or(0, String::len));
         spent.map_err(|why| ComposeError::new(format!("the variable {name}: {why}")))?;
+        templates.insert(name.clone(), "");
     }
     for (name, value) in read_files(fields.take("env_file"), &all, context)? {
-        all.entry(name).or_insert(Some(value));
+        if let Entry::Vacant(entry) = all.entry(name) {
+            templates.insert(entry.key().clone(), "");
+            entry.insert(Some(value));
+        }
     }
-    let mut lines: Vec<String> = all
-        .into_iter()
-        .map(|(name, value)| match value {
-            Some(value) => format!("{name}={}", literal(&value)),
-            None => name,
-        })
-        .collect();
+
+    let hidden = &mut context.hidden;
+    let line = |(name, value): (String, Option<String>)| match (value, templates.get(&name)) {
+        (Some(value), Some(template)) if hidden.is_on => hidden.variable(&name, &value, template),
+        (Some(value), _) => Some(format!("{name}={}", literal(&value))),
+        (None, _) => Some(name),
+    };
+    let mut lines: Vec<String> = all.into_iter().filter_map(line).collect();
     // As Docker's client does: the order is part of the specification.
     lines.sort();
     Ok(lines)
 }
 
+/// The entries of `environment` that have got the value of a variable, with their texts in the file.
+fn templates<'n>(field: &ComposeField<'n>) -> BTreeMap<String, &'n str> {
+    let items = field.items().unwrap_or_default().into_iter();
+    let items = items.filter_map(|item| Some((pair(item.node.text()?).0, item.node)));
+    let entries = field.entries().unwrap_or_default().into_iter();
+    let all = items.chain(entries.map(|(name, entry)| (name, entry.node)));
+    all.filter_map(|(name, node)| Some((name.to_owned(), node.place.template()?))).collect()
+}
+
+/// Whether the text after two braces is one of Swarm's placeholders.
+pub(super) fn is_placeholder(text: &str) -> bool {
+    [".Service.", ".Node.", ".Task."].iter().any(|object| text.trim_start().starts_with(object))
+}
+
 /// A value in which only Swarm's placeholders are replaced. Compose replaces none, so other braces
 /// are meant for the program, such as those of a template for its messages.
-fn literal(value: &str) -> String {
+pub(super) fn literal(value: &str) -> String {
     let mut parts = value.split("{{");
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let is_of = |object: &&str| part.trim_start().starts_with(*object);
-        let is_placeholder = [".Service.", ".Node.", ".Task."].iter().any(is_of);
-        text.push_str(if is_placeholder { "{{" } else { "{{\"{{\"}}" });
+        text.push_str(if is_placeholder(part) { "{{" } else { "{{\"{{\"}}" });
         text.push_str(part);
     }
     text

@@ -11,6 +11,7 @@ use super::{ServiceContext, ServiceDraft};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::normal;
+use crate::limits;
 use crate::names::content_name;
 use crate::objects::{DeclaredVolume, JsonMembers, own_path, put};
 use crate::short::ShortMount;
@@ -36,8 +37,14 @@ pub(super) fn read(
     context: &mut ServiceContext<'_>,
     draft: &mut ServiceDraft,
 ) -> ComposeResult<()> {
-    for item in fields.read("volumes", ComposeField::items)?.unwrap_or_default() {
-        if context.scope.loader.is_kept && bind_own_file(&item, context, draft)? {
+    let loader = context.scope.loader;
+    let limited = |field: &ComposeField<'_>, count| limits::MOUNTS.check(loader, field, count);
+    let volumes = fields.take("volumes");
+    let items = volumes.as_ref().map(ComposeField::items).transpose()?.unwrap_or_default();
+    volumes.iter().try_for_each(|field| limited(field, items.len()))?;
+
+    for item in items {
+        if loader.kept.is_some() && bind_own_file(&item, context, draft)? {
             continue;
         }
         let mount = match item.node.text() {
@@ -54,7 +61,9 @@ pub(super) fn read(
         draft.mounts.push(Value::Object(mount));
     }
     if let Some(field) = fields.take("tmpfs") {
-        draft.mounts.extend(field.texts()?.iter().map(|text| read_tmpfs(text)));
+        let texts = field.texts()?;
+        limited(&field, texts.len())?;
+        draft.mounts.extend(texts.iter().map(|text| read_tmpfs(text)));
     }
     let size = fields.read("shm_size", ComposeField::bytes)?;
     let is_mounted = draft.mounts.iter().any(|mount| mount["Target"] == SHARED_MEMORY);

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::ServiceContext;
 use crate::error::ComposeResult;
 use crate::fields::ComposeField;
+use crate::limits;
 use crate::objects::{JsonMembers, put};
 use crate::short::{ShortPorts, pairs};
 
@@ -21,6 +22,7 @@ pub(super) fn read(
     let mut ports = Vec::new();
     for item in field.items()? {
         read_port(&item, context, &mut ports)?;
+        limits::PORTS.check(context.scope.loader, field, ports.len())?;
     }
     let mut seen = BTreeSet::new();
     let key = |port: &Value| {

@@ -8,7 +8,8 @@ use super::environment::{read_environment, read_labels};
 use super::{ServiceContext, ServiceDraft};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
-use crate::objects::{DeclaredObject, JsonMembers, put};
+use crate::limits;
+use crate::objects::{DeclaredObject, JsonMembers, ProjectScope, put};
 
 /// The permissions of the files of secrets and configs.
 const FILE_MODE: u32 = 0o444;
@@ -42,12 +43,31 @@ pub(super) fn read(
     put(container, "Labels", context.scope.labels(labels));
     put(container, "Env", read_environment(fields, context)?);
     if let Some(field) = fields.take("healthcheck") {
-        put(container, "Healthcheck", read_health(&field)?);
+        put(container, "Healthcheck", read_health(&field, context)?);
     }
-    let objects = context.objects;
-    let secrets = read_files(fields.take("secrets"), "Secret", &objects.secrets)?;
-    put(container, "Secrets", secrets);
-    put(container, "Configs", read_files(fields.take("configs"), "Config", &objects.configs)?);
+    read_contents(fields, context, container)
+}
+
+/// Reads `secrets` and `configs`. A config that is kept as a secret stays at its path.
+fn read_contents(
+    fields: &mut FieldReader<'_>,
+    context: &ServiceContext<'_>,
+    container: &mut JsonMembers,
+) -> ComposeResult<()> {
+    let (scope, objects) = (context.scope, context.objects);
+    let secrets = read_files(fields.take("secrets"), "Secret", &objects.secrets, scope)?;
+    let mut configs = read_files(fields.take("configs"), "Config", &objects.configs, scope)?;
+
+    let hidden = configs.extract_if(.., |(config, _)| config.is_hidden(scope));
+    let hidden = Vec::from_iter(hidden.map(|(config, mut file)| {
+        let path = file["Name"].as_str().unwrap_or_default().trim_start_matches('/');
+        file["Name"] = json!(format!("/{path}"));
+        (config, file)
+    }));
+    for (kind, files) in [("Secret", [secrets, hidden].concat()), ("Config", configs)] {
+        let used = |(object, file): (&DeclaredObject, Value)| json!({"File": file, (format!("{kind}Name")): object.name});
+        put(container, &format!("{kind}s"), Vec::from_iter(files.into_iter().map(used)));
+    }
     Ok(())
 }
 
@@ -57,7 +77,7 @@ pub(super) fn read_pre_deploy(
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<Option<JsonMembers>> {
     let Some(field) = fields.take("x-pre_deploy") else { return Ok(None) };
-    if !context.scope.loader.is_kept {
+    if context.scope.loader.kept.is_none() {
         context.notices.push(field.message("has no effect: only `pontoon deploy` runs it"));
         return Ok(None);
     }
@@ -80,9 +100,12 @@ fn read_command(
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<(Vec<String>, Vec<String>)> {
     let (entrypoint, command) = (fields.take("entrypoint"), fields.take("command"));
-    let mut words = |field: &Option<ComposeField<'_>>| match field {
-        Some(field) => field.command(context.notices),
-        None => Ok(Vec::new()),
+    let mut words = |field: &Option<ComposeField<'_>>| {
+        let Some(field) = field else { return Ok(Vec::new()) };
+        let mut words = field.command(context.notices)?;
+        limits::WORDS.check(context.scope.loader, field, words.len())?;
+        context.hidden.words(field, &mut words);
+        ComposeResult::Ok(words)
     };
     let (program, arguments) = (words(&entrypoint)?, words(&command)?);
     match (entrypoint, command) {
@@ -102,15 +125,21 @@ fn read_command(
 }
 
 /// Reads `healthcheck`.
-fn read_health(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
+fn read_health(
+    field: &ComposeField<'_>,
+    context: &mut ServiceContext<'_>,
+) -> ComposeResult<JsonMembers> {
     let mut fields = field.reader()?;
     let mut health = JsonMembers::new();
     let test = match fields.take("test") {
         None => Vec::new(),
-        Some(test) => match test.node.text() {
-            Some(command) => vec!["CMD-SHELL".to_owned(), command.to_owned()],
-            None => test.texts()?,
-        },
+        Some(test) => {
+            let mut words = test.texts()?;
+            limits::WORDS.check(context.scope.loader, &test, words.len())?;
+            context.hidden.words(&test, &mut words);
+            let shell = test.node.text().map(|_| "CMD-SHELL".to_owned());
+            shell.into_iter().chain(words).collect()
+        }
     };
     if fields.read("disable", ComposeField::flag)? == Some(true) {
         health.insert("Test".to_owned(), json!(["NONE"]));
@@ -132,13 +161,17 @@ fn read_health(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
 
 /// Reads `secrets` or `configs`: files in the container. The IDs are added when the service is
 /// deployed.
-fn read_files(
+fn read_files<'d>(
     field: Option<ComposeField<'_>>,
     kind: &str,
-    declared: &BTreeMap<String, DeclaredObject>,
-) -> ComposeResult<Vec<Value>> {
-    let mut files = Vec::new();
-    for item in field.map(|field| field.items()).transpose()?.unwrap_or_default() {
+    declared: &'d BTreeMap<String, DeclaredObject>,
+    scope: &ProjectScope<'_>,
+) -> ComposeResult<Vec<(&'d DeclaredObject, Value)>> {
+    let Some(field) = field else { return Ok(Vec::new()) };
+    let (items, mut files) = (field.items()?, Vec::new());
+    limits::MOUNTS.check(scope.loader, &field, items.len())?;
+
+    for item in items {
         let (mut source, mut target) = (item.node.text().map(str::to_owned), None);
         let (mut uid, mut gid, mut mode) = (None, None, None);
         if source.is_none() {
@@ -164,11 +197,9 @@ fn read_files(
             "GID": gid.unwrap_or_else(root),
             "Mode": mode.unwrap_or(FILE_MODE),
         });
-        let name = format!("{kind}Name");
-        files.retain(|earlier: &Value| earlier["File"]["Name"] != file["Name"]);
-        files.push(json!({"File": file, (name): object.name}));
+        files.retain(|(_, earlier): &(_, Value)| earlier["Name"] != file["Name"]);
+        files.push((object, file));
     }
-    let name = |file: &Value| file[format!("{kind}Name")].as_str().map(str::to_owned);
-    files.sort_by_key(name);
+    files.sort_by_key(|(object, _)| &object.name);
     Ok(files)
 }

@@ -1,5 +1,7 @@
 //! Reads the networks, name servers and host names of a service.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::{DependencyCondition, ServiceContext, ServiceDependency, ServiceDraft, ports};
@@ -156,7 +158,8 @@ fn read_networks(
 fn with_domain(aliases: Vec<String>, network: &DeclaredObject) -> Vec<String> {
     let domain = network.wanted.contains('.').then_some(&network.wanted);
     let qualified = aliases.iter().filter_map(|alias| Some(format!("{alias}.{}", domain?)));
-    let qualified: Vec<String> = qualified.filter(|name| !aliases.contains(name)).collect();
+    let known: BTreeSet<&String> = aliases.iter().collect();
+    let qualified: Vec<String> = qualified.filter(|name| !known.contains(name)).collect();
     [aliases, qualified].concat()
 }
 
@@ -165,6 +168,7 @@ pub(super) fn read_hosts(field: &ComposeField<'_>) -> ComposeResult<Vec<String>>
     let list = as_hosts(field.node.clone());
     let (mut items, mut lines) =
         (ComposeField::new(field.path.as_str(), &list).items()?, Vec::new());
+    let mut seen = BTreeSet::new();
     items.sort_by_key(|item| item.node.text().map(|text| pair(text).0));
     for item in items {
         let text = item.text()?.to_ascii_lowercase();
@@ -173,7 +177,7 @@ pub(super) fn read_hosts(field: &ComposeField<'_>) -> ComposeResult<Vec<String>>
             parts.ok_or_else(|| item.error(format!("{text:?} has no address")))?;
         for address in addresses.split(',') {
             let line = format!("{} {}", address.trim_matches(['[', ']', ' ']), name.trim());
-            if !lines.contains(&line) {
+            if seen.insert(line.clone()) {
                 lines.push(line);
             }
         }

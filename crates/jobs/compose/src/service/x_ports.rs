@@ -1,6 +1,7 @@
 //! Reads `x-ports`, Uncloud's extension of Compose files: routes by host name, which become the
 //! label `pontoon.io/ingress`, and published ports.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use pontoon_model::ingress_label::{self, LABEL_ROUTES};
@@ -33,6 +34,7 @@ pub(super) fn read(
     let mut routes: Vec<String> = draft.labels.remove(LABEL_ROUTES).into_iter().collect();
     let earlier = draft.endpoint.get("Ports").and_then(Value::as_array);
     let mut published = earlier.cloned().unwrap_or_default();
+    let mut seen: BTreeSet<String> = published.iter().map(Value::to_string).collect();
     for item in field.items()? {
         match parse(&item.text()?).map_err(|why| item.error(why))? {
             ExtensionPort::Route(route) => routes.push(route),
@@ -40,7 +42,7 @@ pub(super) fn read(
                 let why = "has no effect: containers open the ports of their node themselves";
                 context.notices.push(item.message(why));
             }
-            ExtensionPort::Published(port) if published.contains(&port) => {}
+            ExtensionPort::Published(port) if !seen.insert(port.to_string()) => {}
             ExtensionPort::Published(port) => published.push(port),
         }
     }

@@ -13,12 +13,8 @@ use super::{json_file, stack_in, testdata, without_empty};
 use crate::objects::STACK_LABEL;
 use crate::{ComposeError, DeployOptions, DockerEngine, StackEvent, deploy, remove};
 
-const OPTIONS: DeployOptions = DeployOptions {
-    removes_orphans: false,
-    waits: true,
-    timeout: Duration::from_secs(60),
-    is_kept: false,
-};
+const OPTIONS: DeployOptions =
+    DeployOptions { removes_orphans: false, waits: true, timeout: Duration::from_secs(60) };
 
 /// Writes the files of the recorded stacks.
 fn write_files(directory: &Path) {

@@ -1,4 +1,5 @@
-//! A pod's credentials for registries, from its `imagePullSecrets` and from its Docker service.
+//! A pod's credentials for registries, from its `imagePullSecrets`. A task also has those of its
+//! Docker service, and the logins of its namespace.
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use pontoon_agent_state::Assignments;
@@ -17,10 +18,10 @@ pub(crate) fn pull_secrets(pod: &Pod, assignments: &Assignments) -> (Keychain, V
     let (mut keychain, mut problems) = (Keychain::default(), Vec::new());
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let find = |name: &String| assignments.secrets.get(&(namespace.to_owned(), name.clone()));
-    let of_service = docker::registry_secret_of_pod(&pod.metadata);
-    let of_service = of_service.filter(|name| find(name).is_some());
+    let of_task = docker::registry_secrets_of_pod(&pod.metadata);
+    let of_task = Vec::from_iter(of_task.filter(|name| find(name).is_some()));
     let listed = spec(pod).image_pull_secrets.iter().flatten().map(|secret| &secret.name);
-    for name in of_service.iter().chain(listed) {
+    for name in of_task.iter().chain(listed) {
         let credentials = find(name).ok_or_else(|| "not found".to_owned()).and_then(|s| read(s));
         match credentials {
             Ok(credentials) => keychain.extend(credentials),

@@ -1,19 +1,17 @@
-//! Plans a build, and finds or pulls the images that the plan depends on.
+//! Plans a build, with the images that the plan depends on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pontoon_docker_types::engine::image_architecture;
 use pontoon_dockerfile::{Dockerfile, Plan, PlanError, plan};
-use pontoon_image::{Image, ImageReference, Phase, Progress};
+use pontoon_image::{Phase, Progress};
 
 use super::Build;
 use crate::built::BuiltImage;
 use crate::error::{BuildError, BuildResult, blocking};
 use crate::events::{StepKind, StepReporter};
-
-/// The fewest digits by which an image can be named.
-const ID_DIGITS_MIN: usize = 12;
+use crate::finder::ImageFinder;
 
 impl Build<'_> {
     pub(super) async fn plan(&mut self) -> BuildResult<Plan> {
@@ -43,15 +41,14 @@ impl Build<'_> {
 
     async fn base_image(&self, name: &str, step: &StepReporter) -> BuildResult<BuiltImage> {
         let shared = &self.builder.0;
-        let image = match self.local_image(name) {
-            Some(image) if !self.request.pulls || !image.can_be_pulled() => image,
-            _ => {
-                let reference: ImageReference = name.parse().map_err(BuildError::new)?;
-                let keychain =
-                    self.client.keychain(&shared.store.fully_qualified(&reference)).await?;
-                shared.images.pull_image(&reference, &keychain, pull_progress(step.clone())).await?
-            }
+        let finder = ImageFinder {
+            host: &*shared.images,
+            store: &shared.store,
+            client: self.client,
+            scope: &self.request.scope,
+            pulls: self.request.pulls,
         };
+        let image = finder.find(name, pull_progress(step.clone())).await?;
 
         if !image.runs_here {
             let (platform, own) = (&image.platform, image_architecture());
@@ -60,24 +57,6 @@ impl Build<'_> {
             )));
         }
         BuiltImage::of_image(&shared.store, &image).await
-    }
-
-    /// An image of this node, by its name or ID. As Docker's clients do, this takes `docker.io/a`
-    /// for `a`, even if the default registry is another.
-    fn local_image(&self, name: &str) -> Option<Arc<Image>> {
-        let store = &self.builder.0.store;
-        let short = name
-            .strip_prefix("docker.io/")
-            .map(|rest| rest.strip_prefix("library/").unwrap_or(rest));
-        let named = [Some(name), short]
-            .into_iter()
-            .find_map(|name| store.get_any_platform(&name?.parse().ok()?));
-
-        let digits = name.strip_prefix("sha256:").unwrap_or(name);
-        let has_id = |image: &Arc<Image>| {
-            digits.len() >= ID_DIGITS_MIN && image.id.hex().starts_with(digits)
-        };
-        named.or_else(|| store.images().into_iter().find(has_id))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::built::BuiltImage;
 use crate::context::{BuildContext, ContextListing};
 use crate::error::{BuildError, BuildResult};
 use crate::events::{Reporter, StepReporter};
-use crate::request::{BuildClient, BuildRequest};
+use crate::request::{BuildClient, BuildRequest, CheckImage};
 
 /// How many messages wait in each direction.
 const QUEUE: usize = 16;
@@ -29,11 +29,14 @@ const GUEST_NETWORKS: [&str; 2] = ["default", "none"];
 const TAG_DIGITS: usize = 16;
 
 /// A client that is not root on the node. It shares no cache with others, and its commands get
-/// neither the node's network nor a network of other containers.
+/// neither the node's network nor a network of other containers. It reads a pulled image only if
+/// the registry would give it that image.
 pub struct BuildGuest {
     /// What tells it from other clients.
     pub scope: String,
     pub check_names: Box<CheckNames>,
+    /// Gets the name of each image that the build is about to read.
+    pub check_image: Box<CheckImage>,
 }
 
 /// Says why a guest may not give an image the names in an order.
@@ -44,6 +47,17 @@ pub fn serve_build(
     builder: Builder,
     stream: BoxedStream,
     guest: Option<BuildGuest>,
+) -> BoxFuture<'static, BuildResult<BuildSummary>> {
+    serve_build_with_logins(builder, stream, guest, Keychain::default())
+}
+
+/// Like [`serve_build`], with logins to registries besides the client's own. The client never
+/// sees them.
+pub fn serve_build_with_logins(
+    builder: Builder,
+    stream: BoxedStream,
+    guest: Option<BuildGuest>,
+    logins: Keychain,
 ) -> BoxFuture<'static, BuildResult<BuildSummary>> {
     Box::pin(async move {
         let (mut sink, mut frames) = framed(stream).split();
@@ -62,7 +76,8 @@ pub fn serve_build(
             }
         };
 
-        let client = StreamClient { builder, guest, outgoing, incoming: Mutex::new(incoming) };
+        let incoming = Mutex::new(incoming);
+        let client = StreamClient { builder, guest, logins, outgoing, incoming };
         tokio::select! {
             biased;
             (built, ()) = futures::future::join(client.run(), writing) => built,
@@ -74,6 +89,7 @@ pub fn serve_build(
 struct StreamClient {
     builder: Builder,
     guest: Option<BuildGuest>,
+    logins: Keychain,
     outgoing: mpsc::Sender<FromBuilder>,
     incoming: Mutex<mpsc::Receiver<FromClient>>,
 }
@@ -230,9 +246,15 @@ impl BuildClient for StreamClient {
             let FromClient::Login(login) = self.next().await? else { return Err(unexpected()) };
 
             let keychain = login.map(|json| Keychain::of_config_json(json.as_bytes())).transpose();
-            Ok(keychain
+            let mut keychain = keychain
                 .map_err(|error| BuildError::new(format!("Docker's config.json: {error}")))?
-                .unwrap_or_default())
+                .unwrap_or_default();
+            keychain.extend(self.logins.clone());
+            Ok(keychain)
         })
+    }
+
+    fn image_check(&self) -> Option<&CheckImage> {
+        self.guest.as_ref().map(|guest| &*guest.check_image)
     }
 }

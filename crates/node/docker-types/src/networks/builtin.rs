@@ -40,7 +40,7 @@ impl BuiltinNetwork {
     }
 
     /// Whether `target`, from the specification of a service, is the network's name or ID.
-    pub(crate) fn is_swarm(self, target: &str) -> bool {
+    pub fn is_swarm(self, target: &str) -> bool {
         SWARM.contains(&self) && (target == self.name || target == self.swarm_id())
     }
 

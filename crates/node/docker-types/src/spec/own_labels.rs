@@ -18,6 +18,7 @@ pub const LABEL_PRIVILEGED: &str = "pontoon.privileged";
 pub const LABEL_DEVICES: &str = "pontoon.devices";
 pub const LABEL_READY_PORT: &str = "pontoon.ready-port";
 pub const LABEL_SIDECARS: &str = "pontoon.sidecars";
+pub const LABEL_VARIABLES: &str = "pontoon.variables";
 pub const LABEL_RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
 const WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
 /// The default access to a device: read, write and mknod.
@@ -43,6 +44,8 @@ pub(super) struct OwnLabels {
     /// The port at which a task must accept connections before it counts as running; 0 for none.
     pub(super) ready_port: Option<u16>,
     pub(super) sidecars: Option<String>,
+    /// The name in Kubernetes of a Secret whose keys are further variables.
+    pub(super) variables: Option<String>,
 }
 
 impl OwnLabels {
@@ -84,6 +87,7 @@ impl OwnLabels {
                     own.ready_port = Some(value.parse().map_err(invalid)?);
                 }
                 LABEL_SIDECARS => own.sidecars = Some(value),
+                LABEL_VARIABLES => own.variables = Some(value),
                 unknown => {
                     let known = [
                         LABEL_SCHEDULE,
@@ -96,6 +100,7 @@ impl OwnLabels {
                         LABEL_AUTOSCALE,
                         LABEL_READY_PORT,
                         LABEL_SIDECARS,
+                        LABEL_VARIABLES,
                     ]
                     .join(", ");
                     return Err(invalid(format!(
@@ -129,6 +134,7 @@ impl OwnLabels {
             (LABEL_AUTOSCALE, self.autoscale),
             (LABEL_READY_PORT, self.ready_port.map(|port| port.to_string())),
             (LABEL_SIDECARS, self.sidecars),
+            (LABEL_VARIABLES, self.variables),
         ];
         labels.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
     }

@@ -1,7 +1,7 @@
 //! What a container runs: its image, command, variables, user and health check.
 
 use pontoon_image::ImageReference;
-use pontoon_model::docker::Healthcheck;
+use pontoon_model::docker::{Healthcheck, secret_part_at};
 use pontoon_model::{signal, validate};
 use serde_json::json;
 
@@ -41,6 +41,12 @@ pub(super) fn write(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> Do
 pub(super) fn write_ready_port(port: Option<u16>, draft: &mut TemplateDraft) {
     let probe = |port| json!({"tcpSocket": {"port": port}, "periodSeconds": 1});
     put(&mut draft.container, "readinessProbe", port.filter(|port| *port != 0).map(probe));
+}
+
+/// Gives a container the keys of a Secret as variables. Those in its specification take precedence.
+pub(super) fn write_secret_variables(secret: Option<&str>, draft: &mut TemplateDraft) {
+    let source = |name| json!([{"secretRef": {"name": name}}]);
+    put(&mut draft.container, "envFrom", secret.map(source));
 }
 
 /// Reads the program of a container.
@@ -189,13 +195,13 @@ fn escaped(texts: &[String]) -> Vec<String> {
     texts.iter().map(|text| escape(text)).collect()
 }
 
-/// Escapes `$`, so that Kubernetes does not expand `$(NAME)`.
+/// Escapes `$`, so that Kubernetes expands no `$(NAME)` but the secret parts of a stack's task.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    let mut characters = text.chars().peekable();
-    while let Some(character) = characters.next() {
+    for (position, character) in text.char_indices() {
         escaped.push(character);
-        if character == '$' && matches!(characters.peek(), Some('$' | '(')) {
+        let rest = &text[position..];
+        if (rest.starts_with("$$") || rest.starts_with("$(")) && secret_part_at(rest).is_none() {
             escaped.push('$');
         }
     }
@@ -216,6 +222,7 @@ mod tests {
     #[test]
     fn only_what_kubernetes_would_expand_is_escaped() {
         assert_eq!(escape("echo $PATH $(id) $$"), "echo $PATH $$(id) $$$");
+        assert_eq!(escape("$$(PONTOON_SECRET_1)"), "$$$(PONTOON_SECRET_1)");
         assert_eq!(unescape("$(NAME) of a workload"), "$(NAME) of a workload");
     }
 

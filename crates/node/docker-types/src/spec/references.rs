@@ -2,6 +2,7 @@
 //! Kubernetes.
 
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_model::docker::docker_name;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, NETWORKS, Resource, SECRETS};
 
@@ -69,19 +70,10 @@ impl References for NoReferences {
     }
 }
 
+/// The objects of the namespace `default`, where Docker's clients make theirs.
 impl References for Cache {
     fn find(&self, kind: ReferenceKind, target: &str) -> Option<ReferencedObject> {
-        let by_id = id::to_uid(target).and_then(|uid| self.by_uid(&uid));
-        let by_id = by_id.filter(|(key, _)| key.is(kind.resource()) && is_docker(key));
-        // Services can only use networks that exist on all nodes.
-        let is_usable = |entry: &CachedObject| {
-            kind != ReferenceKind::Network || entry.object.field("spec.nodeName").is_empty()
-        };
-        let by_id = by_id.filter(|(_, entry)| is_usable(entry));
-        by_id.and_then(|(_, entry)| referent(entry)).or_else(|| {
-            let found = self.named(kind, NAMESPACE_DEFAULT, &names::object_name(target))?;
-            (found.name == target).then_some(found)
-        })
+        InNamespace { cache: self, namespace: NAMESPACE_DEFAULT }.find(kind, target)
     }
 
     fn named(
@@ -94,9 +86,50 @@ impl References for Cache {
     }
 }
 
-/// Whether the object is in the namespace of Docker's objects.
-fn is_docker(key: &Key) -> bool {
-    key.namespace() == NAMESPACE_DEFAULT
+/// The objects that the services of a namespace can refer to.
+#[derive(Clone, Copy)]
+pub struct InNamespace<'c> {
+    pub cache: &'c Cache,
+    pub namespace: &'c str,
+}
+
+impl InNamespace<'_> {
+    fn by_id(&self, kind: ReferenceKind, target: &str) -> Option<&CachedObject> {
+        let (key, entry) = self.cache.by_uid(&id::to_uid(target)?)?;
+        let is_own = key.namespace() == self.namespace;
+        let is_usable = match kind {
+            // Those of `default` can be shared. Services can only use networks of all nodes.
+            ReferenceKind::Network => {
+                (is_own || key.namespace() == NAMESPACE_DEFAULT)
+                    && entry.object.field("spec.nodeName").is_empty()
+            }
+            ReferenceKind::Secret | ReferenceKind::Config => is_own,
+        };
+        (key.is(kind.resource()) && is_usable).then_some(entry)
+    }
+
+    fn by_name(&self, kind: ReferenceKind, target: &str) -> Option<&CachedObject> {
+        let key = Key::new(kind.resource(), Some(self.namespace), &names::object_name(target));
+        let entry = self.cache.entry(&key)?;
+        let meta = entry.meta();
+        (docker_name(&meta.name, Some(&meta.annotations)) == target).then_some(entry)
+    }
+}
+
+impl References for InNamespace<'_> {
+    fn find(&self, kind: ReferenceKind, target: &str) -> Option<ReferencedObject> {
+        let by_id = self.by_id(kind, target).and_then(referent);
+        by_id.or_else(|| referent(self.by_name(kind, target)?))
+    }
+
+    fn named(
+        &self,
+        kind: ReferenceKind,
+        namespace: &str,
+        object: &str,
+    ) -> Option<ReferencedObject> {
+        self.cache.named(kind, namespace, object)
+    }
 }
 
 /// Describes an object, unless it is being deleted.

@@ -1,14 +1,14 @@
 //! Further containers in a service's tasks, which share the network of the first one. Swarm has no
 //! field for them, so they come as JSON in a label.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::container::DockerContainerSpec;
 use super::draft::{TemplateDraft, put};
 use super::own_labels::{LABEL_SIDECARS, OwnLabels};
 use super::references::References;
-use super::service::{LogDriver, TaskResources};
+use super::service::{DockerServiceSpec, LogDriver, TaskResources};
 use super::{files, logs, mounts, program, resources, security};
 use crate::error::{DockerResult, invalid};
 use crate::names::{Labels, object_name};
@@ -16,7 +16,7 @@ use crate::names::{Labels, object_name};
 const SIDECARS_MAX: usize = 32;
 
 /// The parts of a service's specification that a sidecar has.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct Sidecar {
     name: String,
@@ -26,12 +26,42 @@ struct Sidecar {
     task_template: SidecarTask,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 struct SidecarTask {
     container_spec: DockerContainerSpec,
     resources: TaskResources,
+    #[serde(skip_serializing_if = "Option::is_none")]
     log_driver: Option<LogDriver>,
+}
+
+impl DockerServiceSpec {
+    /// The first container, and then the sidecars. A malformed label has none.
+    #[must_use]
+    pub fn containers(&self) -> Vec<DockerContainerSpec> {
+        let sidecars = self.sidecars().into_iter();
+        let sidecars = sidecars.map(|sidecar| sidecar.task_template.container_spec);
+        std::iter::once(self.task_template.container_spec.clone()).chain(sidecars).collect()
+    }
+
+    /// Changes the image of the container at this position in [`Self::containers`].
+    pub fn set_image(&mut self, position: usize, image: String) {
+        let Some(position) = position.checked_sub(1) else {
+            self.task_template.container_spec.image = image;
+            return;
+        };
+
+        let mut sidecars = self.sidecars();
+        if let Some(sidecar) = sidecars.get_mut(position) {
+            sidecar.task_template.container_spec.image = image;
+            self.labels.insert(LABEL_SIDECARS.to_owned(), json!(sidecars).to_string());
+        }
+    }
+
+    fn sidecars(&self) -> Vec<Sidecar> {
+        let label = self.labels.get(LABEL_SIDECARS);
+        label.and_then(|label| serde_json::from_str(label).ok()).unwrap_or_default()
+    }
 }
 
 /// Adds the containers in the label's value to a template.
@@ -58,6 +88,7 @@ pub(super) fn write(
         put(&mut own.container, "name", name.as_str());
         put(&mut own.container, "imagePullPolicy", "Always");
         program::write(container, &mut own)?;
+        program::write_secret_variables(labels.variables.as_deref(), &mut own);
         security::write(container, &labels, &mut own)?;
         resources::write(&task.resources, &mut own)?;
         mounts::write(&container.mounts, &mut own)?;
@@ -80,11 +111,7 @@ fn refusal(container: &DockerContainerSpec) -> Option<&'static str> {
     if has_names {
         return Some("shares the host name, hosts and name servers of the first container");
     }
-    if container.stop_grace_period.is_some() {
-        return Some("has the grace period of the first container");
-    }
-    let has_class = container.mounts.iter().any(|mount| mount.storage_class().is_some());
-    has_class.then_some("cannot mount a volume whose driver is a StorageClass")
+    container.stop_grace_period.map(|_| "has the grace period of the first container")
 }
 
 /// Moves a sidecar into the template, where its volumes get names of their own.

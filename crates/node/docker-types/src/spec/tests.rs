@@ -240,7 +240,7 @@ proptest! {
         choices in prop::collection::vec(0_usize..5, OPTIONS.len()),
     ) {
         let spec = parse(request(mode, &choices)).unwrap();
-        let objects = build(&spec, &ServiceTarget::new(&spec.name), &AllExist).unwrap();
+        let objects = build(&spec, &ServiceTarget::new("default", &spec.name), &AllExist).unwrap();
         prop_assert_eq!(&objects.workload["metadata"]["name"], &json!(object_name(&spec.name)));
         let (workload, service) = stored(&objects);
         let found = read(&workload, service.as_ref(), &AllExist).unwrap();
@@ -258,7 +258,8 @@ fn each_option_comes_back_alone() {
             let mut choices = vec![usize::MAX; OPTIONS.len()];
             choices[index] = value;
             let spec = parse(request(0, &choices)).unwrap();
-            let objects = build(&spec, &ServiceTarget::new(&spec.name), &AllExist).unwrap();
+            let objects =
+                build(&spec, &ServiceTarget::new("default", &spec.name), &AllExist).unwrap();
             let (workload, service) = stored(&objects);
             let found = read(&workload, service.as_ref(), &AllExist).unwrap();
             assert_eq!(found, canonical(spec), "{path}");
@@ -270,7 +271,7 @@ fn each_option_comes_back_alone() {
 fn tasks_restart_when_their_files_change_unless_a_label_forbids_it() {
     let restarts = |request: &Value| {
         let spec = parse(request.clone()).unwrap();
-        let objects = build(&spec, &ServiceTarget::new("x"), &AllExist).unwrap();
+        let objects = build(&spec, &ServiceTarget::new("default", "x"), &AllExist).unwrap();
         objects.workload["metadata"]["annotations"][ANNOTATION_RESTART_ON_CHANGE].clone()
     };
     assert_eq!(restarts(&request(0, &[])), Value::Null);
@@ -288,7 +289,7 @@ fn tasks_restart_when_their_files_change_unless_a_label_forbids_it() {
 fn stated_defaults_come_back_and_replace_no_tasks() {
     let objects = |request: Value| {
         let spec = parse(request).unwrap();
-        (build(&spec, &ServiceTarget::new("x"), &AllExist).unwrap(), spec)
+        (build(&spec, &ServiceTarget::new("default", "x"), &AllExist).unwrap(), spec)
     };
     let mut stated = request(0, &[]);
     let container = &mut stated["TaskTemplate"]["ContainerSpec"];
@@ -337,7 +338,7 @@ fn wrong_values_are_refused_by_name() {
         *path.split('.').fold(&mut request, |value, name| &mut value[name]) =
             serde_json::from_str(value).unwrap();
         let spec = parse(request).unwrap();
-        let error = build(&spec, &ServiceTarget::new("x"), &AllExist).unwrap_err();
+        let error = build(&spec, &ServiceTarget::new("default", "x"), &AllExist).unwrap_err();
         assert!(error.message.contains(message), "{path}: {}", error.message);
     }
 }

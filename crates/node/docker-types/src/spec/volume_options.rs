@@ -5,8 +5,10 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_model::backups::ClaimOptions;
 use pontoon_model::copy_schedule::CopySchedule;
 use pontoon_model::docker_volumes::{OPTION_PREFIX, is_option, options};
+use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_COPIES, ANNOTATION_DOCKER_NAME};
 use pontoon_model::quantity;
+use pontoon_model::validate::name::label_value;
 use serde_json::{Value, json};
 
 use super::container::TaskMount;
@@ -14,6 +16,9 @@ use crate::names::{Labels, object_name};
 
 /// The driver of the volumes on a node.
 pub(super) const DRIVER: &str = "local";
+/// The driver that stands for the class of the volume's claim, or for the default class. No
+/// StorageClass can have this name.
+pub const DRIVER_DEFAULT_CLASS: &str = "pontoon.io/default";
 /// The options of a StorageClass as a driver, with their defaults.
 const SIZE: (&str, &str) = ("size", "1Gi");
 const ACCESS_MODE: (&str, &str) = ("access-mode", ACCESS_MODES[0]);
@@ -126,15 +131,19 @@ impl TaskMount {
         if name != self.source {
             annotations.insert(ANNOTATION_DOCKER_NAME.to_owned(), self.source.clone());
         }
-        Ok(json!({
+        let mut claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim",
             "metadata": {"name": name, "annotations": annotations},
-            "spec": {
-                "accessModes": [mode],
-                "resources": {"requests": {"storage": size}},
-                "storageClassName": class,
-            },
-        }))
+            "spec": {"accessModes": [mode], "resources": {"requests": {"storage": size}}},
+        });
+        let stack = self.volume_options.labels.get(LABEL_DOCKER_STACK);
+        if let Some(stack) = stack.filter(|stack| label_value(stack).is_empty()) {
+            claim["metadata"]["labels"] = json!({ LABEL_DOCKER_STACK: stack });
+        }
+        if class != Some(DRIVER_DEFAULT_CLASS) {
+            claim["spec"]["storageClassName"] = json!(class);
+        }
+        Ok(claim)
     }
 }
 

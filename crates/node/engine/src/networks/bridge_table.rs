@@ -12,7 +12,6 @@ use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_network::Bridge;
-use pontoon_docker_types::error::DockerError;
 use pontoon_docker_types::names::Labels;
 use pontoon_model::names::DOCKER_NETWORKS_DIRECTORY;
 use serde::{Deserialize, Serialize};
@@ -142,8 +141,4 @@ impl BridgeTable {
         others.extend(self.lock().values().map(used));
         others
     }
-}
-
-pub fn already_exists(name: &str) -> DockerError {
-    DockerError::conflict(format!("network with name {name} already exists"))
 }

@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::Agent;
 use pontoon_agent_network::{Bridge, LocalNetworking};
 use pontoon_docker_types::error::{DockerError, DockerResult};
+use pontoon_docker_types::networks::already_exists;
 use pontoon_docker_types::networks::builtin;
 use pontoon_files::write_private;
 
 use super::addresses::{check_subnet, free_subnet};
-use super::bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID, already_exists};
+use super::bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID};
 use crate::engine::Engine;
 
 /// The most bridge networks of a node.

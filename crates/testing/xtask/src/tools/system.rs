@@ -7,12 +7,13 @@ use anyhow::{Result, ensure};
 use crate::command::{self, CommandExt};
 
 /// Debian's packages, each with a program or file that shows that it is installed.
-const PACKAGES: [(&str, &str); 16] = [
+const PACKAGES: [(&str, &str); 17] = [
     ("bind9-dnsutils", "dig"),
     ("chromium-headless-shell", "chromium-headless-shell"),
     ("curl", "curl"),
     ("e2fsprogs", "e2fsck"),
     ("git", "git"),
+    ("git-lfs", "git-lfs"),
     ("iproute2", "ip"),
     ("iptables", "iptables"),
     ("nftables", "nft"),

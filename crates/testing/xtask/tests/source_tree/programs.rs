@@ -4,8 +4,9 @@ use crate::tree::{non_test_code, product_sources};
 
 /// Allowed are this executable itself, programs that the user names (in a container or local
 /// machine, for a lock, in a script check, as a new version), `systemctl` for `pontoon install`,
-/// `apparmor_parser`, `ssh` and `scp` for machines that are servers, the tools of replicated
-/// volumes, and the hooks of CDI, which start as the programs of containers do.
+/// `apparmor_parser`, `ssh` and `scp` for machines that are servers, `ssh` for Git repositories,
+/// the tools of replicated volumes, and the hooks of CDI, which start as the programs of containers
+/// do.
 #[test]
 fn the_source_executes_only_allowed_programs() {
     // What follows `Command::new(` where a file executes this executable itself: by its path, or by
@@ -17,6 +18,7 @@ fn the_source_executes_only_allowed_programs() {
         "api/consul/src/agent/probe/script.rs",
         "container/src/apparmor.rs",
         "drbd/src/program.rs",
+        "git/src/ssh.rs",
         "machine/src/init.rs",
         "machine/src/enter.rs",
         "machine/src/ssh.rs",

@@ -94,6 +94,7 @@ fn permissions_are_by_namespace_and_checked_for_each_line() {
         json!([sums["namespaces"], sums["pods"]["total"], sums["nodes"]]),
         json!([["shop"], 2, null])
     );
+    assert_eq!(sums["stackNamespaces"], json!(["shop"]));
 }
 
 #[test]

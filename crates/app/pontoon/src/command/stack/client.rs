@@ -3,19 +3,21 @@
 use anyhow::{Context, anyhow};
 use http::Method;
 use pontoon_http::percent::encode;
-use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment};
+use pontoon_model::grant::{self, Grants};
+use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName};
 use serde_json::json;
 
 use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found};
+use crate::output;
 
-pub(in crate::command) const STACKS: &str = "/apis/pontoon.io/v1/namespaces/default/stacks";
-const DEPLOYMENTS: &str = "/apis/pontoon.io/v1/namespaces/default/stackdeployments";
+pub(in crate::command) const API: &str = "/apis/pontoon.io/v1";
 /// The leader writes the status meanwhile.
 const ATTEMPTS: u32 = 20;
 
 #[derive(Clone, Copy)]
 pub(in crate::command) struct StackClient<'c> {
     pub cluster: &'c DaemonClient,
+    pub namespace: &'c str,
     pub name: &'c str,
 }
 
@@ -24,9 +26,25 @@ pub(in crate::command) fn new_request() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
+/// Says which grants a stack has got since it had these.
+pub(super) fn note_grants(stack: &Stack, before: &Grants) {
+    let new = grant::arguments(stack.spec.granted().difference(before));
+    if !new.is_empty() {
+        output::note(&format!("granted {new}"));
+    }
+}
+
 impl StackClient<'_> {
+    pub(in crate::command) fn id(&self) -> StackName {
+        StackName::new(self.namespace, self.name)
+    }
+
+    fn collection(&self, plural: &str) -> String {
+        format!("{API}/namespaces/{}/{plural}", self.namespace)
+    }
+
     pub(in crate::command) fn path(&self) -> String {
-        format!("{STACKS}/{}", encode(self.name))
+        format!("{}/{}", self.collection("stacks"), encode(self.name))
     }
 
     pub(in crate::command) async fn find(&self) -> anyhow::Result<Option<Stack>> {
@@ -41,13 +59,17 @@ impl StackClient<'_> {
     }
 
     pub(in crate::command) fn not_found(&self) -> String {
-        format!("stack {:?} not found; see `pontoon stack ls`", self.name)
+        let (name, namespace) = (self.name, self.namespace);
+        format!("stack {name:?} not found in the namespace {namespace}; see `pontoon stack ls -A`")
     }
 
     /// The deployments, the oldest first.
     pub(in crate::command) async fn history(&self) -> anyhow::Result<Vec<StackDeployment>> {
         let selector = encode(&format!("{LABEL_STACK}={}", self.name));
-        let mut list = self.cluster.get(&format!("{DEPLOYMENTS}?labelSelector={selector}")).await?;
+        let mut list = self
+            .cluster
+            .get(&format!("{}?labelSelector={selector}", self.collection("stackdeployments")))
+            .await?;
         let mut all: Vec<StackDeployment> = serde_json::from_value(list["items"].take())?;
         all.sort_by_key(|one| one.spec.number);
         Ok(all)
@@ -58,7 +80,11 @@ impl StackClient<'_> {
         number: u32,
     ) -> anyhow::Result<Option<StackDeployment>> {
         let name = pontoon_model::stack::deployment_name(self.name, number);
-        match self.cluster.get(&format!("{DEPLOYMENTS}/{}", encode(&name))).await {
+        match self
+            .cluster
+            .get(&format!("{}/{}", self.collection("stackdeployments"), encode(&name)))
+            .await
+        {
             Err(error) if is_not_found(&error) => Ok(None),
             deployment => Ok(Some(serde_json::from_value(deployment?)?)),
         }
@@ -73,20 +99,26 @@ impl StackClient<'_> {
             let mut stack = self.find().await?.unwrap_or_default();
             if stack.metadata.deletion_timestamp.is_some() {
                 return Err(anyhow!(
-                    "{} is being removed; see `pontoon stack show {0}`",
-                    self.name
+                    "{} is being removed; see `pontoon stack show {}`",
+                    self.name,
+                    self.id().argument()
                 ));
             }
             stack.metadata.name = Some(self.name.to_owned());
+            let before = stack.spec.granted();
             change(&mut stack)?;
 
             let written = match stack.metadata.uid {
                 Some(_) => self.cluster.call(Method::PUT, &self.path(), Some(&json!(stack))).await,
-                None => self.cluster.post(STACKS, &json!(stack)).await,
+                None => self.cluster.post(&self.collection("stacks"), &json!(stack)).await,
             };
             match written {
                 Err(error) if is_conflict(&error) || already_exists(&error) => {}
-                written => return Ok(serde_json::from_value(written?)?),
+                written => {
+                    let stack = serde_json::from_value(written?)?;
+                    note_grants(&stack, &before);
+                    return Ok(stack);
+                }
             }
         }
         Err(anyhow!("others keep changing {}; try again", self.name))

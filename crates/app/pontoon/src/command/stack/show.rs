@@ -6,7 +6,7 @@ use pontoon_diagnosis::stack::findings;
 use pontoon_model::stack::{Stack, StackDeployment};
 use serde_json::{Value, json};
 
-use super::client::{STACKS, StackClient};
+use super::client::{API, StackClient};
 use crate::cli::OutputFormat;
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable, age, one_line, print_line, text};
@@ -22,10 +22,13 @@ fn summary(stack: &Stack) -> Value {
         _ if stack.metadata.deletion_timestamp.is_some() => json!("Removing"),
         Some(git) if git.is_building => json!("Building"),
         Some(git) if !git.fetch_error.is_empty() => json!("FetchFailed"),
+        Some(git) if !git.needs.is_empty() => json!("AwaitingApproval"),
         Some(git) if !git.build_error.is_empty() => json!("BuildFailed"),
+        _ if !status.drift.is_empty() => json!("Drifted"),
         _ => status.phase.map_or(json!("Pending"), |phase| json!(phase)),
     };
     json!({
+        "namespace": stack.metadata.namespace, "grants": stack.spec.grants,
         "name": stack.metadata.name, "state": state, "current": status.current, "latest": status.latest,
         "urls": status.urls, "since": status.since,
         "repository": git.map(|git| &git.url), "branch": git.map(|git| &git.branch),
@@ -37,22 +40,33 @@ fn joined(list: &Value) -> String {
     Vec::from_iter(list.as_array().into_iter().flatten().map(text)).join(", ")
 }
 
-pub(super) async fn list(cluster: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
-    let stacks: Vec<Stack> = serde_json::from_value(cluster.get(STACKS).await?["items"].take())?;
+/// Lists the stacks of a namespace, or of all.
+pub(super) async fn list(
+    cluster: &DaemonClient,
+    namespace: Option<&String>,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let scope = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
+    let stacks = cluster.get(&format!("{API}{scope}/stacks")).await?["items"].take();
+    let stacks: Vec<Stack> = serde_json::from_value(stacks)?;
+
+    let hidden = usize::from(namespace.is_some());
     output::print(output, &json!({"stacks": Vec::from_iter(stacks.iter().map(summary))}), |list| {
-        let mut table = TextTable::new(&["NAME", "STATE", "RUNS", "AGE", "URLS", "REPOSITORY"])
-            .with_wide_columns(1);
+        let headings = ["NAMESPACE", "NAME", "STATE", "RUNS", "AGE", "URLS", "REPOSITORY"];
+        let mut table = TextTable::new(&headings[hidden..]).with_wide_columns(1);
         for stack in list["stacks"].as_array().into_iter().flatten() {
             let runs = if stack["current"] == 0 { String::new() } else { text(&stack["current"]) };
             let age = age(&stack["since"], Timestamp::now());
-            table.row(vec![
+            let cells = [
+                text(&stack["namespace"]),
                 text(&stack["name"]),
                 text(&stack["state"]),
                 runs,
                 age,
                 joined(&stack["urls"]),
                 text(&stack["repository"]),
-            ]);
+            ];
+            table.row(cells[hidden..].to_vec());
         }
         table
     })
@@ -73,6 +87,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         |number: u32| if number == 0 { String::new() } else { format!("deployment {number}") };
     let fields = [
         ("Name", client.name.to_owned()),
+        ("Namespace", client.namespace.to_owned()),
         ("State", text(&summary["state"])),
         ("Runs", number(stack.status.current)),
         ("Latest", number(stack.status.latest)),
@@ -86,6 +101,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
         ("Variables", joined(&json!(Vec::from_iter(version.variables.keys())))),
         ("Domains", Vec::from_iter(domains).join(", ")),
+        ("Grants", joined(&summary["grants"])),
         ("Problem", joined(&summary["problems"])),
     ];
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
@@ -135,7 +151,7 @@ pub(super) async fn logs(
     number: Option<u32>,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let (name, status) = (client.name, client.get().await?.status);
+    let (name, status) = (client.id().argument(), client.get().await?.status);
     let mut deployment = client.deployment(number.unwrap_or(status.latest)).await?;
     if let Some(number) = number {
         let advice =

@@ -3,16 +3,18 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use pontoon_model::grant;
 use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
 use serde_json::json;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 
-use super::client::StackClient;
+use super::client::{StackClient, note_grants};
 use crate::cli::OutputFormat;
 use crate::output::{self, Spinner};
 
-const PAUSE: Duration = Duration::from_millis(150);
+/// The pause between two reads grows with the wait, from the first to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(150));
 /// How long the cluster may not answer, as during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 /// How long the leader may take to withdraw the refusal of an earlier request.
@@ -24,6 +26,7 @@ struct Waiter<'w> {
     interrupts: Mutex<Signal>,
     /// How much of the present log is shown.
     position: usize,
+    began: Instant,
 }
 
 /// Waits for the deployment of a stack that was just written, and prints the result.
@@ -46,7 +49,8 @@ pub(in crate::command) async fn for_commit(
 ) -> anyhow::Result<()> {
     let mut waiter = Waiter::new(client, "fetching")?;
     let request = &stack.spec.git.as_ref().context("the stack follows no branch")?.request;
-    let commit = waiter.commit(request).await?;
+    let (commit, built) = waiter.commit(request).await?;
+    waiter.spinner.suspend(|| note_grants(&built, &stack.spec.granted()));
 
     waiter.position = 0;
     let deployment = waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await;
@@ -57,20 +61,27 @@ pub(in crate::command) async fn for_commit(
 impl<'w> Waiter<'w> {
     fn new(client: StackClient<'w>, message: &'static str) -> anyhow::Result<Self> {
         let interrupts = Mutex::new(signal(SignalKind::interrupt())?);
-        Ok(Self { client, spinner: output::spinner(message), interrupts, position: 0 })
+        Ok(Self {
+            client,
+            spinner: output::spinner(message),
+            interrupts,
+            position: 0,
+            began: Instant::now(),
+        })
     }
 
     /// Reads after a pause. Retries after an error, because the work continues in the cluster.
     async fn poll<T>(&self, read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
         let began = Instant::now();
+        let pause = (self.began.elapsed() / 10).clamp(PAUSES.0, PAUSES.1);
         loop {
             let result = tokio::select! {
                 result = async {
-                    tokio::time::sleep(PAUSE.max(began.elapsed() / 10)).await;
+                    tokio::time::sleep(pause.max(began.elapsed() / 10)).await;
                     read().await
                 } => result,
                 () = self.interrupted() => {
-                    bail!("the deployment goes on; `pontoon rollback {}` ends it", self.client.name)
+                    bail!("the deployment goes on; `pontoon rollback {}` ends it", self.client.id().argument())
                 }
             };
             match result {
@@ -80,7 +91,7 @@ impl<'w> Waiter<'w> {
                     self.spinner.set_message(format!("{error:#}"));
                 }
                 result => {
-                    let name = self.client.name;
+                    let name = self.client.id().argument();
                     return result.with_context(|| {
                         format!("follow the deployment; see `pontoon stack history {name}`")
                     });
@@ -107,20 +118,27 @@ impl<'w> Waiter<'w> {
         self.position -= rest.len();
     }
 
-    /// Waits until the leader has built a commit for this request, and returns its ID.
-    async fn commit(&mut self, request: &str) -> anyhow::Result<String> {
+    /// Waits until the leader has built a commit for this request, and returns its ID and the stack.
+    async fn commit(&mut self, request: &str) -> anyhow::Result<(String, Stack)> {
         loop {
             let stack = self.stack().await?;
-            if stack.spec.git.is_none_or(|git| git.request != request) {
+            if stack.spec.git.as_ref().is_none_or(|git| git.request != request) {
                 bail!("a newer request has replaced this one");
             }
-            let Some(git) = stack.status.git.filter(|git| git.request == request) else { continue };
+            let Some(git) = stack.status.git.clone().filter(|git| git.request == request) else {
+                continue;
+            };
+            // The leader has not seen the approval yet.
+            let awaited = grant::parse_all(&git.needs);
+            if !awaited.is_empty() && grant::missing(&awaited, &stack.spec.granted()).is_empty() {
+                continue;
+            }
             if !git.fetch_error.is_empty() {
                 let command = if stack.spec.version.has_source() { "unfollow" } else { "rm" };
                 bail!(
                     "{}\nThe cluster tries again; `pontoon stack {command} {}` stops that.",
                     git.fetch_error,
-                    self.client.name
+                    self.client.id().argument()
                 );
             }
 
@@ -128,7 +146,7 @@ impl<'w> Waiter<'w> {
             self.spinner.set_message("building");
             match (git.is_building, git.build_error.as_str()) {
                 (true, _) => {}
-                (false, "") => return Ok(git.commit),
+                (false, "") => return Ok((git.commit, stack)),
                 (false, why) => bail!("commit {:.12} was not deployed: {why}", git.commit),
             }
         }
@@ -185,6 +203,7 @@ async fn report(
 ) -> anyhow::Result<()> {
     let (name, number, status) = (client.name, deployment.spec.number, &deployment.status);
     let result = json!({
+        "namespace": client.namespace,
         "stack": name, "deployment": number, "phase": status.phase, "cause": status.cause,
         "urls": status.urls, "images": status.images, "commit": deployment.spec.version.commit,
     });
@@ -207,7 +226,10 @@ async fn report(
     let outcome = match status.phase {
         DeploymentPhase::Superseded => bail!("a newer deployment has replaced this one"),
         DeploymentPhase::RolledBack => "The previous version runs.".to_owned(),
-        _ => format!("The services stay as they are; `pontoon stack rm {name}` removes them."),
+        _ => format!(
+            "The services stay as they are; `pontoon stack rm {}` removes them.",
+            client.id().argument()
+        ),
     };
     bail!("deployment {number} of {name} has failed: {}\n{outcome}", status.cause)
 }

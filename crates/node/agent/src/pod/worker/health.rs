@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use pontoon_agent_state::EventCause;
-use pontoon_agent_state::pod_spec::{docker_settings, is_task};
+use pontoon_agent_state::pod_spec::{docker_settings, find_container, is_task};
+use pontoon_model::docker::{ContainerSettings, secret_part_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodEventType, PodWorker};
+use crate::container::environment::environment;
 use crate::pod::state::ContainerRun;
 use crate::probe::health::{ContainerHealth, HealthCommand, HealthStatus, HealthWatch};
 
@@ -18,7 +20,8 @@ impl PodWorker {
     pub(super) fn start_health_check(&mut self, name: &str) {
         self.health.remove(name);
         let Some(settings) = docker_settings(&self.pod) else { return };
-        let settings = settings.of_container(name);
+        let mut settings = settings.of_container(name);
+        self.reveal_secret_parts(name, &mut settings);
         let defaults =
             self.state.images.get(name).map(|image| image.defaults.clone()).unwrap_or_default();
         let (own, of_image) = (settings.healthcheck.as_ref(), defaults.healthcheck.as_ref());
@@ -45,6 +48,21 @@ impl PodWorker {
         let task = tokio::spawn(watching.boxed());
         let tasks = self.tasks.entry(name.to_owned()).or_default();
         tasks.health = Some(AbortOnDropHandle::new(task));
+    }
+
+    /// Replaces the arguments of a health check that stand for variables of a stack.
+    fn reveal_secret_parts(&self, name: &str, settings: &mut ContainerSettings) {
+        for argument in settings.healthcheck.iter_mut().flat_map(|check| &mut check.test) {
+            let Some((part, "")) = secret_part_at(argument) else { continue };
+            let Some(container) = find_container(&self.pod, name) else { return };
+
+            let assignments = self.shared.assignments.borrow().clone();
+            let context = self.shared.context(&self.pod, &self.state, &assignments);
+            let variables = environment(&context, &container).ok();
+            if let Some(value) = variables.and_then(|variables| variables.get(part)) {
+                *argument = value;
+            }
+        }
     }
 
     /// Handles the result of a health check.

@@ -1,0 +1,276 @@
+//! Admission of what users do with stacks. A stack acts with its grants, so only somebody who holds
+//! those may give them, change the stack, or enter its tasks. The [rules](rules) are pure.
+
+mod rules;
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Objects, Operation};
+use pontoon_dialect::KubernetesApi;
+use pontoon_model::docker::{self, ContainerSettings};
+use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
+use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_STACK, NAMESPACE_DEFAULT};
+use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
+use pontoon_model::stack::{
+    GitSource, RESOURCE_BUILDS, STACK_SECRETS_PROTOCOL, STACKS_PROTOCOL, Stack, StackName,
+};
+use pontoon_model::status::Status;
+use pontoon_rbac::AccessRequest;
+use pontoon_stacks::StackReader;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::rules::{Change, Writer};
+
+/// The subresource by which a user adds a container to a pod.
+const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";
+
+/// A plugin for the writes of the Kubernetes API, through which all users' writes of stacks come.
+pub struct StackGuard {
+    objects: Objects,
+    reader: StackReader,
+    roles: OnceLock<Weak<dyn KubernetesApi>>,
+}
+
+impl StackGuard {
+    /// Only administrators pass it until it has its [roles](Self::use_roles).
+    #[must_use]
+    pub fn new(objects: Objects, reader: StackReader) -> Arc<Self> {
+        Arc::new(Self { objects, reader, roles: OnceLock::new() })
+    }
+
+    pub(crate) fn use_roles(&self, kube: &Arc<dyn KubernetesApi>) {
+        self.roles.get_or_init(|| Arc::downgrade(kube));
+    }
+
+    fn caller<'c>(&'c self, request: &'c AdmissionRequest<'c>) -> Result<Caller<'c>, Status> {
+        let roles = self.roles.get().and_then(Weak::upgrade);
+        if !request.user.is_master() && (roles.is_none() || !self.reader.view.is_synced()) {
+            return Err(Status::service_unavailable("this manager is starting; try again"));
+        }
+        Ok(Caller { request, roles, is_enforced: self.reader.enforces_grants() })
+    }
+
+    /// Sets the grants and the annotations, whatever the client says.
+    async fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value) -> Result<(), Status> {
+        // Validation refuses what cannot be read.
+        let Ok(mut new) = Stack::deserialize(&*value) else { return Ok(()) };
+        let (caller, mut old) = (self.caller(request)?, read_old(request)?);
+        let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
+        self.check_protocol(&name, &new)?;
+
+        if let Some(old) = old.as_mut().filter(|old| old.spec.grants.is_none()) {
+            let inherited = self.reader.inherited_grants(&name, &[&old.spec.version]).await;
+            old.spec.grants = Some(grant::texts(&inherited));
+        }
+        if let Some(old) = &old {
+            caller.check_holds(&name, &old.spec.granted(), "change")?;
+        }
+        caller.check_source(
+            old.as_ref().and_then(|old| old.spec.git.as_ref()),
+            new.spec.git.as_ref(),
+        )?;
+
+        let needs = self.needs(&name, old.as_ref(), &new).await;
+        let change = Change { name: &name, old: old.as_ref(), needs: &needs };
+        change
+            .admit(&mut new, &caller)
+            .map_err(|why| Status::forbidden(STACKS, &name.name, &why))?;
+        value["spec"]["grants"] = json!(new.spec.grants);
+        value["metadata"]["annotations"] = json!(new.metadata.annotations);
+        Ok(())
+    }
+
+    /// A version that cannot be read needs nothing: its deployment fails.
+    async fn needs(&self, name: &StackName, old: Option<&Stack>, new: &Stack) -> Grants {
+        let is_same = |old: &Stack| {
+            old.spec.version == new.spec.version
+                && old.spec.request == new.spec.request
+                && (new.spec.grants.is_none() || old.spec.grants == new.spec.grants)
+        };
+        let mut needs = match old.is_some_and(is_same) || !new.spec.version.has_source() {
+            true => Grants::new(),
+            false => self.reader.needs(name, &new.spec.version).await.unwrap_or_default(),
+        };
+        if old.is_none() {
+            needs.extend(self.reader.takeover_needs(name));
+        }
+        needs
+    }
+
+    fn check_protocol(&self, name: &StackName, stack: &Stack) -> Result<(), Status> {
+        let has_ssh = stack.spec.git.as_ref().is_some_and(|git| git.ssh_authority().is_some());
+        let (protocol, what) = match name.namespace.as_str() {
+            NAMESPACE_DEFAULT if !has_ssh => (STACKS_PROTOCOL, "stacks"),
+            NAMESPACE_DEFAULT => (STACK_SECRETS_PROTOCOL, "repositories over SSH"),
+            _ => (STACK_SECRETS_PROTOCOL, "stacks outside of the namespace default"),
+        };
+        if self.objects.store().protocol() >= protocol {
+            return Ok(());
+        }
+        let why = format!(
+            "{what} are served once all managers have run a version that supports them for an hour"
+        );
+        Err(Status::forbidden(STACKS, &name.name, &why))
+    }
+
+    /// A task has what its stack was granted, and so has whoever enters it.
+    async fn check_entry(&self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
+        let Some(name) = self.stack_of_pod(request).await? else { return Ok(()) };
+        let stack = match self.objects.get_as::<Stack>(request.namespace, &name.name).await {
+            Err(status) if status.is_not_found() => return Ok(()),
+            stack => stack?,
+        };
+        self.caller(request)?.check_holds(
+            &name,
+            &self.granted(&name, &stack).await,
+            "enter the tasks of",
+        )
+    }
+
+    async fn stack_of_pod(
+        &self,
+        request: &AdmissionRequest<'_>,
+    ) -> Result<Option<StackName>, Status> {
+        let pod = match self.objects.get_as::<Pod>(request.namespace, request.name).await {
+            Err(status) if status.is_not_found() => return Ok(None),
+            pod => pod?,
+        };
+        let settings: Option<ContainerSettings> =
+            docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER);
+        let label = settings.and_then(|mut settings| settings.labels.remove(LABEL_DOCKER_STACK));
+        Ok(label.and_then(|label| StackName::of_label(request.namespace?, &label)))
+    }
+
+    async fn granted(&self, name: &StackName, stack: &Stack) -> Grants {
+        match stack.spec.grants {
+            Some(_) => stack.spec.granted(),
+            None => self.reader.inherited_grants(name, &[&stack.spec.version]).await,
+        }
+    }
+}
+
+fn read_old(request: &AdmissionRequest<'_>) -> Result<Option<Stack>, Status> {
+    let old = request.old.map(Stack::deserialize).transpose();
+    old.map_err(|error| Status::internal(format!("read the stored stack: {error}")))
+}
+
+fn is_of_spec(request: &AdmissionRequest<'_>) -> bool {
+    request.resource == STACKS
+        && request.subresource.is_empty()
+        && request.operation != Operation::Delete
+}
+
+impl AdmissionPlugin for StackGuard {
+    fn intercepts(&self, resource: &Resource, subresource: &str, operation: Operation) -> bool {
+        resource == STACKS
+            || (resource == PODS
+                && (operation == Operation::Connect || subresource == EPHEMERAL_CONTAINERS))
+    }
+
+    fn mutate<'a>(
+        &'a self,
+        request: &'a AdmissionRequest<'a>,
+        stack: Option<&'a mut Value>,
+        _: &'a dyn BuiltInMutation,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            match stack.filter(|_| is_of_spec(request)) {
+                Some(stack) => self.admit(request, stack).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn validate<'a>(
+        &'a self,
+        request: &'a AdmissionRequest<'a>,
+        _: Option<&'a Value>,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            if request.user.is_master() || is_of_spec(request) {
+                return Ok(());
+            }
+            if request.resource == PODS {
+                return self.check_entry(request).await;
+            }
+
+            let Some(stack) = read_old(request)? else { return Ok(()) };
+            let name = StackName::of(&stack);
+            self.caller(request)?.check_holds(&name, &self.granted(&name, &stack).await, "change")
+        })
+    }
+}
+
+/// The user of a request, with their roles.
+struct Caller<'c> {
+    request: &'c AdmissionRequest<'c>,
+    roles: Option<Arc<dyn KubernetesApi>>,
+    is_enforced: bool,
+}
+
+impl Caller<'_> {
+    fn may(&self, access: &AccessRequest<'_>) -> bool {
+        let (user, namespace) = (self.request.user, self.request.namespace.unwrap_or_default());
+        user.is_master()
+            || self.roles.as_ref().is_some_and(|roles| roles.allows(user, namespace, access))
+    }
+
+    fn check_holds(&self, stack: &StackName, grants: &Grants, action: &str) -> Result<(), Status> {
+        let lacking = rules::not_held(grants, self);
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        let (user, lacking) = (self.name(), grant::arguments(&lacking));
+        let why = format!(
+            "{user} cannot {action} the stack {}, which has grants that {user} does not hold: {lacking}",
+            stack.name
+        );
+        Err(Status::forbidden(self.request.resource, self.request.name, &why))
+    }
+
+    /// The leader builds and reads a Secret for a stack that follows a repository, so whoever sets
+    /// that up must be allowed to do so, too.
+    fn check_source(&self, old: Option<&GitSource>, new: Option<&GitSource>) -> Result<(), Status> {
+        let Some(new) = new.filter(|new| Some(*new) != old) else { return Ok(()) };
+        self.require("create", STACKS.group, RESOURCE_BUILDS, self.request.name)?;
+
+        let is_same_use =
+            old.is_some_and(|old| (&old.url, &old.secret_name) == (&new.url, &new.secret_name));
+        match is_same_use || new.secret_name.is_empty() {
+            true => Ok(()),
+            false => self.require("get", "", SECRETS.plural, &new.secret_name),
+        }
+    }
+
+    fn require(&self, verb: &str, group: &str, resource: &str, name: &str) -> Result<(), Status> {
+        if self.may(&AccessRequest::Resource { verb, group, resource, subresource: "", name }) {
+            return Ok(());
+        }
+        let (user, namespace) = (self.name(), self.request.namespace.unwrap_or_default());
+        let why = format!(
+            "User {user:?} cannot {verb} resource {resource:?} in API group {group:?} in the namespace {namespace:?}"
+        );
+        Err(Status::forbidden(STACKS, self.request.name, &why))
+    }
+}
+
+impl Writer for Caller<'_> {
+    fn name(&self) -> &str {
+        &self.request.user.user
+    }
+
+    fn holds(&self, grant: &Grant) -> bool {
+        let (subresource, name) = (grant.kind.name(), grant.value.as_str());
+        let (verb, group, resource) = ("use", STACKS.group, RESOURCE_GRANTS);
+        !self.is_enforced
+            || grant.kind.is_held_by_writers()
+            || self.may(&AccessRequest::Resource { verb, group, resource, subresource, name })
+    }
+
+    fn is_limited(&self) -> bool {
+        self.is_enforced
+    }
+}

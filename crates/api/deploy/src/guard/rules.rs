@@ -1,0 +1,261 @@
+//! What a person's write of a stack does to its grants. Pure.
+//!
+//! Whoever deploys files approves what those need, within their own grants. So a stored version
+//! never needs more than the stack has, and nobody approves another's files by changing a variable.
+
+use pontoon_model::grant::{self, ANY, Grant, GrantKind, Grants};
+use pontoon_model::stack::{
+    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, GitSource, Stack, StackName,
+    StackVersion,
+};
+
+/// The person who writes.
+pub(super) trait Writer {
+    fn name(&self) -> &str;
+
+    fn holds(&self, grant: &Grant) -> bool;
+
+    /// Whether the cluster limits stacks at all.
+    fn is_limited(&self) -> bool;
+}
+
+pub(super) fn not_held(grants: &Grants, writer: &dyn Writer) -> Grants {
+    grants.iter().filter(|grant| !writer.holds(grant)).cloned().collect()
+}
+
+/// A write by somebody who holds the grants that the stack has had.
+pub(super) struct Change<'c> {
+    pub name: &'c StackName,
+    pub old: Option<&'c Stack>,
+    /// Those of the new version.
+    pub needs: &'c Grants,
+}
+
+impl Change<'_> {
+    /// Completes the grants of the new stack, and sets its annotations.
+    pub(super) fn admit(&self, new: &mut Stack, writer: &dyn Writer) -> Result<(), String> {
+        let before = self.old.map(|old| old.spec.granted()).unwrap_or_default();
+        // Older clients leave them out.
+        if new.spec.grants.is_none() {
+            new.spec.grants =
+                Some(self.old.and_then(|old| old.spec.grants.clone()).unwrap_or_default());
+        }
+        let given = not_held(&new.spec.granted(), writer);
+        if !given.is_empty() {
+            let (user, given) = (writer.name(), grant::arguments(&given));
+            return Err(format!(
+                "{user} does not hold the grants {given}, and so cannot give them"
+            ));
+        }
+
+        let author = self.author(new, writer);
+        let mut needs = self.needs.clone();
+        needs.extend(self.needs_of_options(new));
+        let missing = grant::missing(&needs, &new.spec.granted());
+        self.check_approval(&missing, &before, author == writer.name(), writer)?;
+        new.spec.grants.get_or_insert_default().extend(grant::texts(&missing));
+
+        let is_unchanged = self.old.is_some_and(|old| old.spec == new.spec);
+        let changed_by = self.annotation(ANNOTATION_CHANGED_BY).filter(|_| is_unchanged);
+        let first_commit = self.first_commit(new, writer);
+        let annotations = new.metadata.annotations.get_or_insert_default();
+        annotations.insert(
+            ANNOTATION_CHANGED_BY.to_owned(),
+            changed_by.unwrap_or(writer.name()).to_owned(),
+        );
+        annotations.insert(ANNOTATION_AUTHOR.to_owned(), author);
+        annotations.remove(ANNOTATION_FIRST_COMMIT);
+        annotations.extend(first_commit.map(|kinds| (ANNOTATION_FIRST_COMMIT.to_owned(), kinds)));
+        Ok(())
+    }
+
+    /// Fails unless the write approves the missing grants.
+    fn check_approval(
+        &self,
+        missing: &Grants,
+        before: &Grants,
+        is_author: bool,
+        writer: &dyn Writer,
+    ) -> Result<(), String> {
+        let is_approved = |need: &&Grant| {
+            writer.holds(need)
+                && (is_author || need.kind.is_held_by_writers() || !writer.is_limited())
+        };
+        let revoked = Vec::from_iter(missing.difference(&grant::missing(missing, before)).cloned());
+        if !revoked.is_empty() {
+            let revoked = grant::arguments(revoked);
+            return Err(format!(
+                "its version needs {revoked}; deploy one that does not, and then revoke that"
+            ));
+        }
+
+        let refused = grant::arguments(missing.iter().filter(|need| !is_approved(need)));
+        if refused.is_empty() {
+            return Ok(());
+        }
+        let command = match self.old {
+            Some(_) => format!("`pontoon stack grant {} {refused}`", self.name.argument()),
+            None => "`pontoon deploy`, or `pontoon stack grant` once the stack exists".to_owned(),
+        };
+        Err(format!(
+            "it needs the grants {refused}; somebody who holds them can give them with {command}"
+        ))
+    }
+
+    fn annotation(&self, name: &str) -> Option<&str> {
+        self.old?.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    fn author(&self, new: &Stack, writer: &dyn Writer) -> String {
+        let source = |version: &StackVersion| StackVersion {
+            variables: [].into(),
+            domains: [].into(),
+            ..version.clone()
+        };
+        let is_same =
+            self.old.is_some_and(|old| source(&old.spec.version) == source(&new.spec.version));
+        let earlier =
+            self.annotation(ANNOTATION_AUTHOR).or_else(|| self.annotation(ANNOTATION_CHANGED_BY));
+        earlier.filter(|_| is_same).unwrap_or(writer.name()).to_owned()
+    }
+
+    /// The options for a repository are the person's own, though a commit brings them into effect.
+    fn needs_of_options(&self, new: &Stack) -> Grants {
+        let Some(git) = &new.spec.git else { return Grants::new() };
+        let hosts =
+            git.app.iter().flat_map(|app| &app.hosts).chain(new.spec.version.domains.keys());
+        let port = git.app.as_ref().and_then(|app| app.published_port);
+
+        let hosts = hosts.map(|host| GrantKind::Domain.of(host.to_ascii_lowercase()));
+        hosts.chain(port.map(|port| GrantKind::Port.of(port.to_string()))).collect()
+    }
+
+    /// The kinds of grants that the next commit may take; never more than the last writer holds.
+    fn first_commit(&self, new: &Stack, writer: &dyn Writer) -> Option<String> {
+        let source = |git: &GitSource| (git.url.clone(), git.branch.clone(), git.directory.clone());
+        let followed = self.old.and_then(|old| old.spec.git.as_ref()).map(source);
+        let is_new = followed != Some(source(new.spec.git.as_ref()?));
+        let earlier = if is_new { None } else { Some(self.annotation(ANNOTATION_FIRST_COMMIT)?) };
+
+        let is_allowed = |kind: &GrantKind| {
+            writer.holds(&kind.of(ANY))
+                && earlier.is_none_or(|all| all.split(',').any(|name| name == kind.name()))
+        };
+        Some(
+            Vec::from_iter(GrantKind::ALL.into_iter().filter(is_allowed).map(GrantKind::name))
+                .join(","),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only `root` holds more than domains and ports.
+    impl Writer for &str {
+        fn name(&self) -> &str {
+            self
+        }
+
+        fn holds(&self, grant: &Grant) -> bool {
+            *self == "root" || grant.kind.is_held_by_writers()
+        }
+
+        fn is_limited(&self) -> bool {
+            true
+        }
+    }
+
+    fn write(
+        user: &str,
+        old: Option<&Stack>,
+        needs: &[&str],
+        edit: impl Fn(&mut Stack),
+    ) -> Result<Stack, String> {
+        let needs = needs.iter().map(|text| text.parse().unwrap()).collect();
+        let mut new = old.cloned().unwrap_or_default();
+        edit(&mut new);
+        let change = Change { name: &StackName::new("default", "shop"), old, needs: &needs };
+        change.admit(&mut new, &user).map(|()| new)
+    }
+
+    fn files(text: &'static str) -> impl Fn(&mut Stack) {
+        move |stack| {
+            stack.spec.version.files = [("compose.yaml".to_owned(), text.to_owned())].into()
+        }
+    }
+
+    fn follow(stack: &mut Stack) {
+        stack.spec.git =
+            Some(GitSource { url: "https://git.test/shop".to_owned(), ..GitSource::default() });
+    }
+
+    fn first_commit(stack: &Stack) -> Option<&str> {
+        stack.metadata.annotations.as_ref()?.get(ANNOTATION_FIRST_COMMIT).map(String::as_str)
+    }
+
+    #[test]
+    fn files_get_what_their_author_holds() {
+        let needs = ["port=80", "host-path=/srv"];
+        assert_eq!(write("root", None, &needs, files("a")).unwrap().spec.grants.unwrap(), needs);
+        assert_eq!(
+            write("ci", None, &needs[..1], files("a")).unwrap().spec.grants.unwrap(),
+            needs[..1]
+        );
+        assert!(
+            write("ci", None, &needs, files("a"))
+                .unwrap_err()
+                .contains("needs the grants host-path=/srv;")
+        );
+
+        let forged = |stack: &mut Stack| stack.spec.grants = Some(vec!["volume=*".to_owned()]);
+        assert!(write("ci", None, &[], forged).unwrap_err().contains("cannot give"));
+    }
+
+    #[test]
+    fn a_variable_approves_only_its_setters_own_files() {
+        let set = |stack: &mut Stack| {
+            drop(stack.spec.version.variables.insert("A".to_owned(), "/".to_owned()))
+        };
+        for (author, is_approved) in [("root", true), ("ci", false)] {
+            let old = write(author, None, &[], files("a")).unwrap();
+            let old =
+                write("root", Some(&old), &[], |stack| stack.spec.request = "again".to_owned())
+                    .unwrap();
+
+            assert_eq!(write("root", Some(&old), &["host-path=/"], set).is_ok(), is_approved);
+            assert!(write("root", Some(&old), &["domain=a.test"], set).is_ok());
+        }
+    }
+
+    #[test]
+    fn grants_stay_until_they_are_revoked_and_not_needed() {
+        let old = write("root", None, &["host-path=/srv"], files("a")).unwrap();
+        let omitted = write("root", Some(&old), &[], |stack| stack.spec.grants = None).unwrap();
+        assert_eq!(omitted.spec.grants, old.spec.grants);
+
+        let revoke = |stack: &mut Stack| stack.spec.grants = Some(Vec::new());
+        assert!(
+            write("root", Some(&old), &["host-path=/srv"], revoke)
+                .unwrap_err()
+                .contains("then revoke")
+        );
+        assert_eq!(write("root", Some(&old), &[], revoke).unwrap().spec.granted(), Grants::new());
+    }
+
+    #[test]
+    fn the_first_commit_gets_no_more_than_any_writer_holds() {
+        let of_root = write("root", None, &[], follow).unwrap();
+        assert!(first_commit(&of_root).unwrap().contains("host-path"));
+        let changed = write("ci", Some(&of_root), &[], |_| ()).unwrap();
+        assert_eq!(first_commit(&changed), Some("domain,port"));
+
+        let mut used = changed.clone();
+        used.metadata.annotations.as_mut().unwrap().remove(ANNOTATION_FIRST_COMMIT);
+        let forged = |stack: &mut Stack| {
+            stack.metadata.annotations.clone_from(&of_root.metadata.annotations)
+        };
+        assert_eq!(first_commit(&write("root", Some(&used), &[], forged).unwrap()), None);
+    }
+}

@@ -1,0 +1,66 @@
+//! What stacks get from the planes above them.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pontoon_api_docker::DockerServer;
+use pontoon_apiserver::Objects;
+use pontoon_audit::{AuditedClient, FinishedRequest};
+use pontoon_config::DaemonConfig;
+use pontoon_deploy::StackGuard;
+use pontoon_manager::view::View;
+use pontoon_services::ClusterAccess;
+use pontoon_services::tasks::Task;
+use pontoon_stacks::{HostServices, ImageNames, StackReader, StackWrite};
+
+/// The name of stacks among the APIs of the audit log.
+const AUDITED_API: &str = "stacks";
+
+pub(super) fn reader(config: &DaemonConfig, view: &Arc<View>) -> StackReader {
+    // The daemon does not start with an invalid one.
+    let default_registry = config.default_registry.as_ref().and_then(|text| text.parse().ok());
+    let api_port = view.read().settings.api_port;
+    let names = ImageNames { default_registry: default_registry.unwrap_or_default(), api_port };
+    StackReader { view: Arc::clone(view), names }
+}
+
+/// The objects as users write them, and the guard that checks their stacks.
+pub(super) fn guard(
+    config: &DaemonConfig,
+    objects: &Objects,
+    view: &Arc<View>,
+) -> (Objects, Arc<StackGuard>) {
+    let guard = StackGuard::new(objects.clone(), reader(config, view));
+    (objects.with_plugin(guard.clone()), guard)
+}
+
+pub(super) struct StackServices {
+    pub server: DockerServer,
+    pub access: ClusterAccess,
+}
+
+impl HostServices for StackServices {
+    fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move { self.server.swarm().last_output(&self.access, task, count).await })
+    }
+
+    fn audit(&self, write: &StackWrite<'_>) {
+        let client = AuditedClient {
+            api: AUDITED_API,
+            user: write.person.to_owned(),
+            groups: Vec::new(),
+            certificate: None,
+            address: None,
+        };
+        let request = FinishedRequest {
+            worker: None,
+            method: write.verb,
+            path: write.path.into(),
+            key: None,
+            code: Some(write.code),
+            is_grpc: false,
+            is_read: false,
+        };
+        client.log_as(Some(write.account), &request);
+    }
+}

@@ -1,0 +1,243 @@
+//! The objects of a version, as types. Pure: the same version gives the same objects on any manager.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pontoon_docker_types::names::{new_metadata, object_name};
+use pontoon_docker_types::networks::builtin;
+use pontoon_docker_types::spec::{self, DockerServiceSpec, LABEL_VARIABLES, ReferenceKind};
+use pontoon_docker_types::{CreateRequests, manifests};
+use pontoon_model::ingress_label::{self, LABEL_ROUTES, LabelRoute};
+use pontoon_model::stack::{StackName, StackVersion};
+use serde_json::{Value, json};
+
+use super::prepare::{DEPLOYMENT_LABEL, salted_name, step_of};
+use super::{load_ready, notices};
+use crate::error::{ComposeError, ComposeResult, plain_message};
+use crate::objects::STACK_LABEL;
+use crate::service::{ServiceDependency, StackService};
+use crate::sidecars;
+use crate::stack::Stack;
+use crate::subnets::NetworkDemand;
+
+/// What the objects depend on besides the version.
+#[derive(Clone, Debug, Default)]
+pub struct DeploymentInputs {
+    /// Keeps those who can read the name of a secret from guessing its content.
+    pub salt: String,
+    /// Whether the values of variables go into Secrets.
+    pub hides_variables: bool,
+    /// For the size of networks with global services.
+    pub nodes: u64,
+    /// The number of the deployment, in which each step and job runs once.
+    pub number: u32,
+    /// If the version has run before: the images that it had. It then runs no job.
+    pub former_images: Option<BTreeMap<String, String>>,
+}
+
+/// What a version wants to exist.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DesiredStack {
+    pub name: StackName,
+    /// The options in the files that have no effect, or another one.
+    pub notices: Vec<String>,
+    /// Its own networks, secrets and configs.
+    pub objects: Vec<DesiredObject>,
+    /// Each comes after those that it depends on.
+    pub services: Vec<DesiredService>,
+    /// The jobs that run before the services are replaced.
+    pub steps: Vec<DesiredService>,
+    /// The names in Docker of all services in the files, also of those whose profiles are off.
+    pub declared: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct DesiredObject {
+    pub kind: ReferenceKind,
+    /// The name in Docker.
+    pub name: String,
+    pub manifest: Value,
+    /// Its file, line and path.
+    pub place: String,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct DesiredService {
+    /// The name in the file. A step has that of its service.
+    pub name: String,
+    pub spec: DockerServiceSpec,
+    /// The names in the file of the sidecars, in the order of their containers.
+    pub sidecars: Vec<String>,
+    pub dependencies: Vec<ServiceDependency>,
+    pub is_step: bool,
+    /// Its file, line and path.
+    pub place: String,
+}
+
+impl DesiredService {
+    #[must_use]
+    pub fn routes(&self) -> Vec<LabelRoute> {
+        let label = self.spec.labels.get(LABEL_ROUTES);
+        label.and_then(|label| ingress_label::parse(label).ok()).unwrap_or_default()
+    }
+
+    /// Whether it runs to its end once, as a migration does.
+    #[must_use]
+    pub fn runs_once(&self) -> bool {
+        self.spec.labels.contains_key(DEPLOYMENT_LABEL)
+    }
+
+    /// The image of each container, by its name in the file.
+    #[must_use]
+    pub fn images(&self) -> Vec<(String, String)> {
+        let names = std::iter::once(&self.name).chain(&self.sidecars).cloned();
+        names.zip(self.spec.containers().into_iter().map(|container| container.image)).collect()
+    }
+}
+
+impl DesiredStack {
+    /// # Errors
+    /// If the files are invalid, or a service lacks its build.
+    pub fn of(
+        name: &StackName,
+        version: &StackVersion,
+        inputs: &DeploymentInputs,
+    ) -> Result<Self, ComposeError> {
+        let mut stack = load_ready(name, version, inputs.hides_variables)?;
+        let mut objects = name_variables(&mut stack, name, &inputs.salt);
+        stack.name_by_content(&inputs.salt);
+        match &inputs.former_images {
+            None => stack.mark_jobs(inputs.number),
+            Some(images) => {
+                stack.use_images(images);
+                stack.leave_out_jobs();
+            }
+        }
+
+        let mut notices = std::mem::take(&mut stack.notices);
+        objects.extend(own_objects(&stack, inputs.nodes, &mut notices)?);
+        for object in &mut objects {
+            object.manifest["metadata"]["namespace"] = json!(name.namespace);
+        }
+
+        let services = stack.services.iter().map(|service| typed(&stack, service));
+        let services = services.collect::<ComposeResult<Vec<_>>>()?;
+        let steps = stack.services.iter().filter(|_| inputs.former_images.is_none());
+        let steps =
+            steps.filter_map(|service| Some((service, step_of(&stack, service, inputs.number)?)));
+        let steps = steps.map(|(service, step)| typed_step(&stack, service, &step));
+        let steps = steps.collect::<ComposeResult<Vec<_>>>()?;
+
+        notices.extend(notices::about(version, &services, inputs.hides_variables));
+        let declared = stack.declared.iter().filter(|service| !stack.is_sidecar(service));
+        let declared = declared.map(|service| stack.full_name(service)).collect();
+        Ok(Self { name: name.clone(), notices, objects, services, steps, declared })
+    }
+
+    /// Whether an object of this kind and name in Kubernetes is one of its own.
+    #[must_use]
+    pub fn has_object(&self, kind: ReferenceKind, name: &str) -> bool {
+        self.objects.iter().any(|object| object.kind == kind && object.object_name() == name)
+    }
+
+    /// Whether a Secret has values of its variables.
+    #[must_use]
+    pub fn has_variables(&self) -> bool {
+        self.objects.iter().any(|object| object.manifest["stringData"].is_object())
+    }
+}
+
+impl DesiredObject {
+    /// The name in Kubernetes.
+    #[must_use]
+    pub fn object_name(&self) -> &str {
+        self.manifest["metadata"]["name"].as_str().unwrap_or_default()
+    }
+}
+
+/// Makes a Secret of each container's variables. Its name depends on its content, so that a new
+/// value replaces only the tasks that have it.
+fn name_variables(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<DesiredObject> {
+    let labels = [(STACK_LABEL.to_owned(), name.label())].into();
+    let mut secrets = Vec::new();
+    for service in stack.services.iter_mut().chain(&mut stack.sidecars) {
+        if service.variables.is_empty() {
+            continue;
+        }
+        let values = json!(service.variables);
+        let name =
+            salted_name(&format!("{}_{}-variables", stack.name, service.name), salt, &values);
+        service.spec["Labels"][LABEL_VARIABLES] = json!(object_name(&name));
+
+        let metadata = new_metadata(&name, &labels);
+        let manifest = json!({"metadata": metadata, "immutable": true, "stringData": values});
+        let place = format!("the variables of {}", service.name);
+        secrets.push(DesiredObject { kind: ReferenceKind::Secret, name, manifest, place });
+    }
+    secrets
+}
+
+fn own_objects(
+    stack: &Stack,
+    nodes: u64,
+    notices: &mut Vec<String>,
+) -> ComposeResult<Vec<DesiredObject>> {
+    let mut requests = CreateRequests::default();
+    let mut names = Vec::new();
+    for request in &stack.networks {
+        let name = request["Name"].as_str().unwrap_or_default();
+        if builtin::is_reserved(name) {
+            let why =
+                format!("the network {name} exists already; `external: true` in the file uses it");
+            return Err(stack.error("network", name, why));
+        }
+
+        let demand = NetworkDemand::of(&stack.services, request, nodes);
+        notices.extend(demand.shortage(request).map(|why| stack.message("network", name, why)));
+        requests.networks.push(demand.sized(request));
+        names.push((ReferenceKind::Network, name));
+    }
+    for (kind, all) in
+        [(ReferenceKind::Secret, &stack.secrets), (ReferenceKind::Config, &stack.configs)]
+    {
+        names
+            .extend(all.iter().map(|request| (kind, request["Name"].as_str().unwrap_or_default())));
+    }
+    (requests.secrets, requests.configs) = (stack.secrets.clone(), stack.configs.clone());
+
+    let manifests =
+        manifests(&requests).map_err(|why| ComposeError::new(plain_message(&why.message)))?;
+    let object = |((kind, name), manifest): ((ReferenceKind, &str), Value)| DesiredObject {
+        kind,
+        name: name.to_owned(),
+        manifest,
+        place: stack.place(kind.name(), name),
+    };
+    Ok(names.into_iter().zip(manifests).map(object).collect())
+}
+
+fn typed(stack: &Stack, service: &StackService) -> ComposeResult<DesiredService> {
+    let full_name = stack.full_name(&service.name);
+    let spec = spec::parse(sidecars::spec_with(service, &stack.sidecars));
+    Ok(DesiredService {
+        name: service.name.clone(),
+        spec: spec.map_err(|why| stack.error("service", &full_name, why))?,
+        sidecars: sidecars::of(service, &stack.sidecars)
+            .map(|sidecar| sidecar.name.clone())
+            .collect(),
+        dependencies: service.dependencies.clone(),
+        is_step: false,
+        place: stack.place("service", &full_name),
+    })
+}
+
+fn typed_step(
+    stack: &Stack,
+    service: &StackService,
+    step: &StackService,
+) -> ComposeResult<DesiredService> {
+    let place = stack.place("service", &stack.full_name(&service.name));
+    Ok(DesiredService { name: service.name.clone(), is_step: true, place, ..typed(stack, step)? })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+//! What users should know about the services of a version.
+
+use std::collections::BTreeSet;
+
+use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
+use pontoon_model::stack::StackVersion;
+use serde_json::json;
+
+use super::desired::DesiredService;
+
+/// Parts of the names of variables that usually are secret.
+const SECRET_WORDS: [&str; 5] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "KEY"];
+/// A shorter value may be in a specification by chance.
+const SECRET_BYTES_MIN: usize = 8;
+const SECRETS_CHECKED_MAX: usize = 100;
+
+pub(super) fn about(
+    version: &StackVersion,
+    services: &[DesiredService],
+    hides_variables: bool,
+) -> Vec<String> {
+    let mut notices = unsized_claims(services);
+    if hides_variables {
+        notices.extend(visible_secrets(version, services));
+    }
+    notices
+}
+
+/// A Compose file has no sizes, but the volumes of a namespace are claims, which do.
+fn unsized_claims(services: &[DesiredService]) -> Vec<String> {
+    let containers = services.iter().flat_map(|service| service.spec.containers());
+    let mounts = containers.flat_map(|container| container.mounts).filter(|mount| {
+        let options = &mount.volume_options;
+        options.driver_config.name == DRIVER_DEFAULT_CLASS
+            && !options.labels.is_empty()
+            && !options.driver_config.options.contains_key("size")
+    });
+
+    let notice = |name| {
+        format!(
+            "the volume {name} claims 1Gi, which its disk may enforce; set `driver_opts: {{size: …}}`"
+        )
+    };
+    BTreeSet::from_iter(mounts.map(|mount| mount.source)).into_iter().map(notice).collect()
+}
+
+/// Labels, names and paths are read by the cluster, so no Secret can hold them.
+fn visible_secrets(version: &StackVersion, services: &[DesiredService]) -> Vec<String> {
+    let is_secret = |(name, value): &(&String, &String)| {
+        let name = name.to_ascii_uppercase();
+        value.len() >= SECRET_BYTES_MIN && SECRET_WORDS.iter().any(|word| name.contains(word))
+    };
+    let secrets = version.variables.iter().chain(&version.environment).filter(is_secret);
+    let secrets = Vec::from_iter(secrets.take(SECRETS_CHECKED_MAX));
+
+    let mut notices = Vec::new();
+    for service in services.iter().filter(|_| !secrets.is_empty()) {
+        let text = json!(service.spec).to_string();
+        for (name, _) in secrets.iter().filter(|(_, value)| text.contains(value.as_str())) {
+            notices.push(format!(
+                "{}: the role `view` can read the value of {name}: only `environment`, commands, \
+                 health checks, secrets and configs hide a variable",
+                service.place
+            ));
+        }
+    }
+    notices
+}

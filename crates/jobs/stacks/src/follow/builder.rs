@@ -1,0 +1,90 @@
+//! Builds the images of a commit on the leader.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use pontoon_builder::{BuildGuest, BuildSummary, LocalBuild, order_build, serve_build_with_logins};
+use pontoon_image::ImageReference;
+use pontoon_model::grant::{self, Grants};
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::stack::GitStatus;
+use pontoon_services::logins;
+use tokio::sync::watch;
+
+use crate::keeper::Keeper;
+use crate::log::BuildLines;
+use crate::needs::advice;
+use crate::source::SourceBuilder;
+
+const STREAM_BYTES: usize = 256 << 10;
+
+/// Builds a repository on this node, with the same restrictions as a user's build.
+pub(super) struct OwnBuilder<'o> {
+    keeper: &'o Keeper,
+    status: &'o watch::Sender<GitStatus>,
+    /// That of the last build, if it has failed at a registry that is busy or down.
+    pub retry_in: Option<Duration>,
+}
+
+impl<'o> OwnBuilder<'o> {
+    pub(super) fn new(keeper: &'o Keeper, status: &'o watch::Sender<GitStatus>) -> Self {
+        Self { keeper, status, retry_in: None }
+    }
+
+    /// A commit reads the images of other stacks and namespaces only if the stack was granted them.
+    fn guest(&self) -> BuildGuest {
+        let (stack, reader) = (self.keeper.name.clone(), self.keeper.host.reader.clone());
+        let granted = self.keeper.stack.borrow().spec.granted();
+        let scope = match stack.namespace.as_str() {
+            NAMESPACE_DEFAULT => format!("stack {}", stack.name),
+            namespace => format!("stack {namespace}/{}", stack.name),
+        };
+
+        let check_image = move |image: &ImageReference| {
+            let needs = Grants::from_iter(reader.names.need(&stack, image));
+            let missing = grant::missing(&needs, &granted);
+            match missing.is_empty() || !reader.enforces_grants() {
+                true => Ok(()),
+                false => Err(advice(&stack, &missing)),
+            }
+        };
+        BuildGuest { scope, check_names: Box::new(|_| Ok(())), check_image: Box::new(check_image) }
+    }
+}
+
+impl SourceBuilder for OwnBuilder<'_> {
+    fn note(&mut self, text: &str) {
+        self.status.send_modify(|status| status.log.push(&format!("{text}\n")));
+    }
+
+    fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        let (client, server) = tokio::io::duplex(STREAM_BYTES);
+        let host = &self.keeper.host;
+        let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
+        let serving = serve_build_with_logins(
+            host.builder.clone(),
+            Box::new(server),
+            Some(self.guest()),
+            logins,
+        );
+
+        // The client reads files on its thread. It ends when the server is dropped.
+        let (status, runtime) = (self.status.clone(), tokio::runtime::Handle::current());
+        let ordering = tokio::task::spawn_blocking(move || {
+            let mut lines = BuildLines::default();
+            let mut report = |event| {
+                let text = lines.text(&event);
+                status.send_if_modified(|status| {
+                    status.log.push(&String::from_utf8_lossy(&text));
+                    !text.is_empty()
+                });
+            };
+            runtime.block_on(order_build(Box::new(client), &build, &mut report))
+        });
+        Box::pin(async move {
+            let (built, served) = tokio::join!(ordering, serving);
+            self.retry_in = served.err().and_then(|error| error.retry_in);
+            built.map_err(|why| why.to_string())?.map_err(|why| why.to_string())
+        })
+    }
+}

@@ -1,0 +1,224 @@
+//! Resolves the tags of a deployment's images to digests, so that all nodes run the same image, and
+//! a rollback gets it again. A registry that refuses an image ends the deployment before it begins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt, stream};
+use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
+use pontoon_cache::{Cache, Key};
+use pontoon_compose::{DesiredService, DesiredStack, IMAGE_LABEL, StackEvent, StackReporter};
+use pontoon_distribution::changes::is_loaded;
+use pontoon_docker_types::names::object_name;
+use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_image::{
+    ImageError, ImagePlatform, ImageReference, Keychain, RegistryConfig, RemoteImage,
+};
+use pontoon_model::docker::{DockerPlatform, registry_secret};
+use pontoon_model::registry_logins;
+use pontoon_model::resource::{SECRETS, SERVICE_ACCOUNTS};
+use pontoon_model::stack::StackName;
+use pontoon_services::{logins, named};
+
+use crate::StackHost;
+
+const LOOKUPS_AT_ONCE: usize = 8;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+enum Lookup {
+    Found(RemoteImage),
+    /// It is in the cluster, where its name is the same image on all nodes.
+    Loaded,
+    /// The registry does not have it, or does not show it to the namespace. The text says what to do.
+    Refused(String),
+    /// The registry is busy or down. The nodes keep trying.
+    Unknown(String),
+}
+
+/// Pins the images of the services and steps. An image that has run before is never refused: its
+/// nodes may still have it.
+pub(crate) async fn pin(
+    host: &StackHost,
+    desired: &mut DesiredStack,
+    has_run: bool,
+    report: &StackReporter<'_>,
+) -> Result<(), String> {
+    let keychain = keychain(desired, &host.view.read());
+    let names = desired.services.iter().flat_map(DesiredService::images);
+    let names: BTreeSet<String> = names.map(|(_, image)| image).collect();
+    let lookups = names.into_iter().map(|name| look_up(host, &keychain, name).boxed());
+    let lookups = stream::iter(Vec::from_iter(lookups)).buffer_unordered(LOOKUPS_AT_ONCE);
+    let lookups: BTreeMap<String, Lookup> = lookups.collect().await;
+
+    let stack = &desired.name;
+    for service in desired.services.iter_mut().chain(&mut desired.steps) {
+        // A step runs what its service does.
+        let name = desired_name(stack, service);
+        let present = present_spec(&stack.namespace, &name, &host.view.read());
+        match pin_service(&mut service.spec, present.as_ref(), &lookups, has_run) {
+            Ok(notices) => notices.into_iter().for_each(|text| report(StackEvent::Notice(text))),
+            Err(why) => return Err(format!("{}: {why}", service.place)),
+        }
+    }
+    Ok(())
+}
+
+/// Returns notices. Without an answer of the registry, a service keeps the digest that it has.
+fn pin_service(
+    spec: &mut DockerServiceSpec,
+    present: Option<&DockerServiceSpec>,
+    lookups: &BTreeMap<String, Lookup>,
+    has_run: bool,
+) -> Result<Vec<String>, String> {
+    let running = present.map(DockerServiceSpec::containers).unwrap_or_default();
+    let same =
+        present.filter(|present| present.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
+    let mut platforms = same.map(|same| same.task_template.placement.platforms.clone());
+    let mut notices = Vec::new();
+
+    for (position, container) in spec.containers().into_iter().enumerate() {
+        let name = container.image;
+        let is_same =
+            |image: &&String| **image == name || image.starts_with(&with_digest(&name, ""));
+        let former = running.get(position).map(|container| &container.image).filter(is_same);
+        let pinned = match (lookups.get(&name), former) {
+            (Some(Lookup::Found(image)), _) => {
+                platforms = if position == 0 { Some(platforms_of(image)) } else { platforms };
+                (!name.contains('@')).then(|| with_digest(&name, &image.digest.to_string()))
+            }
+            (Some(Lookup::Refused(why) | Lookup::Unknown(why)), Some(former)) => {
+                notices.extend(
+                    (*former != name).then(|| format!("{name} stays at its former digest: {why}")),
+                );
+                Some(former.clone())
+            }
+            (Some(Lookup::Refused(why)), None) if !has_run => return Err(why.clone()),
+            _ => None,
+        };
+        pinned.into_iter().for_each(|image| spec.set_image(position, image));
+    }
+
+    let chosen = &mut spec.task_template.placement.platforms;
+    if chosen.is_empty() {
+        *chosen = platforms.unwrap_or_default();
+    }
+    Ok(notices)
+}
+
+fn with_digest(image: &str, digest: &str) -> String {
+    let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains(':'));
+    format!("{image}{}@{digest}", if has_tag { "" } else { ":latest" })
+}
+
+fn platforms_of(image: &RemoteImage) -> Vec<DockerPlatform> {
+    let platform = |platform: &ImagePlatform| DockerPlatform {
+        // Nodes report the variant of ARM, and registries do not.
+        architecture: Some(&platform.architecture)
+            .filter(|name| *name != "arm")
+            .cloned()
+            .unwrap_or_default(),
+        os: platform.os.clone(),
+    };
+    image.platforms.iter().map(platform).collect()
+}
+
+fn desired_name(stack: &StackName, service: &DesiredService) -> String {
+    match service.is_step {
+        true => format!("{}_{}", stack.name, service.name),
+        false => service.spec.name.clone(),
+    }
+}
+
+fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option<DockerServiceSpec> {
+    spec::read(&named(cache, namespace, name)?.workload, None, cache)
+}
+
+/// The logins that the stack's tasks would pull with.
+fn keychain(desired: &DesiredStack, cache: &Cache) -> Keychain {
+    let namespace = desired.name.namespace.as_str();
+    let entry = |resource, name: &str| cache.entry(&Key::new(resource, Some(namespace), name));
+    let account = entry(SERVICE_ACCOUNTS, "default")
+        .and_then(|entry| entry.object.typed::<ServiceAccount>().ok());
+    let of_account = account.and_then(|account| account.image_pull_secrets).into_iter().flatten();
+    let of_services =
+        desired.services.iter().map(|service| registry_secret(&object_name(&service.spec.name)));
+
+    let mut keychain = logins::keychain(cache, namespace);
+    for name in of_account.map(|secret| secret.name).chain(of_services) {
+        let secret = entry(SECRETS, &name).and_then(|entry| entry.object.typed::<Secret>().ok());
+        let config = secret.and_then(|secret| secret.data?.remove(registry_logins::KEY));
+        keychain.extend(
+            config.and_then(|config| Keychain::of_config_json(&config.0).ok()).unwrap_or_default(),
+        );
+    }
+    keychain
+}
+
+async fn look_up(host: &StackHost, logins: &Keychain, name: String) -> (String, Lookup) {
+    let lookup = async {
+        let reference = match name.parse::<ImageReference>() {
+            Ok(reference) => reference,
+            Err(error) => return Lookup::Refused(error.to_string()),
+        };
+        if is_loaded(&*host.images, &reference).await {
+            return Lookup::Loaded;
+        }
+
+        let (images, mut keychain) = (host.images.images(), logins.clone());
+        keychain.extend(images.registries.keychain.clone());
+        let config = RegistryConfig { keychain, ..(*images.registries).clone() };
+        match images.store.describe_remote(&reference, &config).await {
+            Ok(image) => Lookup::Found(image),
+            Err(error @ ImageError::NotInRegistry { .. }) => Lookup::Refused(error.to_string()),
+            Err(error @ ImageError::Denied { .. }) => Lookup::Refused(format!(
+                "{error}; check the name, or store a login with `pontoon registry login`"
+            )),
+            Err(error) => Lookup::Unknown(error.to_string()),
+        }
+    };
+    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+    (name, lookup.unwrap_or_else(|_| Lookup::Unknown("its registry does not answer".to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_image::Digest;
+
+    use super::*;
+
+    fn service(image: &str, runs: &str) -> DockerServiceSpec {
+        let mut spec = DockerServiceSpec::default();
+        spec.labels.insert(IMAGE_LABEL.to_owned(), image.to_owned());
+        spec.set_image(0, runs.to_owned());
+        spec
+    }
+
+    #[test]
+    fn only_a_new_image_that_the_registry_refuses_fails() {
+        let digest = Digest::of(b"new");
+        let found = || {
+            let media_type = String::new();
+            Lookup::Found(RemoteImage { media_type, digest, size: 0, platforms: Vec::new() })
+        };
+        let refused = || Lookup::Refused("no".to_owned());
+        let (new, old) = (format!("web:latest@{digest}"), "web:latest@sha256:0");
+        for (lookup, present, has_run, expected) in [
+            (found(), Some(old), false, Ok(new.as_str())),
+            (refused(), None, false, Err("no")),
+            (refused(), Some("web:1@sha256:0"), false, Err("no")),
+            (refused(), Some(old), false, Ok(old)),
+            (refused(), None, true, Ok("web")),
+            (Lookup::Unknown(String::new()), Some(old), false, Ok(old)),
+            (Lookup::Unknown(String::new()), None, false, Ok("web")),
+            (Lookup::Loaded, Some(old), false, Ok("web")),
+        ] {
+            let (mut spec, present) =
+                (service("web", "web"), present.map(|runs| service("web", runs)));
+            let lookups = BTreeMap::from([("web".to_owned(), lookup)]);
+
+            let result = pin_service(&mut spec, present.as_ref(), &lookups, has_run);
+            let image = spec.task_template.container_spec.image.as_str();
+            assert_eq!(result.as_ref().map(|_| image).map_err(String::as_str), expected);
+        }
+    }
+}

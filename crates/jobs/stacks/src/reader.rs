@@ -1,0 +1,94 @@
+//! Reads projects as a guest's input: off the runtime's threads, and a few at a time.
+
+use std::sync::Arc;
+
+use pontoon_compose::{DeploymentInputs, DesiredStack};
+use pontoon_manager::view::View;
+use pontoon_model::grant::{ANY, GrantKind, Grants};
+use pontoon_model::settings::STACK_GRANTS;
+use pontoon_model::stack::{StackName, StackVersion};
+use tokio::sync::Semaphore;
+
+use crate::needs::{self, ImageNames, Scope};
+
+/// More would take the cores from the store, and multiply the memory of the largest project.
+static TURNS: Semaphore = Semaphore::const_new(2);
+
+/// Runs work on a project.
+pub(crate) async fn off_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let turn = TURNS.acquire().await.expect("the semaphore is never closed");
+    let work = tokio::task::spawn_blocking(move || {
+        // The thread goes on if the caller leaves.
+        let _turn = turn;
+        work()
+    });
+    work.await.map_err(|error| format!("read the project: {error}"))?
+}
+
+/// Finds the objects of versions, and the grants that they need. Cheap to clone.
+#[derive(Clone)]
+pub struct StackReader {
+    pub view: Arc<View>,
+    pub names: ImageNames,
+}
+
+impl StackReader {
+    /// Whether stacks get only what they were granted.
+    #[must_use]
+    pub fn enforces_grants(&self) -> bool {
+        STACK_GRANTS.is_on(self.view.read().setting_annotations())
+    }
+
+    pub(crate) async fn desired(
+        name: &StackName,
+        version: &StackVersion,
+        inputs: DeploymentInputs,
+    ) -> Result<DesiredStack, String> {
+        let (name, version) = (name.clone(), version.clone());
+        off_runtime(move || {
+            DesiredStack::of(&name, &version, &inputs).map_err(|why| why.to_string())
+        })
+        .await
+    }
+
+    /// The grants that a version needs.
+    ///
+    /// # Errors
+    /// If its files are invalid.
+    pub async fn needs(&self, name: &StackName, version: &StackVersion) -> Result<Grants, String> {
+        let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+        self.needs_of(Arc::new(Self::desired(name, version, inputs).await?)).await
+    }
+
+    pub(crate) async fn needs_of(&self, desired: Arc<DesiredStack>) -> Result<Grants, String> {
+        let Self { view, names } = self.clone();
+        off_runtime(move || {
+            let scope = Scope::new(&desired, names, &view.read());
+            // The view is locked for one service at a time.
+            let services = desired.services.iter().chain(&desired.steps);
+            Ok(services.flat_map(|service| scope.of_service(service, &view.read())).collect())
+        })
+        .await
+    }
+
+    /// The grants that a new stack needs to take over the services that have its name.
+    #[must_use]
+    pub fn takeover_needs(&self, name: &StackName) -> Grants {
+        needs::of_takeover(name, &self.view.read())
+    }
+
+    /// The grants of a stack that is older than grants: what these versions use, and any domain and
+    /// port.
+    pub async fn inherited_grants(&self, name: &StackName, versions: &[&StackVersion]) -> Grants {
+        let mut grants = Grants::new();
+        for version in versions {
+            grants.extend(self.needs(name, version).await.unwrap_or_default());
+        }
+
+        grants.retain(|grant| !grant.kind.is_held_by_writers());
+        grants.extend([GrantKind::Domain.of(ANY), GrantKind::Port.of(ANY)]);
+        grants
+    }
+}

@@ -1,0 +1,168 @@
+//! Writes the networks, secrets and configs of a stack.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use pontoon_apiserver::{WriteOptions, WrittenPart};
+use pontoon_cache::{CachedObject, Key};
+use pontoon_compose::{
+    DesiredObject, DesiredService, DesiredStack, StackEvent, StackReporter, plain_message,
+};
+use pontoon_docker_types::contents::{check_template, content, set_content};
+use pontoon_docker_types::error::{DockerError, DockerResult};
+use pontoon_docker_types::names::{object_name, set_annotation, set_labels, shown_labels};
+use pontoon_docker_types::networks::builtin;
+use pontoon_docker_types::spec::{InNamespace, ReferenceKind, References};
+use pontoon_model::names::{ANNOTATION_DOCKER_UPDATED, ANNOTATION_TEMPLATING, LABEL_DOCKER_STACK};
+use pontoon_model::networks::{OverlayNetwork, OverlayNetworkSpec};
+use pontoon_model::object::Object;
+use serde_json::Value;
+
+use crate::account::Account;
+
+/// Fails unless the objects exist that the services name, and the stack does not make.
+pub(super) fn check_external(
+    account: &Account<'_>,
+    desired: &DesiredStack,
+    services: &[&DesiredService],
+) -> Result<(), String> {
+    for service in services {
+        let networks = service.spec.task_template.networks.iter().map(|network| &network.target);
+        let networks = networks.filter(|name| !builtin::is_reserved(name));
+        let mut named = Vec::from_iter(networks.map(|name| (ReferenceKind::Network, name.clone())));
+        for container in service.spec.containers() {
+            named.extend(
+                container.secrets.into_iter().map(|used| (ReferenceKind::Secret, used.secret_name)),
+            );
+            named.extend(
+                container.configs.into_iter().map(|used| (ReferenceKind::Config, used.config_name)),
+            );
+        }
+
+        let cache = account.access.view.read();
+        let existing = InNamespace { cache: &cache, namespace: &account.stack.namespace };
+        let is_missing = |(kind, name): &&(ReferenceKind, String)| {
+            existing.find(*kind, name).is_none() && !desired.has_object(*kind, &object_name(name))
+        };
+        if let Some((kind, name)) = named.iter().find(is_missing) {
+            let (place, kind) = (&service.place, kind.name());
+            return Err(format!(
+                "{place}: the {kind} {name} is external, and not found: create it first"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Creates what is missing, and changes secrets and configs. A network keeps its settings.
+pub(super) async fn write(
+    account: &Account<'_>,
+    desired: &DesiredStack,
+    report: &StackReporter<'_>,
+) -> Result<(), String> {
+    for object in &desired.objects {
+        let DesiredObject { kind, name, place, .. } = object;
+        let present = present(account, object);
+        let verb = if present.is_some() { "update" } else { "create" };
+
+        let written = account.write(verb, kind.name(), name, || attempt(account, object)).await;
+        if written.map_err(|why| format!("{place}: {}", plain_message(&why.message)))? {
+            report(StackEvent::Done(format!("{verb}d {} {name}", kind.name())));
+        }
+        if present.is_some_and(|present| {
+            *kind == ReferenceKind::Network && !has_settings(&present, object)
+        }) {
+            report(StackEvent::Notice(format!(
+                "{place}: the network {name} keeps its former settings: they change when it is created anew"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn present(account: &Account<'_>, object: &DesiredObject) -> Option<Arc<CachedObject>> {
+    let key =
+        Key::new(object.kind.resource(), Some(&account.stack.namespace), object.object_name());
+    account.access.view.read().entry(&key).filter(|entry| !entry.meta().is_terminating()).cloned()
+}
+
+async fn attempt(account: &Account<'_>, object: &DesiredObject) -> DockerResult<bool> {
+    let (access, kind, name) = (&account.access, object.kind, &object.name);
+    let (namespace, options) = (account.stack.namespace.as_str(), WriteOptions::by("docker"));
+    let stamped = |mut value: Value| {
+        set_annotation(&mut value, ANNOTATION_DOCKER_UPDATED, Some(Timestamp::now().to_string()));
+        value
+    };
+
+    let written = match present(account, object) {
+        None if kind == ReferenceKind::Network => {
+            let network = stamped(object.manifest.clone());
+            pontoon_services::networks::create(access, namespace, network, name).await?
+        }
+        None => {
+            let content = stamped(object.manifest.clone());
+            access.objects.create(kind.resource(), Some(namespace), content, &options).await?
+        }
+        Some(present)
+            if present.meta().labels.get(LABEL_DOCKER_STACK) != Some(&account.stack.label()) =>
+        {
+            return Err(DockerError::conflict(format!(
+                "the {} {name} exists already, and not in this stack; `external: true` in the file uses it",
+                kind.name()
+            )));
+        }
+        Some(present) => {
+            let Some(changed) = changed(&present, object)? else { return Ok(false) };
+            let (name, part) = (object.object_name(), WrittenPart::None);
+            access
+                .objects
+                .update(kind.resource(), Some(namespace), name, stamped(changed), part, &options)
+                .await?
+        }
+    };
+    access.view.apply_written(written);
+    Ok(true)
+}
+
+/// A secret or config with the desired content and labels; `None` if it has them. The cluster
+/// restarts the services that use a changed one.
+fn changed(present: &CachedObject, desired: &DesiredObject) -> DockerResult<Option<Value>> {
+    let kind = desired.kind;
+    // Networks have no content, and a Secret of variables is named after it.
+    let Some(wanted) = content(kind, &desired.manifest) else { return Ok(None) };
+    let meta = Object::from_value(kind.resource(), desired.manifest.clone(), 0)
+        .map_err(DockerError::internal)?
+        .meta;
+
+    let before = present.object.value().map_err(DockerError::internal)?;
+    let mut after = before.clone();
+    set_labels(&mut after, &shown_labels(&meta));
+    set_annotation(
+        &mut after,
+        ANNOTATION_TEMPLATING,
+        meta.annotations.get(ANNOTATION_TEMPLATING).cloned(),
+    );
+    set_content(kind, &mut after, &wanted);
+    check_template(kind, &after)?;
+    Ok((after != before).then_some(after))
+}
+
+fn has_settings(present: &CachedObject, desired: &DesiredObject) -> bool {
+    let wanted = serde_json::from_value::<OverlayNetwork>(desired.manifest.clone());
+    let (Ok(wanted), Ok(present)) = (wanted, present.object.typed::<OverlayNetwork>()) else {
+        return true;
+    };
+    let (wanted, present) = (wanted.spec, present.spec);
+
+    let flags =
+        |spec: &OverlayNetworkSpec| [spec.internal, spec.attachable].map(|flag| flag == Some(true));
+    let has_subnet =
+        match wanted.subnet.as_deref().map(|subnet| (subnet, subnet.strip_prefix("0.0.0.0"))) {
+            None => true,
+            Some((_, Some(length))) => {
+                present.subnet.as_ref().is_some_and(|subnet| subnet.ends_with(length))
+            }
+            Some((subnet, None)) => present.subnet.as_deref() == Some(subnet),
+        };
+    has_subnet && flags(&wanted) == flags(&present)
+}
