@@ -192,9 +192,12 @@ impl World {
 
     /// Runs `pontoon` as a client of a machine's daemon.
     pub(crate) fn pontoon(&self, at: &str, args: &[&str]) -> CommandOutput {
-        let mut command = Command::new(binary());
-        command.arg("--run-dir").arg(self.run_dir(at)).args(args);
-        run(command)
+        self.pontoon_with_input(at, args, "")
+    }
+
+    /// The `DOCKER_CONFIG` of `pontoon`, which must not send the logins of whoever runs the tests.
+    pub(crate) fn client_config_dir(&self) -> PathBuf {
+        self.dir.join("client")
     }
 
     /// The process id of a machine's init.
@@ -235,6 +238,7 @@ impl World {
     pub(crate) fn pontoon_with_input(&self, at: &str, args: &[&str], input: &str) -> CommandOutput {
         let mut command = Command::new(binary());
         command.arg("--run-dir").arg(self.run_dir(at)).args(args);
+        command.env("DOCKER_CONFIG", self.client_config_dir());
         run_with_input(command, input)
     }
 

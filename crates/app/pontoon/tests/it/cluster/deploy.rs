@@ -2,8 +2,12 @@
 
 mod directory;
 mod git;
+mod guests;
+mod namespaces;
 mod registry;
+pub(super) mod repository;
 mod templates;
+mod variables;
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -16,7 +20,9 @@ use serde_json::Value;
 use super::kubectl::clients::{DEADLINE, with_deadline};
 use super::kubectl::{box_archive, split_words};
 use crate::harness::{require, scenario};
-use crate::world::{CommandOutput, World, binary, cluster_of_managers, run, wait_until};
+use crate::world::{
+    CommandOutput, World, binary, cluster_of_managers, is_ready, run, text, wait_until,
+};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
@@ -28,6 +34,22 @@ scenario!(three_managers: set_up => [
     registry::real_clients_push_and_pull_by_their_roles,
     git::a_push_changes_the_site_without_a_failed_request,
     directory::a_new_leader_finishes_a_deployment,
+    variables::values_arrive_unchanged_and_only_in_secrets,
+    variables::the_audit_log_names_the_person_and_the_stack
+        (after variables::values_arrive_unchanged_and_only_in_secrets),
+    variables::changes_by_hand_are_noticed_and_undone
+        (after variables::values_arrive_unchanged_and_only_in_secrets),
+    namespaces::each_has_its_own_stacks_volumes_and_quota,
+    guests::root_gets_what_its_file_needs,
+    guests::a_viewer_reads_no_value_and_changes_nothing (after guests::root_gets_what_its_file_needs),
+    guests::a_deployer_names_nothing_outside_the_stack (after guests::root_gets_what_its_file_needs),
+    guests::a_deployer_stays_in_the_namespace (after guests::root_gets_what_its_file_needs),
+    guests::only_holders_of_its_grants_touch_a_stack (after guests::root_gets_what_its_file_needs),
+    guests::nobody_gives_a_grant_without_holding_it (after guests::root_gets_what_its_file_needs),
+    guests::a_commit_waits_for_approval (after guests::root_gets_what_its_file_needs),
+    guests::a_stack_of_docker_is_not_taken_over,
+    guests::a_project_has_limits,
+    guests::the_setting_lifts_grants_but_not_pod_security,
 ]);
 
 /// A site whose port opens late, and which serves the file `page`.
@@ -36,6 +58,9 @@ COPY page /www/index.html
 EXPOSE 8080
 CMD trap exit TERM; sleep 1; httpd -f -p 8080 -h /www & wait
 "#;
+
+/// The fields of a service whose deployment does not wait for a task that might still fail.
+const QUICK: &str = "stop_grace_period: 1s, deploy: {update_config: {monitor: 1ms}}";
 
 /// Three managers with the image `box:1`, and a user `dev` who may deploy.
 struct Cluster {
@@ -54,11 +79,15 @@ fn set_up() -> Option<Cluster> {
     let directory = cluster.write("base", &[("Dockerfile", base)]);
     cluster.root(&format!("build --tag box:1 {}", directory.display()));
 
-    // The commands go to another manager than the first leader.
-    let file = cluster.path("dev.yaml");
-    let line = "user add dev --role pontoon:deployer --namespace default --server b --file";
-    cluster.root(&format!("{line} {}", file.display()));
+    cluster.add_user("dev", "--role pontoon:deployer --namespace default");
     Some(cluster)
+}
+
+/// Asserts that a command has failed, and that its error has all of these parts.
+#[track_caller]
+fn assert_refused(result: CommandOutput, parts: &[&str]) {
+    let error = result.expect_error();
+    assert!(parts.iter().all(|part| error.contains(part)), "not all of {parts:?} in: {error}");
 }
 
 impl Cluster {
@@ -90,12 +119,33 @@ impl Cluster {
         self.world.kubectl("a", &split_words(line)).expect_ok().out
     }
 
-    /// Runs `pontoon` as `dev`, on a computer without a daemon.
+    fn docker(&self, line: &str) -> String {
+        self.world.docker("a", &split_words(line)).expect_ok().out
+    }
+
+    /// Makes a user, whose commands go to another manager than the first leader.
+    fn add_user(&self, name: &str, options: &str) {
+        let file = self.path(&format!("{name}.yaml"));
+        self.root(&format!("user add {name} {options} --server b --file {}", file.display()));
+    }
+
+    fn kubectl_as(&self, user: &str, line: &str) -> CommandOutput {
+        let command = self.world.kubectl_command("a", &split_words(&format!("--as {user} {line}")));
+        run(with_deadline(&command, DEADLINE))
+    }
+
     fn dev(&self, directory: &Path, line: &str) -> CommandOutput {
+        self.pontoon_as("dev", directory, line)
+    }
+
+    /// Runs `pontoon` as a user, on a computer without a daemon.
+    fn pontoon_as(&self, user: &str, directory: &Path, line: &str) -> CommandOutput {
         let mut command = Command::new(binary());
         command.arg("--run-dir").arg(self.path("none")).args(split_words(line));
         command
-            .env("KUBECONFIG", self.path("dev.yaml"))
+            .env("KUBECONFIG", self.path(&format!("{user}.yaml")))
+            .env("DOCKER_CONFIG", self.world.client_config_dir())
+            .env("HUSH", "hush-shell")
             .env("FROM_SHELL", "shell")
             .env("UNUSED", "x");
         let mut command = with_deadline(&command, 3 * DEADLINE);
@@ -106,6 +156,31 @@ impl Cluster {
     fn dev_json(&self, line: &str) -> Value {
         let shown = self.dev(Path::new("/"), &format!("{line} -o json")).expect_ok();
         serde_json::from_str(&shown.out).unwrap()
+    }
+
+    /// The object of a stack in `default`.
+    fn stack(&self, name: &str) -> Value {
+        let path = format!("/apis/pontoon.io/v1/namespaces/default/stacks/{name}");
+        self.world.api_get("a", &path).unwrap_or_default()
+    }
+
+    /// What `stack ls` says of a stack in `default`.
+    fn state(&self, name: &str) -> Value {
+        let list = self.world.json("a", &["stack", "ls"]);
+        let stack = list["stacks"].as_array().unwrap().iter().find(|stack| stack["name"] == name);
+        stack.map(|stack| stack["state"].clone()).unwrap_or_default()
+    }
+
+    /// Waits until a service has one task, which is ready, and returns the name of its pod.
+    fn task(&self, namespace: &str, service: &str) -> String {
+        wait_until(&format!("{service} has one task"), || {
+            let pods = self.world.api_get("a", &format!("/api/v1/namespaces/{namespace}/pods"))?;
+            let mut own = pods["items"].as_array()?.iter().filter(|pod| {
+                pod["metadata"]["annotations"]["pontoon.io/docker-name"] == service && is_ready(pod)
+            });
+            let pod = own.next().filter(|_| own.next().is_none())?;
+            Some(text(&pod["metadata"]["name"]))
+        })
     }
 
     /// The body and the status of a site's answer at a node.

@@ -1,16 +1,10 @@
 //! A stack that follows a private repository.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
+use super::repository::Repository;
 use super::{Cluster, SITE};
-use crate::cluster::kubectl::clients::Background;
 use crate::cluster::kubectl::split_words;
-use crate::harness::require;
-use crate::world::{CURL_FOR_REFUSAL, run, wait_until};
+use crate::world::{CURL_FOR_REFUSAL, wait_until};
 
-const TOKEN: &str = "s3cret-token";
 const URL: &str = "https://news.test/";
 const COMPOSE: &str = "services:
   web:
@@ -19,54 +13,10 @@ const COMPOSE: &str = "services:
     deploy: {replicas: 3}
 ";
 
-struct Repository {
-    work: PathBuf,
-    url: String,
-    _server: Background,
-}
-
-impl Repository {
-    /// Creates a repository, and serves it to the nodes.
-    fn new(cluster: &Cluster) -> Self {
-        let address = cluster.own_address().to_string();
-        let certified = rcgen::generate_simple_self_signed([address.clone()]).unwrap();
-        let (certificate, key) = (certified.cert.pem(), certified.signing_key.serialize_pem());
-        let root = cluster
-            .write("forge", &[("server.pem", &certificate), ("key.pem", &key), ("token", TOKEN)]);
-        git(&root, "init --bare --initial-branch main news.git");
-        git(&root, "clone news.git work");
-
-        let script =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cluster/deploy/git_server.py");
-        let mut command = Command::new(require("python3"));
-        command.arg(script).arg(&root).args([&address, TOKEN]);
-        let mut server = Background::start(command);
-        let url = format!("https://{address}:{}/news.git", server.next_line().trim());
-        Self { work: root.join("work"), url, _server: server }
-    }
-
-    /// Pushes a commit with these files, and returns its ID.
-    fn push(&self, files: &[(&str, &str)]) -> String {
-        for (path, content) in files {
-            fs::write(self.work.join(path), content).unwrap();
-        }
-        git(&self.work, "add --all");
-        git(&self.work, "-c user.name=test -c user.email=test@example.com commit --message change");
-        git(&self.work, "push origin HEAD:main");
-        git(&self.work, "rev-parse HEAD")
-    }
-}
-
-fn git(directory: &Path, line: &str) -> String {
-    let mut command = Command::new(require("git"));
-    command.current_dir(directory).args(split_words(line)).env("GIT_CONFIG_GLOBAL", "/dev/null");
-    run(command).expect_ok().out.trim().to_owned()
-}
-
 pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster) {
-    let repository = Repository::new(cluster);
+    let repository = Repository::new(&cluster.world, "news");
     repository.push(&[("compose.yaml", COMPOSE), ("Dockerfile", SITE), ("page", "first")]);
-    let forge = cluster.path("forge");
+    let forge = &repository.forge;
     let deploy = format!("deploy --git {} --git-ca {}/server.pem", repository.url, forge.display());
     let root = |line: &str| cluster.world.pontoon("c", &split_words(line));
 

@@ -34,6 +34,8 @@ pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
         "{password}"
     );
     cluster.wait_for_page("https://guests.test/", &format!("Ahoy {password}"));
+    let objects = cluster.kubectl("get deployments,replicasets,pods,configmaps -o json");
+    assert!(objects.contains("guests_web") && !objects.contains(&password), "{objects}");
 
     let error = dev("stack domain guests visitors.test wbe:8080").expect_error();
     assert!(error.contains("wbe"), "{error}");

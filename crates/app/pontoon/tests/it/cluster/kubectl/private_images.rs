@@ -1,5 +1,7 @@
 //! A registry that requires a password: only pods with the pull secret can pull images from it.
 
+mod stacks;
+
 use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
@@ -76,6 +78,10 @@ scenario!(registry: set_up => [
     a_pod_needs_a_pull_secret,
     a_service_account_provides_the_secret (after a_pod_needs_a_pull_secret),
     plain_http_stays_allowed_after_a_restart,
+    stacks::a_login_serves_only_its_namespace,
+    stacks::a_wrong_image_changes_no_service (after stacks::a_login_serves_only_its_namespace),
+    stacks::a_commit_is_built_with_the_login (after stacks::a_login_serves_only_its_namespace),
+    stacks::deploy_stores_the_clients_login,
 ]);
 
 /// A single-node cluster that may use its registry over plain HTTP.

@@ -1,6 +1,8 @@
 //! The data of version 0.4.0, which has protocol 8: the objects of 0.3.0, those of its own
 //! features, and a repository with one round of backups.
 
+mod stack;
+
 use std::fs::{self, File};
 use std::process::Command;
 use std::time::SystemTime;
@@ -8,17 +10,17 @@ use std::time::SystemTime;
 use serde_json::{Value, json};
 
 use super::protocol_6::{
-    Release, Server, cron_job_quota_and_ingress, docker_json, docker_network_secret_and_config,
-    docker_service, exited_container, field_manager, file_in_the_volume, loaded_image,
-    name_of_the_loaded_image, restore_backup, secrets_are_encrypted, service_account_and_user,
-    stateful_set, unpack_data_directory,
+    Release, Server, cron_job_quota_and_ingress, docker_network_secret_and_config, docker_service,
+    exited_container, field_manager, file_in_the_volume, loaded_image, name_of_the_loaded_image,
+    restore_backup, secrets_are_encrypted, service_account_and_user, stateful_set,
+    unpack_data_directory,
 };
 use super::protocol_7::{custom_resource, files_in_named_volumes, policy_and_autoscaler, site};
 use super::{
     NODE, original_server, run, secret_and_consul_key, server_at_original_address,
     the_store_is_intact_and_writable, unpack,
 };
-use crate::harness::{require, scenario};
+use crate::harness::scenario;
 use crate::world::{World, binary, wait_until};
 
 const RELEASE: Release = Release {
@@ -53,7 +55,11 @@ scenario!(data_directory: open_data_directory => [
     settings_and_channel,
     deployments_of_the_stack,
     archived_log,
-    the_stack_runs_and_rolls_back (after deployments_of_the_stack, archived_log),
+    stack::it_keeps_its_task_and_its_names,
+    stack::it_gets_grants_for_what_it_uses,
+    stack::the_next_protocol_only_warns (after stack::it_keeps_its_task_and_its_names),
+    stack::a_deployment_hides_its_variables
+        (after deployments_of_the_stack, archived_log, stack::the_next_protocol_only_warns),
     the_store_is_intact_and_writable,
 ]);
 
@@ -91,7 +97,8 @@ scenario!(repository: restore_repository => [
     files_in_named_volumes,
     settings_and_channel,
     deployments_of_the_stack,
-    the_stack_runs_and_rolls_back (after deployments_of_the_stack),
+    stack::it_gets_grants_for_what_it_uses,
+    stack::it_runs_and_rolls_back (after deployments_of_the_stack),
     the_store_is_intact_and_writable,
 ]);
 
@@ -145,25 +152,4 @@ fn archived_log(world: &World) {
     wait_until("the search finds the line of the deleted task", || {
         world.pontoon(NODE, &search).out.contains("mode old").then_some(())
     });
-}
-
-/// Going back needs the first deployment's file, variables and built image.
-fn the_stack_runs_and_rolls_back(world: &World) {
-    let curl = require("curl");
-    let request = [curl.to_str().unwrap(), "-s", "--max-time", "5", "--noproxy", "*"];
-    let wait_for_version = |page: &str, variable: &str| {
-        wait_until(&format!("the stack serves `{page}`"), || {
-            let response = world.run_inside(NODE, &[&request[..], &["10.91.0.1:8081"]].concat());
-            (response.out.trim_end() == page).then_some(())
-        });
-        let service = docker_json(world, "/services/notes_web");
-        assert_eq!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"], json!([variable]));
-    };
-
-    wait_for_version("second", "MODE=live");
-    let archive = world.pontoon(NODE, &["volume", "backup", "notes_pages"]).expect_ok().out;
-    assert!(archive.contains("table") && archive.contains("rows\n"));
-
-    world.pontoon(NODE, &["rollback", "notes"]).expect_ok();
-    wait_for_version("first", "MODE=old");
 }

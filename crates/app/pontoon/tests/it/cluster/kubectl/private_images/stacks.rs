@@ -1,0 +1,117 @@
+//! Stacks with images of the registry, and the logins of their namespaces.
+
+use std::fs;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
+use super::{Cluster, IMAGE, REGISTRY_ADDRESS};
+use crate::cluster::deploy::repository::Repository;
+use crate::cluster::kubectl::{Kubectl, assert_contains, split_words};
+use crate::world::{CommandOutput, text};
+
+const PASSWORD: &str = "open sesame";
+const COMMAND: &str = "command: [sh, -c, 'trap exit TERM; sleep 1000 & wait']";
+
+fn pontoon(kubectl: &Kubectl, line: &str) -> CommandOutput {
+    kubectl.world.pontoon("a", &split_words(line))
+}
+
+/// Deploys the stack `shop` with these services.
+fn deploy(kubectl: &Kubectl, options: &str, services: &[String]) -> CommandOutput {
+    let directory = kubectl.world.machine_dir("a").join("shop");
+    fs::create_dir_all(&directory).unwrap();
+    let file = format!("services: {{{}}}", services.join(", "));
+    fs::write(directory.join("compose.yaml"), file).unwrap();
+    pontoon(kubectl, &format!("deploy {} {options}", directory.display()))
+}
+
+fn service(name: &str, image: &str, replicas: u32) -> String {
+    let deploy = format!("deploy: {{replicas: {replicas}, update_config: {{monitor: 1ms}}}}");
+    format!("{name}: {{image: '{image}', {COMMAND}, {deploy}}}")
+}
+
+fn log_in(kubectl: &Kubectl, namespace: &str) {
+    let line =
+        format!("registry login {REGISTRY_ADDRESS} -n {namespace} --username me --password-stdin");
+    kubectl.world.pontoon_with_input("a", &split_words(&line), PASSWORD).expect_ok();
+}
+
+fn logins(kubectl: &Kubectl, namespace: &str) -> String {
+    pontoon(kubectl, &format!("registry ls -n {namespace} -o json")).expect_ok().out
+}
+
+#[track_caller]
+fn assert_needs_login(result: CommandOutput) {
+    let error = result.expect_error();
+    assert_contains(&error, "team/box");
+    assert_contains(&error, "without credentials");
+}
+
+pub(super) fn a_login_serves_only_its_namespace(Cluster { kubectl, .. }: &Cluster) {
+    let web = [service("web", IMAGE, 1)];
+    assert_needs_login(deploy(kubectl, "-n ours", &web));
+    assert_eq!(kubectl.run_with_warnings("-n ours get deployments -o name"), "");
+
+    log_in(kubectl, "ours");
+    let listed = logins(kubectl, "ours");
+    assert!(listed.contains(REGISTRY_ADDRESS) && !listed.contains(PASSWORD), "{listed}");
+    deploy(kubectl, "-n ours", &web).expect_ok();
+    let history = kubectl.world.json("a", &["stack", "history", "shop", "-n", "ours"]);
+    assert_contains(&text(&history["deployments"][1]["images"]["web"]), "@sha256:");
+
+    // The node has the image by now.
+    assert_needs_login(deploy(kubectl, "-n theirs", &web));
+    assert!(!logins(kubectl, "theirs").contains(REGISTRY_ADDRESS));
+}
+
+pub(super) fn a_wrong_image_changes_no_service(Cluster { kubectl, .. }: &Cluster) {
+    let workloads =
+        || kubectl.run("-n ours get deployments -o jsonpath={.items[*].metadata.generation}");
+    let (before, wrong) = (workloads(), format!("{IMAGE}1"));
+
+    for services in [
+        vec![service("web", &wrong, 1)],
+        vec![service("web", IMAGE, 2), service("worker", &wrong, 1)],
+    ] {
+        let error = deploy(kubectl, "-n ours", &services).expect_error();
+        assert_contains(error.rsplit("has failed").next().unwrap(), &wrong);
+        assert_eq!(workloads(), before, "{error}");
+    }
+}
+
+pub(super) fn a_commit_is_built_with_the_login(Cluster { kubectl, .. }: &Cluster) {
+    let repository = Repository::new(&kubectl.world, "blog");
+    let compose = "services: {web: {build: {context: ., pull: true}, deploy: {replicas: 0}}}";
+    repository.push(&[("compose.yaml", compose), ("Dockerfile", &format!("FROM {IMAGE}"))]);
+    let follow = |namespace: &str| {
+        pontoon(kubectl, &format!("deploy -n {namespace} --poll 0 {}", repository.options()))
+    };
+
+    follow("ours").expect_ok();
+    assert_needs_login(follow("theirs"));
+}
+
+pub(super) fn deploy_stores_the_clients_login(Cluster { kubectl, .. }: &Cluster) {
+    let login = json!({"auth": STANDARD.encode(format!("me:{PASSWORD}"))});
+    let config = json!({"auths": {REGISTRY_ADDRESS: login, "unused.test": login}});
+    let directory = kubectl.world.client_config_dir();
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("config.json"), config.to_string()).unwrap();
+    let web = [service("web", IMAGE, 0)];
+
+    assert_needs_login(deploy(kubectl, "-n mine --no-registry-auth", &web));
+    assert!(!logins(kubectl, "mine").contains(REGISTRY_ADDRESS));
+
+    let shown = deploy(kubectl, "-n mine", &web).expect_ok().err;
+    let says_so = |line: &str| line.contains("login") && line.contains(REGISTRY_ADDRESS);
+    assert!(shown.lines().any(says_so), "{shown}");
+    let listed = logins(kubectl, "mine");
+    assert!(listed.contains(REGISTRY_ADDRESS) && !listed.contains("unused.test"), "{listed}");
+
+    fs::remove_dir_all(directory).unwrap();
+    deploy(kubectl, "-n mine", &web).expect_ok();
+    pontoon(kubectl, &format!("registry logout {REGISTRY_ADDRESS} -n mine")).expect_ok();
+    assert_needs_login(deploy(kubectl, "-n mine --name other", &web));
+}

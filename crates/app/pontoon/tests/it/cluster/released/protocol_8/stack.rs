@@ -1,0 +1,167 @@
+//! The stack `notes`, which is older than grants, and has its variable in plain text.
+
+use std::io;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
+use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
+use serde_json::{Value, json};
+
+use crate::cluster::released::protocol_6::docker_json;
+use crate::cluster::released::{NODE, object};
+use crate::harness::require;
+use crate::world::{World, is_ready, text, wait_until};
+
+/// The names in Kubernetes of its service and of that service's ReplicaSets, and its pod's UID.
+const WORKLOAD: &str = "notes-web-b42c1a";
+const REPLICA_SETS: [&str; 2] = ["notes-web-b42c1a-dxmzb65hss", "notes-web-b42c1a-wsbrpgcnx4"];
+const POD_UID: &str = "7eb2a548-ea12-49aa-8eba-e6fbd1527abd";
+
+const APPS: &str = "/apis/apps/v1/namespaces/default";
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const STACK: &str = "/apis/pontoon.io/v1/namespaces/default/stacks/notes";
+const WARNING: &str = "plain text";
+
+/// The objects of the stack's service in a list.
+fn own(world: &World, list: &str) -> Vec<Value> {
+    let mut items = object(world, list)["items"].as_array().unwrap().clone();
+    items.retain(|item| text(&item["metadata"]["name"]).starts_with(WORKLOAD));
+    items
+}
+
+fn metadata(world: &World, list: &str, field: &str) -> Vec<String> {
+    own(world, list).iter().map(|item| text(&item["metadata"][field])).collect()
+}
+
+fn problems(world: &World) -> String {
+    world.pontoon(NODE, &["problems"]).out
+}
+
+fn wait_for_page(world: &World, page: &str) {
+    let curl = require("curl");
+    let request =
+        [curl.to_str().unwrap(), "-s", "--max-time", "5", "--noproxy", "*", "10.91.0.1:8081"];
+    wait_until(&format!("the stack serves `{page}`"), || {
+        (world.run_inside(NODE, &request).out.trim_end() == page).then_some(())
+    });
+}
+
+/// Waits until the stack serves a page, and checks its task's variable and its volume.
+fn wait_for_version(world: &World, page: &str, mode: &str) {
+    wait_for_page(world, page);
+    let pod = wait_until("the task is ready", || own(world, PODS).into_iter().find(is_ready));
+    let pod = text(&pod["metadata"]["name"]);
+    let shown = world.pontoon(NODE, &["exec", &pod, "--", "sh", "-c", "echo $MODE"]).expect_ok();
+    assert_eq!(shown.out.trim_end(), mode);
+
+    let archive = world.pontoon(NODE, &["volume", "backup", "notes_pages"]).expect_ok().out;
+    assert!(archive.contains("table") && archive.contains("rows\n"));
+}
+
+/// Whether a workload, a revision or a task has the value of `MODE`.
+fn has_plain_value(world: &World) -> bool {
+    let of_apps = ["deployments", "replicasets", "controllerrevisions"];
+    let lists = of_apps.map(|kind| format!("{APPS}/{kind}")).into_iter().chain([PODS.to_owned()]);
+    let all = Value::from_iter(lists.flat_map(|list| own(world, &list))).to_string();
+    ["\"live\"", "\"old\"", "=live", "=old", "\\\"live\\", "\\\"old\\"]
+        .iter()
+        .any(|value| all.contains(value))
+}
+
+/// Does what the leader does an hour after the upgrade, while the daemon is down.
+fn raise_protocol(world: &World) {
+    struct NoPeers;
+    impl Transport for NoPeers {
+        fn connect<'a>(&'a self, _: &'a StoreMember) -> BoxFuture<'a, io::Result<BoxedStream>> {
+            Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
+        }
+    }
+
+    let data_dir = world.data_dir(NODE);
+    let node: Value =
+        serde_json::from_slice(&std::fs::read(data_dir.join("node.json")).unwrap()).unwrap();
+    let config = StoreConfig::new(data_dir.join("store"), node["store"].as_u64().unwrap());
+    world.keep_daemon_down(NODE);
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let store = wait_until("the daemon has left its store", || {
+        runtime.block_on(Store::open(config.clone(), Arc::new(NoPeers))).ok()
+    });
+    wait_until("the store has the next protocol", || {
+        runtime.block_on(store.upgrade(STACK_SECRETS_PROTOCOL)).then_some(())
+    });
+    runtime.block_on(store.shutdown());
+    drop((store, runtime));
+
+    world.let_daemon_restart(NODE);
+    wait_until("the daemon uses the next protocol", || {
+        let status = world.json_or_null(NODE, &["status"]);
+        (status["clusterProtocol"] == STACK_SECRETS_PROTOCOL).then_some(())
+    });
+    world.wait_for_nodes(NODE, 1);
+}
+
+pub(super) fn it_keeps_its_task_and_its_names(world: &World) {
+    // With its grants, the leader has done all that it does to an old stack.
+    it_gets_grants_for_what_it_uses(world);
+    wait_for_version(world, "second", "live");
+    assert_eq!(metadata(world, PODS, "uid"), [POD_UID]);
+    assert_eq!(metadata(world, &format!("{APPS}/replicasets"), "name"), REPLICA_SETS);
+
+    let docker = |args: &[&str]| world.docker(NODE, args).expect_ok().out;
+    assert_eq!(docker(&["stack", "ls", "--format", "{{.Name}} {{.Services}}"]), "notes 1\n");
+    let services = docker(&["service", "ls", "--format", "{{.Name}}"]);
+    assert!(services.lines().any(|name| name == "notes_web"), "{services}");
+    assert_eq!(metadata(world, &format!("{APPS}/deployments"), "name"), [WORKLOAD]);
+
+    let stack = &world.json(NODE, &["stack", "ls"])["stacks"][0];
+    assert_eq!(
+        json!([stack["name"], stack["state"], stack["latest"]]),
+        json!(["notes", "Succeeded", 2])
+    );
+}
+
+pub(super) fn it_gets_grants_for_what_it_uses(world: &World) {
+    let grants = wait_until("the stack has grants", || {
+        world.api_get(NODE, STACK)?["spec"]["grants"].as_array().cloned()
+    });
+    assert_eq!(grants, ["domain=*", "port=*"]);
+}
+
+pub(super) fn the_next_protocol_only_warns(world: &World) {
+    raise_protocol(world);
+    wait_until("the plain variable is a problem", || {
+        let listed = problems(world);
+        (listed.contains("notes") && listed.contains(WARNING)).then_some(())
+    });
+    it_keeps_its_task_and_its_names(world);
+    assert!(has_plain_value(world));
+}
+
+pub(super) fn a_deployment_hides_its_variables(world: &World) {
+    world.pontoon(NODE, &["stack", "redeploy", "notes"]).expect_ok();
+    wait_for_version(world, "second", "live");
+    wait_until("no revision has the value", || (!has_plain_value(world)).then_some(()));
+    wait_until("the warning is gone", || (!problems(world).contains(WARNING)).then_some(()));
+
+    // A version from before the conversion is converted, too.
+    world.pontoon(NODE, &["rollback", "notes", "--to", "1"]).expect_ok();
+    wait_for_version(world, "first", "old");
+    assert!(!has_plain_value(world));
+}
+
+/// Going back needs the first deployment's file, variables and built image. In the first hour, the
+/// service stays as a manager of 0.4.0 can read it.
+pub(super) fn it_runs_and_rolls_back(world: &World) {
+    let variables = || {
+        let service = docker_json(world, "/services/notes_web");
+        service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"].clone()
+    };
+    wait_for_version(world, "second", "live");
+    assert_eq!(variables(), json!(["MODE=live"]));
+
+    world.pontoon(NODE, &["rollback", "notes"]).expect_ok();
+    wait_for_version(world, "first", "old");
+    assert_eq!(variables(), json!(["MODE=old"]));
+}
