@@ -1,7 +1,7 @@
 // What surrounds the views: the bar, warnings about the connection, and the open object.
 
 import { consul, criticalChecks } from './api/consul.js';
-import { listOf, may, stackRef } from './api/kube.js';
+import { listOf, may, ownNamespace, stackRef } from './api/kube.js';
 import { link, stayLive } from './api/live.js';
 import { access, declineLink, goToIssuer, renew, useLink } from './api/session.js';
 import { age, number, time } from './core/format.js';
@@ -65,8 +65,11 @@ function aside(ref) {
   return html`<section id="detail" class="detail" tabindex="-1" aria-label="Details">${content}</section>`;
 }
 
-const mayDeploy = () => !isCatalogOnly
-  && (may('create', stackRef('')) || may('patch', { kind: 'Deployment', namespace: route.params.ns ?? '', name: '' }));
+function mayDeploy() {
+  if (isCatalogOnly) return false;
+  const namespace = ownNamespace();
+  return may('create', stackRef({ namespace })) || may('patch', { kind: 'Deployment', namespace, name: '' });
+}
 
 /** @param {number} problems */
 function bar(problems) {

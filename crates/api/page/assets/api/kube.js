@@ -2,6 +2,7 @@
 
 import { quote } from '../core/format.js';
 import { load } from '../core/frame.js';
+import { route } from '../core/route.js';
 import { request, requestJson } from './http.js';
 import { link } from './live.js';
 
@@ -57,20 +58,21 @@ export const listOf = (kind) => (customGroup(kind) ? 'custom' : KINDS.get(kind)?
 /** A custom kind as the subject of a query. @param {string} name @returns {Ref} */
 export const kindRef = (name) => ({ kind: 'Kind', namespace: '', name });
 
-/** All stacks are in one namespace. @param {string} name @returns {Ref} */
-export const stackRef = (name) => ({ kind: 'Stack', namespace: 'default', name });
+/** Without a name, all stacks of the namespace. @param {{namespace: string, name?: string}} stack @returns {Ref} */
+export const stackRef = ({ namespace, name = '' }) => ({ kind: 'Stack', namespace, name });
 
 /** The group and resource. Of a custom object, only its row has the latter. @param {Ref} ref */
 const resourceOf = ({ kind, plural }) => KINDS.get(kind) ?? [customGroup(kind), plural];
+
+/** The browser would resolve dots, and a link could then lead a request elsewhere. @param {string} text */
+export const pathPart = (text) => (/^\.\.?$/.test(text) ? '-' : encodeURIComponent(text));
 
 /** An empty name gives the path of the collection. @param {Ref} ref */
 export function pathOf(ref) {
   const [{ namespace, name }, [group, resource]] = [ref, resourceOf(ref)];
   const version = (ref.plural && ref.version) || 'v1';
-  // The browser would resolve these, and a link could then lead a request elsewhere.
-  const part = (/** @type {string} */ text) => (/^\.\.?$/.test(text) ? '-' : encodeURIComponent(text));
-  const scope = namespace && `/namespaces/${part(namespace)}`;
-  return `${group ? `/apis/${group}/${version}` : '/api/v1'}${scope}/${resource}${name && `/${part(name)}`}`;
+  const scope = namespace && `/namespaces/${pathPart(namespace)}`;
+  return `${group ? `/apis/${group}/${version}` : '/api/v1'}${scope}/${resource}${name && `/${pathPart(name)}`}`;
 }
 
 /** The list that has only this object. Without a quorum, a manager still responds to that. @param {Ref} ref */
@@ -128,6 +130,13 @@ export function may(verb, ref, subresource) {
 
 /** Whether `may` has its answers for a namespace yet. @param {string} namespace */
 export const knowsRules = (namespace) => rulesIn(namespace) === knownRules.get(namespace);
+
+/** Where to deploy: the chosen namespace, or else `default`, unless the user has stacks only in others. Call it only while drawing. */
+export function ownNamespace() {
+  if (route.params.ns) return route.params.ns;
+  const isBarred = knowsRules('default') && !may('create', stackRef({ namespace: 'default' }));
+  return (isBarred && link.cluster?.stackNamespaces?.find((its) => its !== 'default')) || 'default';
+}
 
 /** kubectl's option for a namespace. @param {string} namespace */
 export const inNamespace = (namespace) => (namespace && namespace !== 'default' ? ` -n ${quote(namespace)}` : '');

@@ -1,11 +1,13 @@
 // Stacks and their deployments, read and changed as `pontoon deploy` and `pontoon stack` do it.
 
+import { quote } from '../core/format.js';
 import { load } from '../core/frame.js';
 import { hasStatus, requestJson } from './http.js';
-import { listPathOf, pathOf, stackRef } from './kube.js';
+import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 
 /** @import { Loaded } from '../core/frame.js' */
 /** @import { Ref, StackPlan } from './types.js' */
+/** @typedef {{namespace: string, name: string}} StackName */
 /** @typedef {{hosts?: string[], port?: number}} AppSettings */
 /**
  * What `kubectl explain stack.spec.version` describes. With `app`, there is no Compose file.
@@ -14,14 +16,15 @@ import { listPathOf, pathOf, stackRef } from './kube.js';
  *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string}} Version
  */
 /** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string}} GitSource */
-/** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource}} StackSpec */
+/** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[]}} StackSpec */
 /**
  * @typedef {{request: string, commit: string, isBuilding: boolean, buildError: string, fetchError: string,
- *   log: {text: string}}} GitStatus
+ *   needs?: string[], log: {text: string}}} GitStatus
  */
 /**
- * @typedef {{metadata: {name: string, uid?: string, deletionTimestamp?: string}, spec: StackSpec,
- *   status?: {latest: number, current: number, phase?: string, git?: GitStatus}}} Stack
+ * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string}, spec: StackSpec,
+ *   status?: {latest: number, current: number, phase?: string, git?: GitStatus, drift?: string[],
+ *   hasPlainVariables?: boolean}}} Stack
  */
 /**
  * @typedef {{metadata: {creationTimestamp: string},
@@ -33,8 +36,14 @@ import { listPathOf, pathOf, stackRef } from './kube.js';
 const TRIES = 20;
 const [BUSY_MS, IDLE_MS] = [700, 2500];
 
-/** @type {Ref} */
-export const DEPLOYMENTS = { kind: 'StackDeployment.pontoon.io', namespace: 'default', name: '', plural: 'stackdeployments' };
+/** @param {string} namespace @returns {Ref} */
+export const deploymentRef = (namespace, name = '') => ({ kind: 'StackDeployment.pontoon.io', namespace, name, plural: 'stackdeployments' });
+
+/** How a command names a stack. @param {StackName} stack */
+export const argumentOf = ({ namespace, name }) => `${quote(name)}${inNamespace(namespace)}`;
+
+/** Tells it from the stacks of all namespaces. @param {StackName} stack */
+export const idOf = ({ namespace, name }) => `${namespace}/${name}`;
 
 /** 32 random hexadecimal digits, for a password or to tell a request from all others. */
 export const randomText = () =>
@@ -50,49 +59,54 @@ export const isUnderWay = (phase = 'Preparing') => ['Preparing', 'RollingOut', '
 export const isBuilding = ({ spec, status }) =>
   Boolean(spec.git && (status?.git?.isBuilding || (status?.git?.request ?? '') !== (spec.git.request ?? '')));
 
-/** `null` if there is no such stack. @param {string} name @param {AbortSignal} [signal] @returns {Promise<Stack | null>} */
+/** The grants for which the newest commit waits. @param {Stack} stack */
+export const needsOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.needs) || [];
+
+/** `null` if there is no such stack. @param {StackName} name @param {AbortSignal} [signal] @returns {Promise<Stack | null>} */
 export const findStack = (name, signal) =>
   requestJson(pathOf(stackRef(name)), { signal }).catch((error) => (hasStatus(error, 404) ? null : Promise.reject(error)));
 
-/** It needs no quorum, and a name without a stack is no error. @param {string} name @returns {Loaded<Stack | null>} */
-export const stackOf = (name) => load(`stack ${name}`, async (signal) => {
+/** It needs no quorum, and a name without a stack is no error. @param {StackName} name @returns {Loaded<Stack | null>} */
+export const stackOf = (name) => load(`stack ${idOf(name)}`, async (signal) => {
   /** @type {{items: Stack[]}} */
   const { items: [stack] } = await requestJson(listPathOf(stackRef(name)), { signal });
   return stack ?? null;
 }, (stack) => (stack && (isBuilding(stack) || isUnderWay(stack.status?.phase)) ? BUSY_MS : IDLE_MS));
 
-/** The newest first. @param {string} name @param {number} [number] Only this one. @returns {Loaded<StackDeployment[]>} */
-export const deploymentsOf = (name, number) => load(`deployments ${name} ${number}`, async (signal) => {
+/** The newest first. @param {StackName} stack @param {number} [number] Only this one. @returns {Loaded<StackDeployment[]>} */
+export const deploymentsOf = ({ namespace, name }, number) => load(`deployments ${namespace} ${name} ${number}`, async (signal) => {
   const query = new URLSearchParams({ labelSelector: `pontoon.io/stack=${name}`, resourceVersion: '0' });
-  const path = number ? listPathOf({ ...DEPLOYMENTS, name: `${name}-${number}` }) : `${pathOf(DEPLOYMENTS)}?${query}`;
+  const path = number ? listPathOf(deploymentRef(namespace, `${name}-${number}`)) : `${pathOf(deploymentRef(namespace))}?${query}`;
   /** @type {{items: StackDeployment[]}} */
   const { items } = await requestJson(path, { signal });
   return items.sort((a, b) => b.spec.number - a.spec.number);
 }, (all) => (all?.length && !isUnderWay(all[0].status?.phase) ? IDLE_MS : BUSY_MS));
 
-/** @param {string} name @param {Version} version @returns {Promise<StackPlan>} */
-export const checkVersion = (name, version) => requestJson('/ui/stack', { method: 'POST', json: { name, version } });
+/** @param {StackName} stack @param {Version} version @returns {Promise<StackPlan>} */
+export const checkVersion = ({ namespace, name }, version) =>
+  requestJson(`/ui/stack?${new URLSearchParams({ namespace })}`, { method: 'POST', json: { name, version } });
 
 /** The services of a stack's version. @param {Stack} stack @returns {Loaded<StackPlan>} */
-export const planOf = ({ metadata: { name }, spec: { version, request } }) => load(`plan ${name} ${request}`,
-  async () => (hasSource(version) ? checkVersion(name, version) : { services: [], notices: [] }), 60_000);
+export const planOf = ({ metadata, spec: { version, request } }) => load(`plan ${idOf(metadata)} ${request}`,
+  async () => (hasSource(version) ? checkVersion(metadata, version) : { services: [], notices: [] }), 60_000);
 
 /**
  * Changes the newest state of a stack.
- * @param {string} name @param {(spec: StackSpec) => unknown} change
+ * @param {StackName} stack @param {(spec: StackSpec) => unknown} change
  * @param {'existing' | 'new' | 'any'} [which] @returns {Promise<Stack>}
  */
-export async function changeStack(name, change, which = 'existing') {
+export async function changeStack({ namespace, name }, change, which = 'existing') {
   for (let tries = 1; ; tries += 1) {
-    const found = await findStack(name);
+    const found = await findStack({ namespace, name });
     if (found?.metadata.deletionTimestamp) throw new Error(`${name} is being removed.`);
     if (found && which === 'new') throw new Error(`The stack ${name} exists already. Choose another name.`);
     if (!found && which === 'existing') throw new Error(`Somebody has removed ${name}.`);
 
-    const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { name }, spec: { version: {} } };
+    const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { namespace, name }, spec: { version: {} } };
     await change(json.spec);
+    const path = pathOf(stackRef({ namespace, name: found ? name : '' }));
     try {
-      return await requestJson(`${pathOf(stackRef(found ? name : ''))}?fieldManager=pontoon-ui`, { method: found ? 'PUT' : 'POST', json });
+      return await requestJson(`${path}?fieldManager=pontoon-ui`, { method: found ? 'PUT' : 'POST', json });
     } catch (error) {
       if (!hasStatus(error, 409) || tries === TRIES) throw error;
     }
@@ -101,7 +115,7 @@ export async function changeStack(name, change, which = 'existing') {
 
 /**
  * Changes a stack's version, checks it, and has it deployed.
- * @param {string} name @param {(spec: StackSpec) => unknown} change @param {'existing' | 'new' | 'any'} [which]
+ * @param {StackName} name @param {(spec: StackSpec) => unknown} change @param {'existing' | 'new' | 'any'} [which]
  */
 export const deployChange = (name, change, which) => changeStack(name, async (spec) => {
   Object.assign(spec, { request: randomText(), rollbackTo: undefined });

@@ -80,6 +80,7 @@
  * @property {{name: string, isUp: boolean, isLeader: boolean}[]} managers
  * @property {string} [noQuorum] Why nothing can be written, and what to do.
  * @property {string[]} namespaces
+ * @property {string[]} [stackNamespaces] Those of them in which the user may list stacks.
  * @property {{ready: number, total: number}} [nodes]
  * @property {{ready: number, total: number}} pods Those that have not finished.
  * @property {Amount} [cpu]
@@ -297,8 +298,8 @@
  */
 
 /**
- * POST /ui/stack with `{"name": NAME, "version": VERSION}` checks a version of a stack, and changes
- * nothing. A service's `ports` are those of its containers.
+ * POST /ui/stack?namespace=NS with `{"name": NAME, "version": VERSION}` checks a version of a stack,
+ * and changes nothing. A service's `ports` are those of its containers.
  * @typedef {object} StackPlan
  * @property {{name: string, fullName: string, image: string, ports: number[],
  *   sites: {host: string, port: number}[], volumes: string[]}[]} services
@@ -306,8 +307,8 @@
  */
 
 /**
- * GET /ui/templates has them as `templates`. `text` is a Compose file. In `note`, `STACK` stands
- * for the stack's name.
+ * GET /ui/templates?namespace=NS has them as `templates`. `text` is a Compose file. In `note`,
+ * `STACK` stands for the stack's name.
  * @typedef {{name: string, title: string, description: string, note?: string, source: string, text: string,
  *   variables: {name: string, kind: 'password' | 'host' | 'text', description: string, default?: string}[]}} Template
  */

@@ -1,9 +1,8 @@
 // The dialog that deploys a template, an image, a file or a repository.
 
-import { knowsRules, may, stackRef } from '../api/kube.js';
+import { knowsRules, may, ownNamespace, stackRef } from '../api/kube.js';
 import { afterDraw, asError, keep, loading, redraw } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
-import { route } from '../core/route.js';
 import { close, inShell, isWritable } from '../parts/dialog.js';
 import { failure, toggle } from '../parts/pieces.js';
 import { fromFile } from './file.js';
@@ -22,15 +21,17 @@ const SOURCES = { Template: fromTemplate, Image: fromImage, File: fromFile, Git:
 let chosen = 'File';
 
 export function deploy() {
-  if (!knowsRules('default')) return loading;
-  // All but a file become a stack.
-  const titles = may('create', stackRef('')) ? Object.keys(SOURCES) : ['File'];
-  const title = titles.includes(chosen) ? chosen : 'File';
+  const namespace = ownNamespace();
+  if (!knowsRules(namespace)) return loading;
   const form = keep('deploy', () => {
     afterDraw(() => /** @type {HTMLElement | null} */ (document.querySelector('dialog :is(.editor, input)'))?.focus());
-    const values = Object.fromEntries(Object.keys(SOURCES).map((its) => [its, { namespace: route.params.ns ?? 'default' }]));
-    return /** @type {{values: Record<string, Values>, isBusy?: boolean, error?: Error}} */ ({ values });
+    const values = Object.fromEntries(Object.keys(SOURCES).map((its) => [its, { namespace }]));
+    return /** @type {{values: Record<string, Values>, mayKeep?: boolean, isBusy?: boolean, error?: Error}} */ ({ values });
   });
+  // All but a file become a stack. They stay while the roles of another namespace are read.
+  form.mayKeep ||= may('create', stackRef({ namespace: form.values.File.namespace }));
+  const titles = form.mayKeep ? Object.keys(SOURCES) : ['File'];
+  const title = titles.includes(chosen) ? chosen : 'File';
   const source = SOURCES[title](form.values[title]);
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -42,6 +43,7 @@ export function deploy() {
     redraw();
   };
   const choose = (/** @type {string} */ other) => {
+    form.values[other].namespace = form.values[title].namespace;
     [chosen, form.error] = [other, undefined];
     redraw();
   };

@@ -1,9 +1,9 @@
 // A pasted file is checked, and then deployed. A Compose file becomes a stack where that can be,
 // and anything else loose objects.
 
-import { inNamespace, may, stackRef } from '../api/kube.js';
+import { inNamespace, knowsRules, may, stackRef } from '../api/kube.js';
 import { link } from '../api/live.js';
-import { checkVersion, deployChange, findStack } from '../api/stacks.js';
+import { argumentOf, checkVersion, deployChange, findStack } from '../api/stacks.js';
 import { count, quote } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -32,31 +32,34 @@ export function fromFile(values) {
   const [draft, variables] = DRAFTS.map((key) => drafts.get(key) ?? { base: '', text: '' });
   drafts.set(DRAFTS[0], draft).set(DRAFTS[1], variables);
   const checked = keep('checked file', () => /** @type {{input?: string, plan?: Plan}} */ ({}));
-  const mayKeep = may('create', stackRef(''));
+  const { namespace } = values;
+  const mayKeep = may('create', stackRef({ namespace }));
   // A press can come before the frame that follows the last key.
   const read = () => {
     const isCompose = /^["']?(services|include)["']?:/m.test(draft.text);
     const named = /^name: *["']?([\w-]+)["']? *(#.*)?$/m.exec(draft.text)?.[1] ?? '';
-    const input = { text: draft.text, namespace: values.namespace, project: values.name || undefined, variables: variables.text };
+    const input = { text: draft.text, namespace, project: values.name || undefined, variables: variables.text };
     const plan = checked.input === JSON.stringify(input) ? checked.plan : undefined;
-    return { isCompose, isStack: isCompose && mayKeep && values.namespace === 'default', named, name: values.name || named, input, plan };
+    return { isCompose, isStack: isCompose && mayKeep, named, name: values.name || named, input, plan };
   };
   const { isCompose, isStack, named, name, plan } = read();
-  const namespaces = [...new Set([values.namespace, ...(link.cluster?.namespaces ?? [])])].sort().map((its) => [its]);
+  const namespaces = [...new Set([namespace, ...(link.cluster?.namespaces ?? [])])].sort().map((its) => [its]);
   return {
     fields: html`${editor('Compose file or manifest', draft, `# A Compose file or a manifest\n${EXAMPLE}`)}
       <label class="entry" ?hidden=${!isCompose}>Variables, as in .env${editor('Variables, as in .env', variables, 'DB_PASSWORD=…')}</label>
       ${beside(isCompose ? nameField(values, named) : '', pick('Namespace', values, 'namespace', namespaces,
-        isCompose && !isStack ? 'The cluster does not keep this file. Stacks are in default, and take a role there.' : ''))}
+        isCompose && !isStack && knowsRules(namespace) ? 'The cluster does not keep this file, since your roles include no stacks there.' : ''))}
       ${isCompose && NEEDS_FILES.test(draft.text) ? html`<p class="note">Pasted text has no files beside it. If it needs some, write
         their content into it, deploy it from Git, or run the command below in its directory.</p>` : ''}
       <div id="plan" class="plan" role="status">${plan?.view()}</div>`,
-    command: isStack ? `pontoon deploy --name ${quote(name || 'NAME')}${envFlags(variableNames(variables.text))}`
+    command: isStack ? `pontoon deploy --name ${argumentOf({ namespace, name: name || 'NAME' })}${envFlags(variableNames(variables.text))}`
       : isCompose ? `pontoon compose${values.name ? ` -p ${quote(values.name)}` : ''} -f FILE up`
-        : `kubectl apply --server-side --force-conflicts -f FILE${inNamespace(values.namespace)}`,
+        : `kubectl apply --server-side --force-conflicts -f FILE${inNamespace(namespace)}`,
     label: plan?.label ?? 'Check',
-    isEmpty: !draft.text.trim(),
+    isEmpty: !draft.text.trim() || !knowsRules(namespace),
     async run() {
+      // The roles are those of the namespace that was drawn.
+      if (namespace !== values.namespace) return;
       const { isStack, name, input, plan } = read();
       if (plan?.label) return plan.apply().then(() => DRAFTS.forEach((key) => drafts.delete(key)));
       const found = (/** @type {Plan} */ its) => Object.assign(checked, { input: JSON.stringify(input), plan: its });
@@ -68,12 +71,12 @@ export function fromFile(values) {
 }
 
 /** @param {string} name @param {Input} input @returns {Promise<Plan>} */
-async function checkStack(name, { text, variables }) {
-  const given = parseVariables(variables);
+async function checkStack(name, { text, namespace, variables }) {
+  const [stack, given] = [{ namespace, name }, parseVariables(variables)];
   /** Like `pontoon deploy`, it inherits variables and domains. @param {Version | undefined} earlier @returns {Version} */
   const after = (earlier) => ({ files: { [FILE]: text }, variables: { ...earlier?.variables, ...given }, domains: earlier?.domains });
-  const present = (await findStack(name))?.spec;
-  const { services, notices } = await checkVersion(name, after(present?.version));
+  const present = (await findStack(stack))?.spec;
+  const { services, notices } = await checkVersion(stack, after(present?.version));
   const warnings = [
     ...(present ? [`This replaces the version of ${name}${present.git ? ', until its branch has a new commit' : ''}.`] : []), ...notices];
   return {
@@ -83,8 +86,8 @@ async function checkStack(name, { text, variables }) {
       ${warnings.map((warning) => html`<li>${mark('warning', warning)}</li>`)}</ul>
       ${present && versionDifference(present.version, after(present.version))}`,
     async apply() {
-      await deployChange(name, (spec) => (spec.version = after(spec.version)), present ? 'existing' : 'new');
-      showStack(name);
+      await deployChange(stack, (spec) => (spec.version = after(spec.version)), present ? 'existing' : 'new');
+      showStack(stack);
     },
   };
 }

@@ -25,6 +25,9 @@ const CONSEQUENCES = {
   ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Services and volumes stay.'])),
 };
 
+/** Docker's clients know no namespaces, so its name there begins with any but `default`. @param {App} app */
+const dockerName = ({ namespace, swarm }) => quote(`${namespace === 'default' ? '' : `${namespace}_`}${swarm?.service}`);
+
 /** @param {Row} row */
 export function buttonsFor(row) {
   const mayPatch = may('patch', row);
@@ -51,8 +54,8 @@ function scale(app) {
       value=${app.desired} @focus=${(/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select()}
       @input=${(/** @type {Event} */ event) => (replicas = Number(valueOf(event)))}></label>
       ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}
-      ${stack && html`<p class="note">The next deployment of ${stack} may set this back. To keep it, write <code>deploy.replicas</code> in its file.</p>`}`,
-    command: () => (swarm ? `docker service scale ${quote(swarm.service)}=${replicas}` : `${kubectl('scale', app)} --replicas ${replicas}`),
+      ${stack && html`<p class="note">The stack ${stack} then differs from its deployment, and the next one may set this back. To keep it, write <code>deploy.replicas</code> in its file.</p>`}`,
+    command: () => (swarm ? `docker service scale ${dockerName(app)}=${replicas}` : `${kubectl('scale', app)} --replicas ${replicas}`),
     async run() {
       await patch(`${pathOf(app)}/scale`, { spec: { replicas } });
       return `Scaled ${nameOf(app)} to ${count(replicas, 'replica')}`;
@@ -65,7 +68,7 @@ const restart = (app) => ({
   label: 'Restart',
   title: `Restart ${nameOf(app)}`,
   body: () => html`<p>Its ${app.swarm ? 'tasks' : 'pods'} are replaced, as in an update.</p>`,
-  command: () => (app.swarm ? `docker service update --force ${quote(app.swarm.service)}` : kubectl('rollout restart', app)),
+  command: () => (app.swarm ? `docker service update --force ${dockerName(app)}` : kubectl('rollout restart', app)),
   async run() {
     const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString().replace(/\.\d+/, '') };
     await patch(pathOf(app), { spec: { template: { metadata: { annotations } } } });

@@ -75,7 +75,7 @@ function following(of, older) {
   const waits = !asked || sources.some((source) => !source.hasBegun && !source.error);
   const why = buffer.lines.length ? 'No line matches.' : pods.length ? 'Nothing has been written.'
     : previous ? 'No container has restarted.' : 'No pod has started.';
-  const line = of.kind === 'Stack' ? `pontoon logs ${quote(of.name)} --since 1h` : `kubectl logs ${quote(podName || `${of.kind.toLowerCase()}/${of.name}`)}${inNamespace(of.namespace)}`
+  const line = of.kind === 'Stack' ? `pontoon logs ${quote(of.name)}${inNamespace(of.namespace)} --since 1h` : `kubectl logs ${quote(podName || `${of.kind.toLowerCase()}/${of.name}`)}${inNamespace(of.namespace)}`
     + `${hasPods ? ' --all-pods' : ''} -c ${quote(container)} ${previous ? '--previous' : '--follow'}`;
   return html`<div class="toolbar">
       ${finder(reader, buffer, shown, matches)}

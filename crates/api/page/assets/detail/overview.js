@@ -18,7 +18,7 @@ import { cause } from './cause.js';
 import { customParts } from './custom.js';
 import { facts, labelTags, mono, section, table, tags } from './frame.js';
 import { shortPodName } from './pods.js';
-import { stackOfApp } from './settings.js';
+import { maskedParts, stackOfApp } from './settings.js';
 import { backups, copies } from './volume.js';
 
 /** @import { View } from '../core/html.js' */
@@ -30,12 +30,18 @@ import { backups, copies } from './volume.js';
 /** @param {Ref[]} refs */
 const links = (refs) => (refs.length ? html`<span class="tags">${refs.map(refLink)}</span>` : undefined);
 
+/** @param {Lists['apps']} app */
+function stackLink(app) {
+  const { open } = stackOfApp(app);
+  return open ? refLink(stackRef(open)) : app.swarm?.stack;
+}
+
 /** @type {{[L in keyof Lists]?: (row: Lists[L], object: KubeObject | undefined, own: Lists[L][]) => Parts}} */
 const PARTS = {
   apps: (app) => ({
     first: html`${section(app.swarm ? 'Tasks' : 'Pods', pods(app))}${related(app)}`,
     facts: [
-      ['Stack', app.swarm?.stack && (stackOfApp(app).open ? refLink(stackRef(app.swarm.stack)) : app.swarm.stack)],
+      ['Stack', stackLink(app)],
       ['Mode', app.swarm?.mode],
       ['Replicas', app.schedule ? undefined : `${app.ready} ready, ${app.updated} up to date, ${app.desired} wanted`],
       ['Autoscaler', autoscaler(app)],
@@ -169,7 +175,7 @@ function containers({ spec, status }) {
         : mark(/BackOff|Err/.test(state.waiting?.reason) ? 'failing' : 'pending', state.waiting?.reason ?? 'Waiting');
     return html`<div class="card"><header><h4>${container.name}</h4>${words}</header>${facts([
       ['Image', mono(container.image)],
-      ['Command', mono([...(container.command ?? []), ...(container.args ?? [])].join(' '))],
+      ['Command', mono(maskedParts([...(container.command ?? []), ...(container.args ?? [])].join(' ')))],
       ['Ports', container.ports?.map((/** @type {Record<string, string>} */ port) => `${port.containerPort}/${port.protocol}`).join(', ')],
       ['Requests', amounts(container.resources?.requests) || none],
       ['Limits', amounts(container.resources?.limits)],

@@ -3,6 +3,8 @@
 
 import { requestJson } from '../api/http.js';
 import { kubectl, may, objectOf, patch, pathOf, stackRef } from '../api/kube.js';
+import { rowsOf } from '../api/live.js';
+import { argumentOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { loading } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -17,7 +19,7 @@ import { deploy, openStack, ownFile, replaceFile } from '../stack/change.js';
 import { withImage } from '../stack/compose-text.js';
 import { stackDomains } from '../stack/domains.js';
 import { setVariable, stackVariables } from '../stack/variables.js';
-import { note, section } from './frame.js';
+import { mono, note, section } from './frame.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { KubeObject } from '../api/kube.js' */
@@ -32,6 +34,8 @@ import { note, section } from './frame.js';
  */
 
 const SITES = 'pontoon.io/ingress';
+/** The keys of a stack's Secret that are parts of a command or of another variable. */
+const SECRET_PART = /^PONTOON_SECRET_\d+$/;
 const WITH_SITES = ['Deployment', 'StatefulSet', 'DaemonSet'];
 
 /** @param {App} app */
@@ -41,8 +45,8 @@ export const hasDomains = (app) => WITH_SITES.includes(app.kind) && may('get', a
 
 /** The stack that the cluster keeps for an app. `waits` until it is known whether there is one. @param {App} app */
 export function stackOfApp({ swarm, namespace }) {
-  if (!swarm?.stack || namespace !== 'default' || !may('get', stackRef(swarm.stack))) return { waits: false };
-  const { open, isMissing, error } = openStack(swarm.stack, swarm.service.slice(swarm.stack.length + 1));
+  if (!swarm?.stack || !may('get', stackRef({ namespace, name: swarm.stack }))) return { waits: false };
+  const { open, isMissing, error } = openStack({ namespace, name: swarm.stack }, swarm.service.slice(swarm.stack.length + 1));
   return { open, waits: !open && !isMissing && !error };
 }
 
@@ -66,23 +70,43 @@ function sourceOf({ namespace }, from) {
   return html`<span class="quiet">${key ?? 'All keys'} of the ${kind}</span> ${refLink({ kind, namespace, name })}`;
 }
 
+/** A command or a value, in which the node fills in parts from the Secret of a stack. @param {string} text */
+export const maskedParts = (text) => text.replace(/\$\(PONTOON_SECRET_\d+\)/g, '‹from a variable›');
+
+/** The names of the variables that a container gets from its stack's Secret, if the user may see them. @param {OpenStack} open @param {Container} container */
+function hiddenNames(open, { envFrom = [], env = [] }) {
+  if (!envFrom.length || !may('list', { kind: 'Secret', namespace: open.namespace, name: '' })) return [];
+  const { rows } = rowsOf('itsSecrets', 'configs', { of: stackRef(open) });
+  return rows.filter((row) => row.kind === 'Secret' && envFrom.some((from) => from.secretRef?.name === row.name))
+    .flatMap((row) => row.keys).filter((key) => !SECRET_PART.test(key) && !env.some(({ name }) => name === key));
+}
+
 /** @param {App} app */
 export function appVariables(app) {
   const [{ value: object, error, reload }, { open, waits }] = [objectOf(app), stackOfApp(app)];
   if (!object || waits) return awaited(error);
   const containers = containersOf(object);
   const mayEdit = !open && may('patch', app);
-  const ofStack = (/** @type {string} */ name) => Object.hasOwn(open?.stack.spec.version.variables ?? {}, name);
+  // Only an older version has written the stack's variables into its workloads.
+  const ofStack = (/** @type {string} */ name) =>
+    open?.stack.status?.hasPlainVariables && Object.hasOwn(open.stack.spec.version.variables ?? {}, name);
   return html`${open && stackVariables(open)}${containers.map((container) => {
     const target = { app, container, reload };
-    const variables = (container.env ?? []).filter(({ name }) => !ofStack(name)).map(({ name, value = '', valueFrom }) => {
+    const written = (container.env ?? []).filter(({ name }) => !ofStack(name)).map(({ name, value = '', valueFrom }) => {
       if (valueFrom) return { name, source: sourceOf(app, valueFrom), actions: mayEdit ? [unsetOwn(target, name)] : [] };
+      // What the workload has is not the whole value, so no form may start with it.
+      if (maskedParts(value) !== value) return { name, source: mono(maskedParts(value)), actions: [] };
       const throughStack = open?.mayEdit && ownFile(open.stack) && /^\w+$/.test(name) ? [setVariable(open, name, value)] : [];
       return { name, value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack };
     });
-    const files = (container.envFrom ?? []).map((from) => html`<p>${sourceOf(app, from)}</p>`);
-    if (open && !variables.length) return '';
-    const title = open ? 'Set in the Compose file' : containers.length > 1 ? `Variables of ${container.name}` : 'Variables';
+    const source = html`<span class="quiet">from a variable or an env file</span>`;
+    const variables = [...written, ...(open ? hiddenNames(open, container) : []).map((name) => ({ name, source, actions: [] }))];
+    const files = (container.envFrom ?? []).map((from) => (open && from.secretRef
+      ? note(html`What comes from variables and env files is in the Secret ${refLink({ kind: 'Secret', namespace: app.namespace, name: from.secretRef.name })},
+        which only a deployment replaces.`)
+      : html`<p>${sourceOf(app, from)}</p>`));
+    if (open && !variables.length && !files.length) return '';
+    const title = containers.length > 1 ? `Variables of ${container.name}` : open ? 'Set in the Compose file' : 'Variables';
     return section(title, html`${variables.length ? variableTable(`${app.id} ${container.name}`, variables) : files.length ? '' : note('It has none.')}${files}`,
       mayEdit ? actionButton(setOwn(target)) : '');
   })}`;
@@ -205,7 +229,7 @@ function imageOfStack(app, open) {
     label: 'Image', verb: 'Save and deploy', title: `Change the image of ${nameOf(app)}`,
     body: () => html`${field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' })}
       ${newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : html`<p>${mark('warning', advice)}</p>`}`,
-    command: () => `pontoon deploy --name ${quote(open.name)}`,
+    command: () => `pontoon deploy --name ${argumentOf(open)}`,
     run: () => deploy(open, ({ version }) => {
       const text = newText();
       if (!text) throw new Error(advice);

@@ -1,4 +1,4 @@
-// Setup: what an operator sets once. Notifications, backups, users, and more nodes.
+// Setup: what an operator sets once. Notifications, logins to registries, backups, users, and more nodes.
 
 import { isAdministrator } from '../api/admin.js';
 import { loading } from '../core/frame.js';
@@ -8,12 +8,14 @@ import { empty, tabs } from '../parts/pieces.js';
 import { backups } from './backups.js';
 import { channels } from './channels.js';
 import { joining } from './joining.js';
+import { logins } from './logins.js';
 import { silences } from './silences.js';
 import { users } from './users.js';
 
 /** Path, title, view, and whether it takes all permissions. @type {[string, string, () => import('../core/html.js').View, boolean][]} */
 const SECTIONS = [
   ['', 'Notifications', () => html`${channels()}${silences()}`, false],
+  ['registries', 'Registries', logins, false],
   ['backups', 'Backups', backups, true],
   ['users', 'Users', users, true],
   ['nodes', 'Add a node', joining, true],

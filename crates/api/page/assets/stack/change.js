@@ -4,24 +4,24 @@ import { may, stackRef } from '../api/kube.js';
 import { deployChange, filesOf, stackOf } from '../api/stacks.js';
 import { difference } from '../parts/editor.js';
 
-/** @import { Stack, StackSpec, Version } from '../api/stacks.js' */
+/** @import { Stack, StackName, StackSpec, Version } from '../api/stacks.js' */
 /**
  * A stack that is open, or that of an open app, whose name in the Compose file is then `service`.
- * @typedef {{name: string, stack: Stack, mayEdit: boolean, reload: () => void, service?: string}} OpenStack
+ * @typedef {StackName & {stack: Stack, mayEdit: boolean, reload: () => void, service?: string}} OpenStack
  */
 
-/** @param {string} name @param {string} [service] @returns {{open?: OpenStack, isMissing: boolean, error?: Error}} */
-export function openStack(name, service) {
-  const { value: stack, error, reload } = stackOf(name);
-  const mayEdit = may('update', stackRef(name)) && !stack?.metadata.deletionTimestamp;
-  return { open: stack ? { name, stack, mayEdit, reload, service } : undefined, isMissing: stack === null, error };
+/** @param {StackName} stack @param {string} [service] @returns {{open?: OpenStack, isMissing: boolean, error?: Error}} */
+export function openStack({ namespace, name }, service) {
+  const { value: stack, error, reload } = stackOf({ namespace, name });
+  const mayEdit = may('update', stackRef({ namespace, name })) && !stack?.metadata.deletionTimestamp;
+  return { open: stack ? { namespace, name, stack, mayEdit, reload, service } : undefined, isMissing: stack === null, error };
 }
 
 /** @param {OpenStack} open @param {(spec: StackSpec) => unknown} change @param {string} what */
-export async function deploy({ name, reload }, change, what) {
-  await deployChange(name, change);
-  reload();
-  return `${what}; ${name} is being deployed`;
+export async function deploy(open, change, what) {
+  await deployChange(open, change);
+  open.reload();
+  return `${what}; ${open.name} is being deployed`;
 }
 
 /** The Compose file that a form may change. A commit would undo that. @param {Stack} stack */

@@ -1,7 +1,7 @@
 // The deployments of a stack: the one under way, the history, their logs, and the way back.
 
-import { deploymentsOf, isBuilding, isUnderWay } from '../api/stacks.js';
-import { minute, quote, seconds } from '../core/format.js';
+import { argumentOf, deploymentsOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
+import { minute, seconds } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { linkWith, route } from '../core/route.js';
@@ -11,6 +11,7 @@ import { actionButton } from '../parts/dialog.js';
 import { mark } from '../parts/icons.js';
 import { awaited, failure, prose } from '../parts/pieces.js';
 import { deploy, versionDifference } from './change.js';
+import { approval } from './grants.js';
 
 /** @import { Stack, StackDeployment } from '../api/stacks.js' */
 /** @import { State } from '../api/types.js' */
@@ -49,9 +50,11 @@ function build(stack, withCause) {
   const git = stack.status?.git;
   const isCurrent = git?.request === (stack.spec.git?.request ?? '');
   const error = isCurrent ? git.fetchError || git.buildError : '';
-  const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
+  const waits = needsOf(stack).length > 0 && !git?.fetchError;
+  const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching')
+    : waits ? mark('warning', 'Waits for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
   return section(isCurrent && git.commit ? `Build of commit ${git.commit.slice(0, 12)}` : 'Build',
-    html`<p role="status">${state}</p>${withCause ? failure(error) : ''}${isCurrent ? output('build-log', 'Log of the build', git.log.text) : ''}`);
+    html`<p role="status">${state}</p>${withCause && !waits ? failure(error) : ''}${isCurrent ? output('build-log', 'Log of the build', git.log.text) : ''}`);
 }
 
 /** @param {StackDeployment} deployment @param {boolean} withCause */
@@ -64,20 +67,21 @@ function rollout(deployment, withCause) {
 }
 
 /** What is under way or has failed, for the overview. @param {OpenStack} open @param {boolean} withCause */
-export function progress({ name, stack }, withCause) {
+export function progress(open, withCause) {
+  const { stack } = open;
   const { latest, phase, git } = stack.status ?? {};
-  if (isBuilding(stack) || (stack.spec.git && git?.buildError)) return build(stack, withCause);
+  if (isBuilding(stack) || (stack.spec.git && git?.buildError && !needsOf(stack).length)) return build(stack, withCause);
   // What the user has watched stays in sight when it ends.
-  const watched = keep(`watched ${name}`, () => ({ number: 0 }));
+  const watched = keep(`watched ${idOf(open)}`, () => ({ number: 0 }));
   if (!latest || (phase === 'Succeeded' && watched.number !== latest)) return '';
   watched.number = latest;
-  const [deployment] = deploymentsOf(name, latest).value ?? [];
+  const [deployment] = deploymentsOf(open, latest).value ?? [];
   return deployment ? rollout(deployment, withCause) : '';
 }
 
 /** @param {OpenStack} open */
 export function stackDeployments(open) {
-  const { value: all, error } = deploymentsOf(open.name);
+  const { value: all, error } = deploymentsOf(open);
   if (!all) return awaited(error);
   const { spec, status } = open.stack;
   const chosen = all.find((its) => String(its.spec.number) === route.params.number) ?? all[0];
@@ -92,7 +96,7 @@ export function stackDeployments(open) {
       minute(seconds(deployment.metadata.creationTimestamp)), html`<span class="long">${user}</span>`,
       rowButtons(mayReturn ? actionButton(rollBack(open, deployment), '', `to ${number}`) : '')];
   });
-  return html`${spec.git ? build(open.stack, true) : ''}${chosen && rollout(chosen, true)}
+  return html`${approval(open)}${spec.git ? build(open.stack, true) : ''}${chosen && rollout(chosen, true)}
     ${section('History', all.length ? table(['Number', 'Result', 'Begun', 'By', ''], cells) : note('It has not been deployed yet.'))}`;
 }
 
@@ -101,6 +105,6 @@ const rollBack = (open, { spec: { number, version } }) => ({
   label: 'Roll back', title: `Return ${open.name} to deployment ${number}`, isWide: true,
   body: () => html`<p>It gets the files, variables, domains and images of that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
     The data in its volumes stays as it is.</p>${versionDifference(open.stack.spec.version, version)}`,
-  command: () => `pontoon rollback ${quote(open.name)} --to ${number}`,
+  command: () => `pontoon rollback ${argumentOf(open)} --to ${number}`,
   run: () => deploy(open, (spec) => Object.assign(spec, { version, rollbackTo: number }), `Going back to deployment ${number}`),
 });

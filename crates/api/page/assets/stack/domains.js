@@ -1,7 +1,7 @@
 // The domains of a stack, which it keeps beside its Compose file.
 
 import { stackRef } from '../api/kube.js';
-import { planOf } from '../api/stacks.js';
+import { argumentOf, planOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { domainTable, hostField } from '../parts/domains.js';
@@ -26,7 +26,7 @@ export function stackDomains(open, app) {
     }));
   // The form starts with what this has found.
   planOf(open.stack);
-  return domainTable(app ?? stackRef(open.name), own, open.stack.spec.version.app ? 'From the option --host' : 'From the Compose file',
+  return domainTable(app ?? stackRef(open), own, open.stack.spec.version.app ? 'From the option --host' : 'From the Compose file',
     open.mayEdit ? add(open) : undefined);
 }
 
@@ -50,7 +50,7 @@ function add(open) {
   };
   return {
     label: 'Add a domain', verb: 'Add and deploy', title: `Add a domain to ${open.name}`, body,
-    command: () => `pontoon stack domain ${quote(open.name)} ${quote(host() || 'HOST')} ${quote(`${values.service || 'SERVICE'}:${values.port || 'PORT'}`)}`,
+    command: () => `pontoon stack domain ${argumentOf(open)} ${quote(host() || 'HOST')} ${quote(`${values.service || 'SERVICE'}:${values.port || 'PORT'}`)}`,
     run: () => deploy(open, ({ version }) => {
       version.domains = { ...version.domains, [host()]: { service: values.service, port: Number(values.port) } };
     }, `Added ${host()}`),
@@ -61,6 +61,6 @@ function add(open) {
 const remove = (open, host, before) => ({
   label: 'Remove', verb: 'Remove and deploy', title: `Remove ${host}?`, isDangerous: true,
   body: () => difference(before, ''),
-  command: () => `pontoon stack domain ${quote(open.name)} ${quote(host)} --remove`,
+  command: () => `pontoon stack domain ${argumentOf(open)} ${quote(host)} --remove`,
   run: () => deploy(open, ({ version }) => delete version.domains?.[host], `Removed ${host}`),
 });

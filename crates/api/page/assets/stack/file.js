@@ -1,8 +1,7 @@
 // The files of a stack. An edit is merged with what others have changed, checked, and shown before it is deployed.
 
-import { checkVersion, filesOf } from '../api/stacks.js';
+import { argumentOf, checkVersion, filesOf, idOf } from '../api/stacks.js';
 import { merge } from '../core/diff.js';
-import { quote } from '../core/format.js';
 import { asError, keep, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { go, linkWith } from '../core/route.js';
@@ -18,7 +17,7 @@ import { deploy, replaceFile } from './change.js';
 /** @import { OpenStack } from './change.js' */
 
 /** @param {OpenStack} open @param {string} path */
-const draftKey = ({ name }, path) => `stack ${name} ${path}`;
+const draftKey = (open, path) => `stack ${idOf(open)} ${path}`;
 
 /** @param {OpenStack} open */
 export function stackFile(open) {
@@ -28,7 +27,7 @@ export function stackFile(open) {
     return scrolling(empty('It has no Compose file',
       version.app ? 'It is built from a Dockerfile, and has one service.' : 'No commit has been built yet.'));
   }
-  const chosen = keep(`file of ${open.name}`, () => ({ path: paths.find((its) => drafts.has(draftKey(open, its))) }));
+  const chosen = keep(`file of ${idOf(open)}`, () => ({ path: paths.find((its) => drafts.has(draftKey(open, its))) }));
   const path = paths.find((its) => its === chosen.path) ?? paths[0];
   const [key, text] = [draftKey(open, path), version.files?.[path] ?? ''];
   const draft = drafts.get(key);
@@ -57,7 +56,7 @@ async function review(open, path, draft) {
   const seen = { path, text: version.files?.[path] ?? '' };
   const { text, hasConflict } = merge(draft.base, savedText(draft), seen.text);
   try {
-    const { notices } = await checkVersion(open.name, { ...version, files: { ...version.files, [path]: text } });
+    const { notices } = await checkVersion(open, { ...version, files: { ...version.files, [path]: text } });
     const warnings = [
       ...(hasConflict ? ['Somebody has changed the same lines. Saving replaces their version with yours.'] : []),
       ...(git ? ['The next commit replaces this change.'] : []), ...notices];
@@ -65,7 +64,7 @@ async function review(open, path, draft) {
     ask({
       label: 'Save and deploy', title: `Deploy ${open.name} with this change?`, isWide: true, isDangerous: hasConflict,
       body: () => html`${warnings.map((warning) => html`<p>${mark('warning', warning)}</p>`)}${difference(seen.text, text)}`,
-      command: () => `pontoon deploy --name ${quote(open.name)}`,
+      command: () => `pontoon deploy --name ${argumentOf(open)}`,
       async run() {
         const outcome = await deploy(open, (spec) => replaceFile(spec.version, seen, text), `Saved ${path}`);
         discard(draftKey(open, path));

@@ -1,6 +1,6 @@
 // The variables of a stack. A Compose file that does not use one yet gets a line for it.
 
-import { planOf } from '../api/stacks.js';
+import { argumentOf, idOf, planOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { note, section } from '../detail/frame.js';
@@ -27,7 +27,7 @@ export function stackVariables(open) {
     actions: open.mayEdit ? [setVariable(open, name, value), unset(open, name)] : [],
   }));
   return section(open.service ? `Variables of the stack ${open.name}` : 'Variables',
-    html`${variables.length ? variableTable(open.name, variables) : ''}
+    html`${variables.length ? variableTable(idOf(open), variables) : ''}
       ${note(html`${variables.length ? '' : 'It has none. '}${version.app ? 'The program gets them in its environment.'
         : html`The Compose file uses them as <code>\${NAME}</code>. Each service shows those that the file itself sets.`} A change deploys the stack, and later deployments keep it.`)}`,
     open.mayEdit ? actionButton(setVariable(open)) : '');
@@ -52,8 +52,8 @@ export function setVariable(open, name, value) {
     label: name ? 'Change' : 'Add a variable', verb: 'Save and deploy', title: name ? `Change ${name}` : `Add a variable to ${open.name}`,
     body: () => html`${variableFields(values, !name, '[A-Za-z_]\\w*')}
       ${variableDifference(values, new Map(Object.entries(version.variables ?? {})).get(values.name) ?? value)}${use()}`,
-    command: () => (newText() ? `pontoon deploy --name ${quote(open.name)} --env ${values.name}=VALUE`
-      : `pontoon stack set ${quote(open.name)} ${quote(values.name || 'NAME')}=VALUE`),
+    command: () => (newText() ? `pontoon deploy --name ${argumentOf(open)} --env ${values.name}=VALUE`
+      : `pontoon stack set ${argumentOf(open)} ${quote(values.name || 'NAME')}=VALUE`),
     run: () => deploy(open, (spec) => {
       const text = newText();
       if (file && text) replaceFile(spec.version, file, text);
@@ -70,7 +70,7 @@ function unset(open, name) {
     label: 'Remove', verb: 'Remove and deploy', title: `Remove ${name}?`, isDangerous: true,
     body: () => html`${difference(`${name}=••••••••`, '')}
       ${file && newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : ''}`,
-    command: () => `${newText() ? `pontoon deploy --name ${quote(open.name)}\n` : ''}pontoon stack unset ${quote(open.name)} ${quote(name)}`,
+    command: () => `${newText() ? `pontoon deploy --name ${argumentOf(open)}\n` : ''}pontoon stack unset ${argumentOf(open)} ${quote(name)}`,
     run: () => deploy(open, ({ version }) => {
       const text = newText();
       if (file && text) replaceFile(version, file, text);

@@ -1,6 +1,6 @@
 // Apps, and the lists of what belongs to them.
 
-import { may, stackRef } from '../api/kube.js';
+import { may, ownNamespace, stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { number } from '../core/format.js';
 import { keep, lazy, redraw } from '../core/frame.js';
@@ -23,7 +23,8 @@ const capital = (word) => word[0].toUpperCase() + word.slice(1);
 
 export function apps() {
   const list = SECTIONS.find((section) => section === route.section) ?? 'apps';
-  const sections = SECTIONS.filter((section) => section !== 'stacks' || section === list || may('list', stackRef(''))).map((section) => ({
+  const hasStacks = list === 'stacks' || may('list', stackRef({ namespace: ownNamespace() }));
+  const sections = SECTIONS.filter((section) => section !== 'stacks' || hasStacks).map((section) => ({
     title: capital(section), link: linkTo(section === 'apps' ? 'apps' : `apps/${section}`), isCurrent: section === list,
   }));
   const content = list === 'custom' ? lazy('custom', () => import('./custom.js'), (module) => module.custom()) : listing(list);

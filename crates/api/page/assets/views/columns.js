@@ -64,7 +64,7 @@ export const COLUMNS = {
     created,
   ],
   stacks: [
-    name('Stack', (row) => html`<b>${row.name}</b>`),
+    name('Stack'),
     { ...status, width: 150 },
     { title: 'Services', width: 84, rank: 2, isNumber: true, cell: (row) => `${row.ready}/${row.apps}` },
     { title: 'Addresses', width: 180, grow: 3, rank: 1, cell: (row) => several(row.urls) },

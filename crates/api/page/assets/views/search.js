@@ -32,6 +32,7 @@ const PLACES = [
   ['past', 'History', 'earlier problems, incidents, changes'],
   ['past/logs', 'Log search', 'old logs, deleted pods'],
   ['setup', 'Notifications', 'alerts, channels, silences, e-mail, webhooks'],
+  ['setup/registries', 'Registries', 'logins, private images, pull secrets'],
   ['setup/backups', 'Backups', 'S3, restic, schedule'],
   ['setup/users', 'Users', 'invite, roles, kubeconfig'],
   ['setup/nodes', 'Add a node', 'join token, servers'],

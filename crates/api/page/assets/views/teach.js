@@ -1,10 +1,10 @@
 // What empty lists say: the first step, as a command to copy.
 
 import { request } from '../api/http.js';
-import { inNamespace, may, pathOf, stackRef } from '../api/kube.js';
+import { inNamespace, may, ownNamespace, pathOf, stackRef } from '../api/kube.js';
 import { asError } from '../core/frame.js';
 import { html } from '../core/html.js';
-import { go, linkOpen, route } from '../core/route.js';
+import { go, linkOpen } from '../core/route.js';
 import { isWritable } from '../parts/dialog.js';
 import { command, empty, tell } from '../parts/pieces.js';
 import { openDeploy } from './overlays.js';
@@ -24,12 +24,12 @@ const LESSONS = {
 
 /** @param {'apps' | 'stacks' | 'pods' | keyof typeof LESSONS} list */
 export function teach(list) {
-  const namespace = route.params.ns ?? 'default';
+  const namespace = ownNamespace();
   if (list === 'stacks') {
     const button = html`<button class="primary" ?disabled=${!isWritable()} @click=${openDeploy}>Deploy a stack</button>`;
-    return empty(namespace === 'default' ? 'No stacks yet' : 'Stacks are in the namespace default',
+    return empty('No stacks yet',
       'A stack is an application that the cluster keeps, with its Compose file, variables, domains and deployments.',
-      command('pontoon deploy --template postgres'), may('create', stackRef('')) ? button : '');
+      command(`pontoon deploy --template postgres${inNamespace(namespace)}`), may('create', stackRef({ namespace })) ? button : '');
   }
   if (list !== 'apps' && list !== 'pods') {
     const [title, text, line] = LESSONS[list];

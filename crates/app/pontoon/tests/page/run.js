@@ -51,7 +51,7 @@ const JOURNEYS = [
   [jobs.aPhoneAddsANodeAndAUser, MAIN],
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
   [stacks.aTemplateGetsItsPassword, MAIN],
-  [stacks.aManifestIsPasted, MAIN],
+  [stacks.aTeamDeploysInItsNamespace, MAIN],
   [stacks.anImageBecomesAStack, OTHER],
   [stacks.aBuildFromGitIsWatched, OTHER],
   [notifications.theHistoryOutlivesAnApp, OTHER],

@@ -1,4 +1,5 @@
-// Journeys from an image, a template and a repository to a stack, and the edits of a Compose file.
+// Journeys from an image, a template and a repository to a stack, that of a team with one
+// namespace, and the edits of a Compose file.
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -6,8 +7,8 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 
 import { usesVariable, withImage, withoutVariable, withVariable } from '../../../../api/page/assets/stack/compose-text.js';
-import { audit, button, confirm, details, rows, sees, tab, visit } from './browser.js';
-import { apply, get, kubectl, serve, SHARED, until } from './cluster.js';
+import { audit, button, confirm, details, rows, sees, signedIn, statusOf, tab, visit } from './browser.js';
+import { apply, get, kubectl, pontoon, serve, SHARED, until } from './cluster.js';
 
 /** @import { Page } from 'playwright-core' */
 
@@ -31,12 +32,17 @@ export async function formsChangeOneLineOfAFile() {
   assert.deepEqual(['x: ${A:-1}', 'x: $A', '  - A', 'x: $$A', 'x: ${AB}', 'A: 1'].map((text) => usesVariable(text, 'A')), [true, true, true, false, false, false]);
 }
 
+/** @param {Page} page @param {Record<string, string>} texts */
+async function fillDialog(page, texts) {
+  for (const [label, text] of Object.entries(texts)) await page.getByRole('dialog').getByLabel(label, { exact: true }).fill(text);
+}
+
 /** @param {Page} page @param {string} source @param {Record<string, string>} texts */
 async function fillDeploy(page, source, texts) {
   await visit(page, '');
   await button(page, 'Deploy').click();
   await button(page, source).click();
-  for (const [label, text] of Object.entries(texts)) await page.getByRole('dialog').getByLabel(label, { exact: true }).fill(text);
+  await fillDialog(page, texts);
 }
 
 /** @param {Page} page */
@@ -54,8 +60,9 @@ export async function anImageBecomesAStack(page) {
   await page.getByLabel('Value').fill('blue');
   await sees(page.getByRole('dialog').locator('.added'), 'COLOUR: ${COLOUR}');
   await confirm(page, 'Save and deploy');
-  await until('the app has both', async () => /MODE=live/.test(await kubectl('set env deployments -l com.docker.stack.namespace=site --list'))
-    && /COLOUR=blue/.test(await kubectl('set env deployments -l com.docker.stack.namespace=site --list')));
+  await sees(details(page), /COLOUR\s*from a variable.*MODE\s*from a variable/s);
+  const secret = await details(page).getByRole('link', { name: 'site-web-variables' }).innerText();
+  assert.deepEqual((await get(`secret ${secret}`)).data, { COLOUR: btoa('blue'), MODE: btoa('live') });
 
   await tab(page, 'Overview').click();
   await details(page).getByRole('link', { name: 'site', exact: true }).click();
@@ -95,15 +102,124 @@ export async function aTemplateGetsItsPassword(page) {
   await kubectl('delete stack cache --wait=false');
 }
 
-/** Serves a repository with one commit, by Git's own backend. @param {Record<string, string>} files */
-function repository(files) {
-  const root = `${SHARED}/forge/greeter.git`;
+const BOARD = `name: board
+services:
+  web:
+    image: pontoon.local/hello
+    stop_grace_period: 0s
+    environment:
+      URL: db://\${PASSWORD}@db
+`;
+
+/** @param {Page} page */
+async function pasteAManifest(page) {
+  await fillDeploy(page, 'File', { 'Compose file or manifest': 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pasted}\ndata: {a: b}\n' });
+  await button(page, 'Check').click();
+  await sees(page.getByRole('dialog').locator('.names'), /team\/pasted\s*ConfigMap\s*new/);
+  await confirm(page, 'Deploy 1 object');
+  assert.deepEqual((await get('configmap pasted -n team')).data, { a: 'b' });
+}
+
+/** @param {Page} page */
+async function keepALogin(page) {
+  await visit(page, 'setup/registries');
+  await button(page, 'Add a login').click();
+  await fillDialog(page, { Registry: 'registry.test:5000/team', User: '<b>robot</b>', 'Token or password': 'hunter2' });
+  await confirm(page, 'Save');
+  await sees(page.getByRole('row'), /registry.test:5000\/team\s*<b>robot<\/b>.*tom/s);
+  await audit(page, 'the logins');
+  assert.equal(await statusOf(page, '/logins/default'), 403);
+  assert.equal(await page.evaluate(async () => (await fetch('/logins/team')).status), 401, 'the cookie alone');
+  await button(page, 'Remove registry.test:5000/team').click();
+  await confirm(page, 'Remove');
+  await sees(page, 'It has none');
+}
+
+/** @param {Page} page */
+async function changeGrants(page) {
+  await tab(page, 'Grants').click();
+  await button(page, 'Add a grant').click();
+  await fillDialog(page, { Value: '*.team.test' });
+  await sees(page.getByRole('dialog'), "pontoon stack grant board -n team 'domain=*.team.test'");
+  await confirm(page, 'Add');
+  await button(page, 'Remove domain=*.team.test').click();
+  await confirm(page, 'Remove');
+  await sees(details(page), 'It has none');
+
+  await button(page, 'Add a grant').click();
+  await page.getByLabel('Kind').selectOption('host-path');
+  await fillDialog(page, { Value: '/srv' });
+  await button(page.getByRole('dialog'), 'Add').click();
+  await sees(page.getByRole('alert'), 'host-path=/srv');
+  await confirm(page, 'Cancel');
+}
+
+/** @param {Page} page */
+async function approveACommit(page) {
+  const url = `${await repository('board', { 'compose.yaml': `${BOARD}    ports: ["8391:8080"]\n` })}/board.git`;
+  await fillDeploy(page, 'Git', { Repository: 'git@git.test:board.git', 'Deploy key': 'not sent' });
+  await sees(page.getByRole('dialog'), '-n team --git-key-file FILE');
+  await fillDialog(page, { Repository: url, 'Name of the stack': 'wall', Variables: 'PASSWORD=x' });
+  await confirm(page, 'Deploy');
+  await sees(details(page), /Running\s*Deployment 1/);
+  assert.equal((await get('stack wall -n team')).spec.git.secretName, undefined);
+
+  commit('board', { 'compose.yaml': `${BOARD}    ports: ["8392:8080"]\n` });
+  await button(details(page), 'Redeploy').click();
+  await confirm(page, 'Redeploy');
+  await sees(details(page).getByRole('row'), 'port=8392');
+  await audit(page, 'a commit that waits');
+  await button(page, 'Approve').click();
+  await confirm(page, 'Approve');
+  await until('the commit is deployed', async () => (await get('stack wall -n team')).status.latest === 2);
+}
+
+export async function aTeamDeploysInItsNamespace() {
+  await apply({ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'team' } });
+  await pontoon('user', 'add', 'tom', '--role', 'edit', '-n', 'team');
+  // To follow a repository takes the permission to build.
+  await kubectl('create rolebinding builds -n team --clusterrole pontoon:deployer --user tom');
+  const page = await signedIn(['--user', 'tom']);
+  await pasteAManifest(page);
+  await keepALogin(page);
+
+  await fillDeploy(page, 'File', { 'Compose file or manifest': BOARD });
+  await page.getByRole('textbox', { name: 'Variables' }).fill('PASSWORD=secret');
+  await sees(page.getByRole('dialog'), 'pontoon deploy --name board -n team');
+  await button(page, 'Check').click();
+  await confirm(page, 'Deploy 1 service');
+  await sees(details(page), /Running\s*Deployment 1/);
+  await changeGrants(page);
+
+  await kubectl('scale deployments --all -n team --replicas 0');
+  await tab(page, 'Overview').click();
+  await sees(details(page).locator('.names'), 'board_web was scaled from 1 to 0');
+  await button(page, 'Deploy again').click();
+  await confirm(page, 'Deploy again');
+  await sees(details(page), '1/1 running');
+  await details(page).getByRole('link', { name: 'web' }).first().click();
+  await tab(page, 'Variables').click();
+  await sees(details(page).getByRole('row'), /URL\s*from a variable/);
+
+  await approveACommit(page);
+  await kubectl('delete namespace team --wait=false');
+}
+
+const env = { PATH: process.env.PATH, GIT_CONFIG_GLOBAL: '/dev/null' };
+
+/** @param {string} project @param {Record<string, string>} files */
+function commit(project, files) {
+  const root = `${SHARED}/forge/${project}.git`;
   mkdirSync(root, { recursive: true });
   for (const [name, text] of Object.entries(files)) writeFileSync(`${root}/${name}`, text);
-  const env = { PATH: process.env.PATH, GIT_CONFIG_GLOBAL: '/dev/null' };
-  for (const line of ['init -q', 'add .', '-c user.name=test -c user.email=test@example.com commit -q --allow-empty -m first']) {
+  for (const line of ['init -q', 'add .', '-c user.name=test -c user.email=test@example.com commit -q --allow-empty -m change']) {
     execFileSync('git', line.split(' '), { cwd: root, env });
   }
+}
+
+/** Serves a repository with one commit, by Git's own backend. @param {string} project @param {Record<string, string>} files */
+function repository(project, files) {
+  commit(project, files);
   return serve(async (request, response) => {
     const [PATH_INFO, QUERY_STRING = ''] = (request.url ?? '').split('?');
     const { stdout } = spawnSync('git', ['http-backend'], {
@@ -121,7 +237,8 @@ function repository(files) {
 /** @param {Page} page */
 export async function aBuildFromGitIsWatched(page) {
   const Dockerfile = 'FROM box:1\nRUN echo compiling the greeter; sleep 4\nEXPOSE 8080\nCMD trap exit TERM; busybox httpd -f -p 8080 -h /bin & wait\n';
-  await fillDeploy(page, 'Git', { Repository: `${await repository({ Dockerfile })}/greeter.git`, Branch: 'no-such' });
+  const forge = await repository('greeter', { Dockerfile });
+  await fillDeploy(page, 'Git', { Repository: `${forge}/greeter.git`, Branch: 'no-such' });
   await audit(page, 'the form of a repository');
   await confirm(page, 'Deploy');
   await sees(details(page).getByRole('region', { name: 'Cause' }), 'no-such');
@@ -132,18 +249,12 @@ export async function aBuildFromGitIsWatched(page) {
   await audit(page, 'a build');
   await sees(details(page), /Deployment 1\s*Succeeded/);
   assert.ok((await get('stack greeter')).spec.version.commit);
-  await kubectl('delete stack greeter --wait=false');
-}
 
-/** @param {Page} page */
-export async function aManifestIsPasted(page) {
-  await apply({ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'pasted' } });
-  await visit(page, '?ns=pasted');
-  await button(page, 'Deploy').click();
-  await page.getByRole('textbox', { name: 'Compose file or manifest' }).fill('apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pasted}\ndata: {a: b}\n');
-  await button(page, 'Check').click();
-  await sees(page.getByRole('dialog').locator('.names'), /pasted\/pasted\s*ConfigMap\s*new/);
-  await confirm(page, 'Deploy 1 object');
-  assert.deepEqual((await get('configmap pasted -n pasted')).data, { a: 'b' });
-  await kubectl('delete namespace pasted --wait=false');
+  // The leader's complaint shows that it has got the key.
+  await button(details(page), 'Repository').click();
+  await fillDialog(page, { Repository: `${forge.replace('http://', 'ssh://git@')}/greeter.git`, 'Deploy key': 'ssh-ed25519 public' });
+  await audit(page, 'a deploy key');
+  await confirm(page, 'Save and build');
+  await sees(details(page).getByRole('region', { name: 'Cause' }), 'the SSH key is no private key');
+  await kubectl('delete stack greeter --wait=false');
 }

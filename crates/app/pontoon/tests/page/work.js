@@ -223,10 +223,11 @@ export async function aComposeFileIsPastedIntoANamespace(page) {
   await button(page, /^Deploy \d/).waitFor();
   await audit(page, 'the checked file');
   await confirm(page, /^Deploy \d/);
-  await rows(page).filter({ hasText: 'wiki_front' }).click();
+  await sees(details(page).locator('header'), 'shop/wiki');
+  await details(page).getByRole('link', { name: 'front' }).first().click();
   await sees(details(page), /Swarm service\s*2\/2 running/);
   await sees(details(page), 'Tasks');
   await button(details(page), 'Scale').click();
-  await sees(page.getByRole('dialog'), 'docker service scale wiki_front=2');
+  await sees(page.getByRole('dialog'), 'docker service scale shop_wiki_front=2');
   await confirm(page, 'Cancel');
 }

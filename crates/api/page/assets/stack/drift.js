@@ -1,0 +1,47 @@
+// How a stack's services differ from its deployment, and the button that puts them back.
+
+import { requestJson } from '../api/http.js';
+import { pathOf } from '../api/kube.js';
+import { argumentOf, changeStack, deploymentRef, isUnderWay, randomText } from '../api/stacks.js';
+import { html } from '../core/html.js';
+import { note, section } from '../detail/frame.js';
+import { actionButton } from '../parts/dialog.js';
+import { mark } from '../parts/icons.js';
+
+/** @import { StackDeployment } from '../api/stacks.js' */
+/** @import { Action } from '../parts/dialog.js' */
+/** @import { OpenStack } from './change.js' */
+
+/** @param {string[]} clauses */
+const listOf = (clauses) => html`<ul class="names">${clauses.map((clause) =>
+  html`<li class="long">${clause.charAt(0).toUpperCase()}${clause.slice(1)}</li>`)}</ul>`;
+
+/** For the overview. Variables in plain text have the same remedy. @param {OpenStack} open */
+export function drift(open) {
+  const { phase, drift: clauses = [], hasPlainVariables } = open.stack.status ?? {};
+  if (isUnderWay(phase) || !(clauses.length || hasPlainVariables)) return '';
+  const button = open.mayEdit ? actionButton(deployAgain(open, clauses), 'primary') : '';
+  return clauses.length ? section('Changed since its deployment', listOf(clauses), button)
+    : section('Variables in plain text', note('Whoever may see its services can read their variables. The next deployment moves those into Secrets.'), button);
+}
+
+/** Unlike Redeploy, it builds nothing, and a rollback stays one. @param {OpenStack} open @param {string[]} clauses @returns {Action} */
+function deployAgain(open, clauses) {
+  const { latest, current } = open.stack.status ?? {};
+  // The version of a deployment that has failed would put nothing back.
+  const goesBack = Boolean(clauses.length && current && current !== latest);
+  return {
+    label: 'Deploy again', title: `Deploy ${open.name} again`,
+    body: () => (clauses.length ? html`<p>This undoes these changes. To keep one, write it in the Compose file instead.</p>${listOf(clauses)}
+      ${goesBack ? html`<p>${mark('warning', `It returns to deployment ${current}, and gives up the version of ${latest}.`)}</p>` : ''}`
+      : html`<p>The tasks that have variables are replaced, as in an update.</p>`),
+    command: () => `pontoon stack ${clauses.length ? 'restore' : 'redeploy'} ${argumentOf(open)}`,
+    async run() {
+      /** @type {StackDeployment | undefined} */
+      const good = goesBack ? await requestJson(pathOf(deploymentRef(open.namespace, `${open.name}-${current}`))) : undefined;
+      await changeStack(open, (spec) => Object.assign(spec, { request: randomText() }, good && { version: good.spec.version, rollbackTo: current }));
+      open.reload();
+      return `${open.name} is being deployed`;
+    },
+  };
+}

@@ -1,0 +1,113 @@
+// What a stack may use besides its own objects, and what its newest commit waits for. A change of
+// grants is no deployment.
+
+import { argumentOf, changeStack, needsOf } from '../api/stacks.js';
+import { count, quote } from '../core/format.js';
+import { html } from '../core/html.js';
+import { note, rowButtons, section, table } from '../detail/frame.js';
+import { actionButton } from '../parts/dialog.js';
+import { difference } from '../parts/editor.js';
+import { beside, field, pick } from '../parts/form.js';
+import { mark } from '../parts/icons.js';
+import { none } from '../parts/pieces.js';
+
+/** @import { Action } from '../parts/dialog.js' */
+/** @import { OpenStack } from './change.js' */
+
+const ROWS_MAX = 500;
+
+/** What each kind allows, an example, and whether that reaches into the nodes. @type {Map<string, [string, string, boolean?]>} */
+const KINDS = new Map([
+  ['domain', ['Serve a host name', '*.example.com']],
+  ['port', ['Open a port on all nodes', '8000-8100']],
+  ['volume', ['Mount a volume that is not its own', 'shop_data:ro']],
+  ['network', ['Join a network that is not its own', 'proxy']],
+  ['secret', ['Read a secret that is not its own', 'db-password']],
+  ['config', ['Read a config that is not its own', 'settings']],
+  ['service', ['Use a service that is not its own', 'shop_web']],
+  ['image', ['Run an image of another stack or namespace', 'stack.local/shop/web']],
+  ['host-path', ['Mount a path of the node', '/srv/media:ro', true]],
+  ['host-port', ['Listen on a port of the node', '53/udp', true]],
+  ['device', ['Use a device of the node', '/dev/dri', true]],
+  ['capability', ['Have a capability of Linux', 'NET_ADMIN', true]],
+  ['privilege', ['Run with less isolation', 'host-network', true]],
+]);
+
+/** @param {string} grant */
+const kindOf = (grant) => KINDS.get(grant.split('=')[0]);
+
+/** A grant is never cut short, since its end may matter. @param {string} grant */
+const cellsOf = (grant) => [html`<code class="long">${grant}</code>`, kindOf(grant)?.[0] ?? none];
+
+/** @param {string[]} grants */
+const reachesNodes = (grants) => grants.some((grant) => kindOf(grant)?.[2]);
+
+/** @param {string[]} grants */
+const risk = (grants) => (reachesNodes(grants)
+  ? html`<p class="long">${mark('warning', 'This reaches into the nodes. Whoever can change the stack or push to its branch gets that, too.')}</p>` : '');
+
+/** @param {OpenStack} open @param {string[]} grants */
+const grantCommand = (open, grants) => `pontoon stack grant ${argumentOf(open)} ${grants.map(quote).join(' ')}`;
+
+/** @param {OpenStack} open @param {(grants: string[]) => string[]} change */
+async function changeGrants(open, change) {
+  // An empty list must be written: without one, the stack keeps what it has.
+  await changeStack(open, (spec) => (spec.grants = [...new Set(change(spec.grants ?? []))]));
+  open.reload();
+}
+
+/** @param {OpenStack} open */
+export function stackGrants(open) {
+  const grants = open.stack.spec.grants ?? [];
+  const cells = grants.slice(0, ROWS_MAX).map((grant) =>
+    [...cellsOf(grant), rowButtons(open.mayEdit ? actionButton(revoke(open, grant), '', grant) : '')]);
+  return html`${approval(open)}${section('Grants', html`${grants.length ? table(['Grant', 'It may', ''], cells) : ''}
+    ${grants.length > ROWS_MAX ? note(`and ${count(grants.length - ROWS_MAX, 'other')}`) : ''}
+    ${note(`${grants.length ? '' : 'It has none. '}A stack uses only its own objects and what it was granted. When you deploy, it gets what it needs
+      if you hold that yourself. A commit that needs more waits for approval.`)}`,
+  open.mayEdit ? actionButton(add(open)) : '')}`;
+}
+
+/** What the newest commit waits for, if anything. @param {OpenStack} open */
+export function approval(open) {
+  const { spec, status } = open.stack;
+  const needs = needsOf(open.stack).filter((need) => !spec.grants?.includes(need));
+  if (!needs.length) return '';
+  const commit = status?.git?.commit.slice(0, 12) ?? '';
+  return section(`Commit ${commit} waits for approval`, table(['It needs', 'To'], needs.map(cellsOf)),
+    open.mayEdit ? actionButton(approve(open, commit, needs), 'primary') : '');
+}
+
+/** It grants what the user has seen, even if a newer commit needs more. @param {OpenStack} open @param {string} commit @param {string[]} needs @returns {Action} */
+const approve = (open, commit, needs) => ({
+  label: 'Approve', title: `Approve commit ${commit} of ${open.name}?`, isDangerous: reachesNodes(needs),
+  body: () => html`<p>The commit is deployed, and later ones keep these grants.</p>
+    <ul class="names">${needs.map((need) => html`<li><code class="long">${need}</code></li>`)}</ul>${risk(needs)}`,
+  command: () => grantCommand(open, needs),
+  run: () => changeGrants(open, (grants) => [...grants, ...needs]).then(() => `Approved commit ${commit}`),
+});
+
+/** @param {OpenStack} open @returns {Action} */
+function add(open) {
+  const values = { kind: 'domain', value: '' };
+  const grant = () => `${values.kind}=${values.value.trim() || 'VALUE'}`;
+  return {
+    label: 'Add a grant', verb: 'Add', title: `Add a grant to ${open.name}`,
+    body() {
+      const [meaning, example] = KINDS.get(values.kind) ?? [];
+      return html`${beside(pick('Kind', values, 'kind', [...KINDS.keys()].map((kind) => [kind]), `${meaning}.`),
+        field('Value', values, 'value', { isRequired: true, isFirst: true, pattern: '.*\\S.*', example, hint: '* stands for any.' }))}
+        ${values.value && difference('', grant())}${risk([grant()])}`;
+    },
+    command: () => grantCommand(open, [grant()]),
+    run: () => changeGrants(open, (grants) => [...grants, grant()]).then(() => `Granted ${grant()}`),
+  };
+}
+
+/** @param {OpenStack} open @param {string} grant @returns {Action} */
+const revoke = (open, grant) => ({
+  label: 'Remove', title: `Remove this grant from ${open.name}?`, isDangerous: true,
+  body: () => html`${difference(grant, '')}${note('The cluster refuses this while the stack’s version needs it.')}`,
+  command: () => `pontoon stack revoke ${argumentOf(open)} ${quote(grant)}`,
+  run: () => changeGrants(open, (grants) => grants.filter((its) => its !== grant)).then(() => `Removed ${grant}`),
+});
