@@ -1,6 +1,6 @@
 //! The ways in which a Compose file of the stack `inn` can name something outside of it.
 //!
-//! In all texts, `@` stands for the number of the row, and `<NAME>` for what only the cluster knows.
+//! In all texts, `@` stands for the row's number, and `<NAME>` for what only the cluster knows.
 
 /// The fields of a service, the other sections of its file, and the grant that they need. Without
 /// fields, there is only what the sections have.
