@@ -171,7 +171,7 @@ fn as_list(node: YamlNode) -> YamlNode {
 }
 
 /// Removes all items but the last with the same key.
-fn keep_last(items: &mut Vec<YamlNode>, key: fn(&YamlNode) -> String) {
+pub(crate) fn keep_last<T>(items: &mut Vec<T>, key: fn(&T) -> String) {
     let mut seen = BTreeSet::new();
     items.reverse();
     items.retain(|item| seen.insert(key(item)));

@@ -5,6 +5,7 @@
 //! become `1.1`, nor `infinity` a number.
 
 mod leniency;
+mod tags;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +16,7 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::{Spanned, UserMessageFormatter};
 
+use self::tags::Tags;
 use crate::error::{ComposeError, ComposeResult};
 
 /// The maximum nesting of collections.
@@ -184,7 +186,7 @@ pub(crate) fn documents(name: &str, directory: &Path, text: &str) -> ComposeResu
         let place = YamlPosition { file, line: 1, template: None };
         return Ok(vec![YamlNode { place, value: YamlValue::Null, merging: Merging::Usual }]);
     }
-    let source = SourceText { file, text: &text };
+    let source = SourceText { file, text: &text, tags: Tags::of(&text) };
     parsed.into_iter().map(|document| source.node(document)).collect()
 }
 
@@ -290,6 +292,7 @@ impl<'de> Visitor<'de> for ParsedValueVisitor {
 struct SourceText<'t> {
     file: Arc<YamlFile>,
     text: &'t str,
+    tags: Tags<'t>,
 }
 
 impl SourceText<'_> {
@@ -328,42 +331,17 @@ impl SourceText<'_> {
         Ok(YamlNode { place, value, merging })
     }
 
-    /// Reads the tag before a node, which the parser drops.
     fn merging(&self, place: &YamlPosition, start: Option<usize>) -> ComposeResult<Merging> {
-        let before = start.and_then(|start| self.text.get(..start)).unwrap_or_default();
-        match word_before(before) {
-            "!override" => Ok(Merging::Override),
-            "!reset" => Ok(Merging::Reset),
-            word if is_tag(word) && !USUAL_TAGS.contains(&word) => {
+        match start.and_then(|start| self.tags.at(start)) {
+            Some("!override") => Ok(Merging::Override),
+            Some("!reset") => Ok(Merging::Reset),
+            Some(tag) if !USUAL_TAGS.contains(&tag) => {
                 let why = "the tag is unknown; Compose has !override and !reset";
-                Err(ComposeError::new(format!("{place}: {word}: {why}")))
+                Err(ComposeError::new(format!("{place}: {tag}: {why}")))
             }
             _ => Ok(Merging::Usual),
         }
     }
-}
-
-/// The last word of the text before a node, without comments and anchors. If the node has a tag,
-/// that is the tag.
-fn word_before(mut text: &str) -> &str {
-    loop {
-        text = text.trim_end();
-        let line = text.rfind('\n').map_or(0, |end| end + 1);
-        let is_comment = |at: &usize| *at == line || text[..*at].ends_with(char::is_whitespace);
-        let comment = text[line..].match_indices('#').map(|(at, _)| line + at).find(is_comment);
-        let word = text.rsplit(char::is_whitespace).next().unwrap_or_default();
-        match comment {
-            Some(start) => text = &text[..start],
-            None if word.len() > 1 && word.starts_with('&') => {
-                text = &text[..text.len() - word.len()];
-            }
-            None => return word,
-        }
-    }
-}
-
-fn is_tag(word: &str) -> bool {
-    word.starts_with('!') && !word.contains([',', '[', ']', '{', '}']) && !word.ends_with(':')
 }
 
 /// A number as it is written in the file, if that is known and not a quoted string.

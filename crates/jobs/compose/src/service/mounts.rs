@@ -12,6 +12,7 @@ use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::normal;
 use crate::limits;
+use crate::merge::keep_last;
 use crate::names::content_name;
 use crate::objects::{DeclaredVolume, JsonMembers, own_path, put};
 use crate::short::ShortMount;
@@ -56,10 +57,12 @@ pub(super) fn read(
                 .directories
                 .extend(mount.get("Source").and_then(Value::as_str).map(str::to_owned));
         }
-        // Of two mounts at one path, the later one counts.
-        draft.mounts.retain(|earlier| earlier.get("Target") != mount.get("Target"));
         draft.mounts.push(Value::Object(mount));
     }
+
+    // Of two mounts at one path, the later one counts.
+    keep_last(&mut draft.mounts, |mount| mount["Target"].to_string());
+
     if let Some(field) = fields.take("tmpfs") {
         let texts = field.texts()?;
         limited(&field, texts.len())?;
