@@ -55,8 +55,8 @@ impl StackGuard {
 
     /// Sets the grants and the annotations, whatever the client says.
     async fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value) -> Result<(), Status> {
-        // Validation refuses what cannot be read.
-        let Ok(mut new) = Stack::deserialize(&*value) else { return Ok(()) };
+        let mut new = Stack::deserialize(&*value)
+            .map_err(|error| Status::bad_request(format!("read the stack: {error}")))?;
         let (caller, mut old) = (self.caller(request)?, read_old(request)?);
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
@@ -94,8 +94,14 @@ impl StackGuard {
             true => Grants::new(),
             false => self.reader.needs(name, &new.spec.version).await.unwrap_or_default(),
         };
-        if old.is_none() {
-            needs.extend(self.reader.takeover_needs(name));
+        match old.map(|old| old.spec.granted()) {
+            None => needs.extend(self.reader.takeover_needs(name)),
+            // What a service still uses cannot be revoked.
+            Some(before) if new.spec.grants.is_some() && !before.is_subset(&new.spec.granted()) => {
+                let used = self.reader.needs_of_existing(name).await;
+                needs.extend(used.difference(&grant::missing(&used, &before)).cloned());
+            }
+            Some(_) => {}
         }
         needs
     }

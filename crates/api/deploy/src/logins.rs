@@ -164,7 +164,7 @@ impl Logins {
 
 /// `HOST[:PORT][/PATH]` as images name it, from that or from the URL that Docker keeps.
 fn scope(encoded: &str) -> Result<String, RpcError> {
-    let text: String = percent::decode(encoded).unwrap_or_default();
+    let text = percent::decode::<String>(encoded).unwrap_or_default().to_ascii_lowercase();
     let rest = text.split_once("://").map_or(text.as_str(), |(_, rest)| rest).trim_end_matches('/');
     let rest = rest.strip_suffix("/v1").or_else(|| rest.strip_suffix("/v2")).unwrap_or(rest);
 

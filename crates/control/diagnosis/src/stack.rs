@@ -8,6 +8,9 @@ use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
 
+/// A longer command would be cut off with its sentence, and then grant something else.
+const GRANTS_BYTES_MAX: usize = 600;
+
 /// These are warnings: the apps of the stack have their own findings if they do not work.
 pub fn findings(stack: &Stack) -> Vec<Finding> {
     let (name, status) = (StackName::of(stack).argument(), &stack.status);
@@ -25,7 +28,10 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         if let Some(why) = git.fetch_error.lines().next() {
             all.push(warning(AppCause::RepositoryUnreadable(why.to_owned()), git.since));
         } else if !git.needs.is_empty() {
-            let command = format!("pontoon stack grant {name} {}", grant::arguments(&git.needs));
+            let command = match grant::arguments(&git.needs) {
+                grants if grants.len() > GRANTS_BYTES_MAX => format!("pontoon stack show {name}"),
+                grants => format!("pontoon stack grant {name} {grants}"),
+            };
             all.push(warning(
                 AppCause::AwaitsApproval { commit: git.commit.clone(), command },
                 git.since,

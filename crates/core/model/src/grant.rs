@@ -1,6 +1,7 @@
 //! Grants: what a stack may use besides its own objects, written as `KIND=VALUE`.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::OccupiedEntry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -14,6 +15,8 @@ pub const READ_ONLY: &str = ":ro";
 /// The most grants of a stack.
 pub const GRANTS_MAX: usize = 5_000;
 const VALUE_BYTES_MAX: usize = 4_096;
+/// The most labels that a name in DNS can have.
+const LABELS_MAX: usize = 127;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GrantKind {
@@ -87,43 +90,62 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Whether a stack with this grant may do what needs the other.
-    #[must_use]
-    pub fn covers(&self, need: &Self) -> bool {
-        if self.kind != need.kind {
-            return false;
-        }
-        if self.value == ANY || self.value == need.value {
-            return true;
-        }
-
+    /// The values of the other grants that cover this one, besides ranges of ports.
+    fn wider_values(&self) -> Vec<String> {
+        let mut values = vec![ANY.to_owned()];
         match self.kind {
             GrantKind::Domain => {
-                let suffix = self.value.strip_prefix(ANY).filter(|rest| rest.starts_with('.'));
-                suffix.is_some_and(|suffix| need.value.ends_with(suffix))
+                let dots = self.value.match_indices('.').take(LABELS_MAX);
+                values.extend(dots.map(|(at, _)| format!("{ANY}{}", &self.value[at..])));
             }
-            GrantKind::Port | GrantKind::HostPort => {
-                let both = port_range(&self.value).zip(port_range(&need.value));
-                both.is_some_and(|((granted, is_udp), (needed, needs_udp))| {
-                    is_udp == needs_udp
-                        && granted.contains(needed.start())
-                        && granted.contains(needed.end())
-                })
-            }
-            // Not the paths below it: a symlink there could lead anywhere.
+            // Not the paths above it: a symlink below those could lead anywhere.
             GrantKind::HostPath | GrantKind::Volume => {
-                need.value.strip_suffix(READ_ONLY) == Some(&self.value)
+                values.extend(self.value.strip_suffix(READ_ONLY).map(str::to_owned));
             }
-            _ => false,
+            _ => {}
         }
+        values
+    }
+
+    /// Reads `[auto:]FIRST[-LAST][/udp]`.
+    fn ports(&self) -> Option<(PortClass, RangeInclusive<u16>)> {
+        if !matches!(self.kind, GrantKind::Port | GrantKind::HostPort) {
+            return None;
+        }
+        let (after, before) = (self.value.strip_prefix("auto:"), self.value.strip_suffix("/udp"));
+        let class =
+            PortClass { kind: self.kind, is_auto: after.is_some(), is_udp: before.is_some() };
+
+        let numbers = after.unwrap_or(&self.value);
+        let numbers = numbers.strip_suffix("/udp").unwrap_or(numbers);
+        let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
+        Some((class, first.parse().ok()?..=last.parse().ok()?))
     }
 }
 
-/// Reads `FIRST[-LAST][/udp]`.
-fn port_range(text: &str) -> Option<(RangeInclusive<u16>, bool)> {
-    let (numbers, is_udp) = text.strip_suffix("/udp").map_or((text, false), |rest| (rest, true));
-    let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
-    Some((first.parse().ok()?..=last.parse().ok()?, is_udp))
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PortClass {
+    kind: GrantKind,
+    is_auto: bool,
+    is_udp: bool,
+}
+
+/// The last port of each range of granted ports, by its first. Ranges that touch are one.
+fn granted_ports(granted: &Grants) -> BTreeMap<(PortClass, u16), u16> {
+    let mut ranges = Vec::from_iter(granted.iter().filter_map(Grant::ports));
+    ranges.sort_by_key(|(class, range)| (*class, *range.start()));
+
+    let mut merged = BTreeMap::<(PortClass, u16), u16>::new();
+    for (class, range) in ranges {
+        let is_touched = |before: &OccupiedEntry<'_, (PortClass, u16), u16>| {
+            before.key().0 == class && before.get().saturating_add(1) >= *range.start()
+        };
+        match merged.last_entry().filter(is_touched) {
+            Some(mut before) => *before.get_mut() = *before.get().max(range.end()),
+            None => drop(merged.insert((class, *range.start()), *range.end())),
+        }
+    }
+    merged
 }
 
 impl fmt::Display for Grant {
@@ -147,7 +169,7 @@ impl FromStr for Grant {
             return Err(format!("must have at most {VALUE_BYTES_MAX} printable characters"));
         }
         let is_port = matches!(kind, GrantKind::Port | GrantKind::HostPort);
-        if is_port && value != ANY && port_range(value.trim_start_matches("auto:")).is_none() {
+        if is_port && value != ANY && kind.of(value).ports().is_none() {
             return Err("must name ports, as 80, 53/udp, 8000-8100 or auto:80 do".to_owned());
         }
         Ok(kind.of(value))
@@ -171,10 +193,15 @@ pub fn texts(grants: &Grants) -> Vec<String> {
 /// The needs that no grant covers.
 #[must_use]
 pub fn missing(needs: &Grants, granted: &Grants) -> Grants {
+    let ports = granted_ports(granted);
+    let is_in_range = |(class, needed): (PortClass, RangeInclusive<u16>)| {
+        let before = ports.range(..=(class, *needed.start())).next_back();
+        before.is_some_and(|((own, _), last)| *own == class && last >= needed.end())
+    };
     let is_covered = |need: &Grant| {
-        let same_kind = granted.range(need.kind.of("")..);
-        let mut same_kind = same_kind.take_while(|grant| grant.kind == need.kind);
-        granted.contains(need) || same_kind.any(|grant| grant.covers(need))
+        granted.contains(need)
+            || need.ports().is_some_and(is_in_range)
+            || need.wider_values().into_iter().any(|value| granted.contains(&need.kind.of(value)))
     };
     needs.iter().filter(|need| !is_covered(need)).cloned().collect()
 }
@@ -205,6 +232,9 @@ mod tests {
             ("domain=a.test", "domain=*", false),
             ("port=8000-8100", "port=8080", true),
             ("port=8000-8100", "port=8080-8101", false),
+            ("port=8080 port=8081-8090 port=8085", "port=8080-8090", true),
+            ("port=8080 port=8082", "port=8080-8082", false),
+            ("port=auto:8000-8001", "port=auto:8000", true),
             ("port=53", "port=53/udp", false),
             ("port=80", "port=auto:80", false),
             ("port=80", "host-port=80", false),
@@ -212,7 +242,8 @@ mod tests {
             ("host-path=/srv:ro", "host-path=/srv", false),
             ("host-path=/srv", "host-path=/srv/link", false),
         ] {
-            let [granted, needs] = [grant, need].map(|text| Grants::from([text.parse().unwrap()]));
+            let [granted, needs] = [grant, need]
+                .map(|texts| Grants::from_iter(texts.split(' ').map(|text| text.parse().unwrap())));
             assert_eq!(missing(&needs, &granted).is_empty(), is_covered, "{grant} for {need}");
         }
     }

@@ -336,6 +336,9 @@ pub const ANNOTATION_TEMPLATING: &str = "pontoon.io/docker-templating";
 pub const CONDITION_HOST_PORTS: &str = "pontoon.io/HostPorts";
 /// The condition of an unschedulable pod for which nodes lack CPU or memory. Its reason says which.
 pub const CONDITION_NO_ROOM: &str = "pontoon.io/NoRoom";
+/// On a named volume in a task. The task does not start if its node has the volume with another path
+/// or share than the task names, because the task's stack was not granted that one.
+pub const LABEL_EXACT_DEVICE: &str = "pontoon.exact-device";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.

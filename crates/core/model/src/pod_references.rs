@@ -123,9 +123,11 @@ mod tests {
         let found = of_pod(&pod);
         let mut names: Vec<&str> = found.iter().map(|reference| reference.name.as_str()).collect();
         names.sort_unstable();
-        let expected = ["c1", "c2", "c3", "c4", "s1", "s2", "s3", "s4", "s5", "s6", "v1"];
+        let logins = crate::registry_logins::SECRET;
+        let expected = ["c1", "c2", "c3", "c4", logins, "s1", "s2", "s3", "s4", "s5", "s6", "v1"];
         assert_eq!(names, [&expected[..], &["web-registry"]].concat());
         let optional = found.iter().filter(|reference| reference.is_optional);
-        assert!(optional.map(|reference| reference.name.as_str()).eq(["s6", "s1", "web-registry"]));
+        let optional = Vec::from_iter(optional.map(|reference| reference.name.as_str()));
+        assert_eq!(optional, ["s6", "s1", "web-registry", logins]);
     }
 }

@@ -514,7 +514,7 @@ mod tests {
     fn values_are_parsed_and_checked() {
         let first =
             [1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
-        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 0, 600, 604_800, 43_200, 5, 2 << 30];
+        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 0, 600, 604_800, 43_200, 5, 1, 2 << 30];
         let defaults = [&first[..], &[1 << 30, 1_209_600], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {

@@ -21,6 +21,9 @@ pub const ANNOTATION_AUTHOR: &str = "pontoon.io/author";
 /// The kinds of grants that the first commit of a newly followed repository gets without approval:
 /// those that the person holds who has named the repository. The API server sets it.
 pub const ANNOTATION_FIRST_COMMIT: &str = "pontoon.io/first-commit-grants";
+/// Who has set variables of a stack without holding all grants. Those can name what the files of
+/// others then use. The API server sets it.
+pub const ANNOTATION_VARIABLES_SET_BY: &str = "pontoon.io/variables-set-by";
 /// The user who has last changed a stack's specification. The API server sets it.
 pub const ANNOTATION_CHANGED_BY: &str = "pontoon.io/changed-by";
 /// The label of a deployment with the name of its stack.
@@ -90,8 +93,8 @@ impl StackName {
         Some(Self::new(namespace, name))
     }
 
-    /// The value of Docker's label on its objects. Docker's clients know no namespaces, and must not
-    /// take the stacks of two for one.
+    /// The value of Docker's label on its objects. Docker's clients know no namespaces, so it
+    /// begins with the namespace, as the names of services do.
     #[must_use]
     pub fn label(&self) -> String {
         match self.namespace.as_str() {

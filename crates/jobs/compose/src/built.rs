@@ -114,7 +114,8 @@ impl Stack {
     pub(crate) fn use_images(&mut self, images: &BTreeMap<String, String>) {
         for service in self.services.iter_mut().chain(&mut self.sidecars) {
             if let Some(image) = images.get(&service.name) {
-                service.set_image(image);
+                // The label keeps the name that the file has.
+                service.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(image);
             }
         }
     }

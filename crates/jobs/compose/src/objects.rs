@@ -7,7 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pontoon_docker_types::CreateRequests;
 use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
-use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::names::{LABEL_EXACT_DEVICE, NAMESPACE_DEFAULT};
+use pontoon_model::registry_logins;
 use serde_json::{Map, Value, json};
 
 use crate::error::{ComposeError, ComposeResult};
@@ -145,7 +146,29 @@ pub(crate) fn read_object(
     if let Err(problem) = refusals::check(field, &requests(&object), again) {
         (object.request, object.problem) = (None, Some(problem));
     }
+
+    if kind == ObjectKind::Config && object.has_variable && scope.hides_variables() {
+        hide_config(&mut object, scope, field, notices);
+    }
     Ok(object)
+}
+
+fn hide_config(
+    config: &mut DeclaredObject,
+    scope: &ProjectScope<'_>,
+    field: &ComposeField<'_>,
+    notices: &mut Vec<String>,
+) {
+    if !config.is_hidden(scope) {
+        let why = "the role `view` can read the variables in a config with a `name`; use a secret";
+        return notices.push(field.message(why));
+    }
+
+    // A secret can have the same key in the file.
+    config.name = content_name(&format!("{} config", config.name));
+    if let Some(request) = &mut config.request {
+        request["Name"] = json!(config.name);
+    }
 }
 
 /// Reads a section of the file.
@@ -286,9 +309,13 @@ pub(crate) fn read_volume(
     notices: &mut Vec<String>,
 ) -> ComposeResult<DeclaredVolume> {
     let mut fields = field.reader()?;
-    let (name, labels, is_external) = read_common(scope, name, &mut fields)?;
+    let (name, mut labels, is_external) = read_common(scope, name, &mut fields)?;
     let mut options = JsonMembers::new();
     if !is_external {
+        // The label restarts the tasks, so it comes with the move of their variables.
+        if scope.hides_variables() && !scope.has_claims() {
+            labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
+        }
         options.insert("Labels".to_owned(), scope.labels(labels));
         let mut driver = JsonMembers::new();
         put(&mut driver, "Name", fields.read("driver", ComposeField::text)?);
@@ -353,6 +380,9 @@ fn read_content(
     let object = DeclaredObject::external(field, content_name(&wanted), wanted);
     if is_external {
         return Ok(object);
+    }
+    if object.name == registry_logins::SECRET {
+        return Err(field.error("has the name of the namespace's logins; choose another"));
     }
     let mut request = JsonMembers::new();
     request.insert("Name".to_owned(), json!(object.name));

@@ -253,9 +253,11 @@ impl Run<'_> {
         site::check(host, &services, report).await?;
         rollout::remove_others(&account, &desired, report).await;
 
-        let was_hidden = history::hides_variables(self.earlier);
+        // The first deployment may have taken over services of `docker stack deploy`.
+        let was_hidden =
+            history::current(self.earlier).is_some_and(|good| good.status.hides_variables);
         let is_hidden = self.hides_variables
-            && (was_hidden || rollout::forget_revisions(&account, report).await);
+            && (was_hidden || rollout::forget_revisions(&account, &desired, report).await);
         if !self.hides_variables && !self.deployment.spec.version.variables.is_empty() {
             let until =
                 "until all managers have run a version that keeps them in Secrets for an hour";

@@ -256,19 +256,21 @@ async fn publish(
     }
 
     // They may have changed during the build.
-    stack.spec.version = version.inheriting(&stack.spec.version);
+    let version = version.inheriting(&stack.spec.version);
     let reader = &keeper.host.reader;
-    let needs = match reader.needs(&keeper.name, &stack.spec.version).await {
+    let needs = match reader.needs(&keeper.name, &version).await {
         Ok(needs) => needs,
         Err(why) => return Ok(Err(why)),
     };
     let awaited = approval::take_grants(&mut stack, &needs, reader.enforces_grants());
     if !awaited.is_empty() {
+        // What the commit may take needs no approval later either.
+        let saved = save(keeper, &stack).await?;
         status.send_if_modified(|status| {
             status.needs = grant::texts(&awaited);
             false
         });
-        return Ok(Err(advice(&keeper.name, &awaited)));
+        return Ok(saved.and(Err(advice(&keeper.name, &awaited))));
     }
 
     (stack.spec.request, stack.spec.rollback_to) =
@@ -277,7 +279,13 @@ async fn publish(
     annotations.extend(
         [ANNOTATION_CHANGED_BY, ANNOTATION_AUTHOR].map(|name| (name.to_owned(), USER.to_owned())),
     );
-    match keeper.objects().update_as(&stack).await {
+    stack.spec.version = version;
+    save(keeper, &stack).await
+}
+
+/// The inner error is one that another attempt would have, too.
+async fn save(keeper: &Keeper, stack: &Stack) -> Result<Result<(), String>, Status> {
+    match keeper.objects().update_as(stack).await {
         Err(status) if status.is_conflict() || status.code >= 500 => Err(status),
         result => Ok(result.map(drop).map_err(|status| status.message)),
     }

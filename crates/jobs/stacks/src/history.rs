@@ -66,8 +66,11 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
     let name = stack.metadata.name.clone()?;
     let number = last.map_or(0, |last| last.spec.number).max(stack.status.latest).checked_add(1)?;
     let user = stack.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_CHANGED_BY));
+    // A rollback gets its images without asking their registries.
     let is_origin = |one: &&StackDeployment| {
-        Some(one.spec.number) == spec.rollback_to && one.spec.version == spec.version
+        Some(one.spec.number) == spec.rollback_to
+            && one.spec.version == spec.version
+            && one.status.phase == DeploymentPhase::Succeeded
     };
     Some(StackDeployment {
         metadata: ObjectMeta {
@@ -164,6 +167,15 @@ mod tests {
         ] {
             let target = rollback_target(&history(letters)).map(|one| one.spec.number);
             assert_eq!(target, expected, "{letters}");
+        }
+    }
+
+    #[test]
+    fn only_a_good_deployment_is_the_origin_of_a_rollback() {
+        let mut stack = stack('a');
+        stack.spec.rollback_to = Some(1);
+        for (letters, origin) in [("ab", Some(1)), ("Ab", None)] {
+            assert_eq!(next(&stack, &history(letters)).unwrap().spec.rollback_to, origin);
         }
     }
 

@@ -8,7 +8,9 @@ mod ports;
 pub(crate) mod tests;
 mod volumes;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use pontoon_cache::{Cache, CachedObject, Key};
@@ -70,7 +72,7 @@ pub fn advice(stack: &StackName, missing: &Grants) -> String {
 pub(crate) fn workloads_of<'c>(
     stack: &'c StackName,
     cache: &'c Cache,
-) -> impl Iterator<Item = &'c std::sync::Arc<CachedObject>> {
+) -> impl Iterator<Item = &'c Arc<CachedObject>> {
     let label = stack.label();
     let all = workloads_in(cache, Some(&stack.namespace));
     all.filter(move |workload| workload.meta().labels.get(LABEL_DOCKER_STACK) == Some(&label))
@@ -85,6 +87,17 @@ pub(crate) fn own_name(entry: &CachedObject) -> &str {
 /// their data.
 pub(crate) fn of_takeover(stack: &StackName, cache: &Cache) -> Grants {
     workloads_of(stack, cache).map(|workload| GrantKind::Service.of(own_name(workload))).collect()
+}
+
+/// What a stack's services use now. Its version may lack them: their profile can be off, or its
+/// deployment has failed.
+pub(crate) fn of_existing(stack: &StackName, names: ImageNames, cache: &Cache) -> Grants {
+    let scope = Scope::of_existing(stack, names, cache);
+    let needs = |workload: &Arc<CachedObject>| {
+        let value = workload.object.value().unwrap_or_default();
+        scope.of_workload(workload.object.resource, &value, cache)
+    };
+    workloads_of(stack, cache).flat_map(needs).collect()
 }
 
 /// What belongs to a stack, and so needs no grant.
@@ -108,7 +121,30 @@ impl Scope {
             names,
             objects: objects.collect(),
             services: desired.services.iter().flat_map(names_of).collect(),
-            volumes: OwnVolumes::new(&desired.name, cache),
+            volumes: OwnVolumes::new(&desired.name, desired.hides_variables, cache),
+        }
+    }
+
+    /// That of the services which exist, whichever version they are of.
+    fn of_existing(stack: &StackName, names: ImageNames, cache: &Cache) -> Self {
+        let label = stack.label();
+        let objects_of = |kind: ReferenceKind| {
+            let all = cache.entries(kind.resource(), Some(&stack.namespace));
+            let own = all
+                .filter(|(_, entry)| entry.meta().labels.get(LABEL_DOCKER_STACK) == Some(&label));
+            own.map(move |(key, _)| (kind, key.name.clone()))
+        };
+        let kinds = [ReferenceKind::Network, ReferenceKind::Secret, ReferenceKind::Config];
+
+        let prefix = format!("{}_", stack.name);
+        let services = workloads_of(stack, cache).map(|workload| own_name(workload));
+        let services = services.flat_map(|name| [name, name.strip_prefix(&prefix).unwrap_or(name)]);
+        Self {
+            stack: stack.clone(),
+            names,
+            objects: kinds.into_iter().flat_map(objects_of).collect(),
+            services: services.map(str::to_owned).collect(),
+            volumes: OwnVolumes::new(stack, false, cache),
         }
     }
 
@@ -116,15 +152,16 @@ impl Scope {
     pub(crate) fn of_service(&self, service: &DesiredService, cache: &Cache) -> Grants {
         let namespace = &self.stack.namespace;
         let target = ServiceTarget::new(namespace, &service.spec.name);
-        let references = ExpectedReferences(InNamespace { cache, namespace });
+        let existing = InNamespace { cache, namespace };
+        let references = ExpectedReferences { existing, assumed: RefCell::default() };
         let Ok(mut objects) = spec::build(&service.spec, &target, &references) else {
             return Grants::new();
         };
         set_labels(&mut objects.workload, &objects.labels);
 
-        let mut needs = self.of_workload(objects.kind.resource(), &objects.workload, cache);
-        needs.extend(ports::published(&service.spec));
-        needs
+        let needs = self.of_workload(objects.kind.resource(), &objects.workload, cache);
+        let needs = needs.into_iter().map(|need| references.by_docker_name(need));
+        needs.chain(ports::published(&service.spec)).collect()
     }
 
     pub(crate) fn of_workload(
@@ -205,25 +242,43 @@ impl Scope {
         }
         let entry = cache.entry(&Key::new(kind.resource(), Some(&self.stack.namespace), name));
         let name = entry.map_or(name, |entry| own_name(entry));
-        Some(match kind {
-            ReferenceKind::Secret => GrantKind::Secret.of(name),
-            ReferenceKind::Config => GrantKind::Config.of(name),
-            ReferenceKind::Network => GrantKind::Network.of(name),
-        })
+        Some(grant_for(kind, name))
+    }
+}
+
+fn grant_for(kind: ReferenceKind, name: &str) -> Grant {
+    match kind {
+        ReferenceKind::Secret => GrantKind::Secret.of(name),
+        ReferenceKind::Config => GrantKind::Config.of(name),
+        ReferenceKind::Network => GrantKind::Network.of(name),
     }
 }
 
 /// The objects that exist, and those that the rollout will have created.
-struct ExpectedReferences<'c>(InNamespace<'c>);
+struct ExpectedReferences<'c> {
+    existing: InNamespace<'c>,
+    /// The names in Docker of the missing ones, by the grants for their names in Kubernetes.
+    assumed: RefCell<BTreeMap<Grant, String>>,
+}
+
+impl ExpectedReferences<'_> {
+    /// A need as it will be named once its object exists.
+    fn by_docker_name(&self, need: Grant) -> Grant {
+        let name = self.assumed.borrow().get(&need).cloned();
+        Grant { value: name.unwrap_or(need.value), ..need }
+    }
+}
 
 impl References for ExpectedReferences<'_> {
     fn find(&self, kind: ReferenceKind, target: &str) -> Option<ReferencedObject> {
         let is_builtin =
             [builtin::HOST, builtin::BRIDGE].iter().any(|network| network.is_swarm(target));
-        let assumed = || AssumedReferences.find(kind, target);
-        self.0
-            .find(kind, target)
-            .or_else(|| assumed().filter(|_| !is_builtin || kind != ReferenceKind::Network))
+        self.existing.find(kind, target).or_else(|| {
+            let assumed = AssumedReferences.find(kind, target);
+            let assumed = assumed.filter(|_| !is_builtin || kind != ReferenceKind::Network)?;
+            self.assumed.borrow_mut().insert(grant_for(kind, &assumed.object), target.to_owned());
+            Some(assumed)
+        })
     }
 
     fn named(
@@ -232,6 +287,6 @@ impl References for ExpectedReferences<'_> {
         namespace: &str,
         object: &str,
     ) -> Option<ReferencedObject> {
-        self.0.named(kind, namespace, object)
+        self.existing.named(kind, namespace, object)
     }
 }

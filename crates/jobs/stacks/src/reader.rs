@@ -79,10 +79,17 @@ impl StackReader {
         needs::of_takeover(name, &self.view.read())
     }
 
-    /// The grants of a stack that is older than grants: what these versions use, and any domain and
-    /// port.
+    /// The grants that the services of a stack need as they are now.
+    pub async fn needs_of_existing(&self, name: &StackName) -> Grants {
+        let (Self { view, names }, name) = (self.clone(), name.clone());
+        let needs = off_runtime(move || Ok(needs::of_existing(&name, names, &view.read()))).await;
+        needs.unwrap_or_default()
+    }
+
+    /// The grants of a stack that is older than grants: what its services and these versions use,
+    /// and any domain and port.
     pub async fn inherited_grants(&self, name: &StackName, versions: &[&StackVersion]) -> Grants {
-        let mut grants = Grants::new();
+        let mut grants = self.needs_of_existing(name).await;
         for version in versions {
             grants.extend(self.needs(name, version).await.unwrap_or_default());
         }

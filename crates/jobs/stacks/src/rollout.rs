@@ -117,7 +117,10 @@ impl Rollout<'_> {
         if is_changed {
             (self.report)(StackEvent::Done(format!("{verb}d service {name}")));
         }
-        Ok(if is_changed || !self.is_settled { settle_time } else { Duration::ZERO })
+
+        let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+        let has_new_tasks = replicas != Some(0) && (is_changed || !self.is_settled);
+        Ok(if has_new_tasks { settle_time } else { Duration::ZERO })
     }
 
     fn present(&self, service: &DesiredService) -> Option<FoundService> {

@@ -12,6 +12,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use pontoon_model::docker::VolumeSettings;
+use pontoon_model::names::LABEL_EXACT_DEVICE;
 
 use crate::dirs::PodDirs;
 use crate::driver::Target;
@@ -42,10 +43,33 @@ pub(crate) fn open(
             _ => Cause::file("create", &link)(error),
         })?;
         // An existing volume keeps the options with which it was created.
+        check_device(settings, &found.options).map_err(Cause::Rejected)?;
         (found.path, found.options)
     };
 
     place(&options, directory, dirs, name).map_err(Cause::Rejected)
+}
+
+/// Fails if an existing volume leads to a path or a share that its task must not get.
+fn check_device(
+    settings: &VolumeSettings,
+    existing: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let device = |options: &BTreeMap<String, String>| {
+        let words = options.get("o").into_iter().flat_map(|words| words.split(','));
+        let servers = Vec::from_iter(words.filter_map(|word| word.strip_prefix("addr=")));
+        Some(servers.join(",") + options.get("device").filter(|device| *device != "tmpfs")?)
+    };
+    let is_other = |found: &String| Some(found) != device(&settings.options).as_ref();
+
+    match device(existing).filter(is_other) {
+        Some(found) if settings.labels.contains_key(LABEL_EXACT_DEVICE) => Err(format!(
+            "the node has the volume {} with the device {found}; name that in its `driver_opts`, or \
+             remove the volume there with `docker volume rm`",
+            settings.name
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// What [`open`] has returned to an earlier daemon; `None` if the volume cannot be found. The link
@@ -148,4 +172,34 @@ fn nfs_share(device: &str, words: &[&str]) -> Result<NfsShare, String> {
         path: format!("/{path}"),
         options: options.map(|word| (*word).to_owned()).collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stack_gets_only_the_device_that_it_names() {
+        let options = |text: &str| -> BTreeMap<String, String> {
+            let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+            pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        };
+        for (existing, named, is_allowed) in [
+            ("", "", true),
+            ("", "device=/a", true),
+            ("device=tmpfs", "", true),
+            ("device=/a o=bind", "device=/a o=bind,ro", true),
+            ("device=/a", "", false),
+            ("device=/a", "device=/b", false),
+            ("device=:/a o=addr=nas", "device=:/a o=nolock,addr=nas", true),
+            ("device=:/a o=addr=nas", "device=:/a o=addr=other", false),
+        ] {
+            let mut settings = VolumeSettings { options: options(named), ..Default::default() };
+            assert_eq!(check_device(&settings, &options(existing)), Ok(()));
+
+            settings.labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
+            let result = check_device(&settings, &options(existing));
+            assert_eq!(result.is_ok(), is_allowed, "{named} for {existing}");
+        }
+    }
 }

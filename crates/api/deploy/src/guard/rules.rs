@@ -5,9 +5,12 @@
 
 use pontoon_model::grant::{self, ANY, Grant, GrantKind, Grants};
 use pontoon_model::stack::{
-    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, GitSource, Stack, StackName,
-    StackVersion,
+    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, ANNOTATION_VARIABLES_SET_BY,
+    GitSource, Stack, StackName, StackVersion,
 };
+
+/// In place of the name of who has set variables.
+const SEVERAL_USERS: &str = "several users";
 
 /// The person who writes.
 pub(super) trait Writer {
@@ -52,20 +55,31 @@ impl Change<'_> {
         let mut needs = self.needs.clone();
         needs.extend(self.needs_of_options(new));
         let missing = grant::missing(&needs, &new.spec.granted());
-        self.check_approval(&missing, &before, author == writer.name(), writer)?;
+        let setter = self.setter(new, writer);
+        let other_setter = setter.as_deref().filter(|setter| *setter != writer.name());
+        let is_author = author == writer.name() && other_setter.is_none();
+        self.check_approval(&missing, &before, is_author, writer).map_err(|why| {
+            let hint =
+                other_setter.map(|setter| format!("; check the variables, which {setter} set"));
+            why + &hint.unwrap_or_default()
+        })?;
         new.spec.grants.get_or_insert_default().extend(grant::texts(&missing));
 
         let is_unchanged = self.old.is_some_and(|old| old.spec == new.spec);
         let changed_by = self.annotation(ANNOTATION_CHANGED_BY).filter(|_| is_unchanged);
-        let first_commit = self.first_commit(new, writer);
+        let first_commit = self.first_commit(new, other_setter.is_none(), writer);
         let annotations = new.metadata.annotations.get_or_insert_default();
         annotations.insert(
             ANNOTATION_CHANGED_BY.to_owned(),
             changed_by.unwrap_or(writer.name()).to_owned(),
         );
         annotations.insert(ANNOTATION_AUTHOR.to_owned(), author);
-        annotations.remove(ANNOTATION_FIRST_COMMIT);
-        annotations.extend(first_commit.map(|kinds| (ANNOTATION_FIRST_COMMIT.to_owned(), kinds)));
+        for (name, value) in
+            [(ANNOTATION_FIRST_COMMIT, first_commit), (ANNOTATION_VARIABLES_SET_BY, setter)]
+        {
+            annotations.remove(name);
+            annotations.extend(value.map(|value| (name.to_owned(), value)));
+        }
         Ok(())
     }
 
@@ -85,7 +99,7 @@ impl Change<'_> {
         if !revoked.is_empty() {
             let revoked = grant::arguments(revoked);
             return Err(format!(
-                "its version needs {revoked}; deploy one that does not, and then revoke that"
+                "it still uses {revoked}; deploy a version that does not, and then revoke that"
             ));
         }
 
@@ -119,6 +133,22 @@ impl Change<'_> {
         earlier.filter(|_| is_same).unwrap_or(writer.name()).to_owned()
     }
 
+    /// Who has set variables of the new stack without holding all grants.
+    fn setter(&self, new: &Stack, writer: &dyn Writer) -> Option<String> {
+        let variables = &new.spec.version.variables;
+        let earlier = self.annotation(ANNOTATION_VARIABLES_SET_BY);
+        let is_same = self.old.is_some_and(|old| old.spec.version.variables == *variables);
+        let holds_all = || GrantKind::ALL.iter().all(|kind| writer.holds(&kind.of(ANY)));
+
+        let setter = match earlier {
+            _ if variables.is_empty() => None,
+            _ if is_same || holds_all() => earlier,
+            Some(earlier) if earlier != writer.name() => Some(SEVERAL_USERS),
+            _ => Some(writer.name()),
+        };
+        setter.map(str::to_owned)
+    }
+
     /// The options for a repository are the person's own, though a commit brings them into effect.
     fn needs_of_options(&self, new: &Stack) -> Grants {
         let Some(git) = &new.spec.git else { return Grants::new() };
@@ -131,7 +161,7 @@ impl Change<'_> {
     }
 
     /// The kinds of grants that the next commit may take; never more than the last writer holds.
-    fn first_commit(&self, new: &Stack, writer: &dyn Writer) -> Option<String> {
+    fn first_commit(&self, new: &Stack, is_author: bool, writer: &dyn Writer) -> Option<String> {
         let source = |git: &GitSource| (git.url.clone(), git.branch.clone(), git.directory.clone());
         let followed = self.old.and_then(|old| old.spec.git.as_ref()).map(source);
         let is_new = followed != Some(source(new.spec.git.as_ref()?));
@@ -139,6 +169,7 @@ impl Change<'_> {
 
         let is_allowed = |kind: &GrantKind| {
             writer.holds(&kind.of(ANY))
+                && (is_author || kind.is_held_by_writers())
                 && earlier.is_none_or(|all| all.split(',').any(|name| name == kind.name()))
         };
         Some(
@@ -227,6 +258,22 @@ mod tests {
             assert_eq!(write("root", Some(&old), &["host-path=/"], set).is_ok(), is_approved);
             assert!(write("root", Some(&old), &["domain=a.test"], set).is_ok());
         }
+    }
+
+    #[test]
+    fn files_approve_nothing_that_anothers_variables_may_name() {
+        let set = |stack: &mut Stack| {
+            stack.spec.version.variables = [("DATA".to_owned(), "/".to_owned())].into();
+        };
+        let old = write("ci", None, &[], set).unwrap();
+        let refusal = write("root", Some(&old), &["host-path=/"], files("b")).unwrap_err();
+        assert!(refusal.ends_with("check the variables, which ci set"), "{refusal}");
+        let following = write("root", Some(&old), &[], follow).unwrap();
+        assert_eq!(first_commit(&following), Some("domain,port"));
+
+        let unset = |stack: &mut Stack| stack.spec.version.variables.clear();
+        let old = write("root", Some(&old), &[], unset).unwrap();
+        assert!(write("root", Some(&old), &["host-path=/"], files("b")).is_ok());
     }
 
     #[test]

@@ -48,6 +48,8 @@ pub struct DesiredStack {
     pub steps: Vec<DesiredService>,
     /// The names in Docker of all services in the files, also of those whose profiles are off.
     pub declared: BTreeSet<String>,
+    /// As in its [`DeploymentInputs`].
+    pub hides_variables: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -130,7 +132,16 @@ impl DesiredStack {
         notices.extend(notices::about(version, &services, inputs.hides_variables));
         let declared = stack.declared.iter().filter(|service| !stack.is_sidecar(service));
         let declared = declared.map(|service| stack.full_name(service)).collect();
-        Ok(Self { name: name.clone(), notices, objects, services, steps, declared })
+        let hides_variables = inputs.hides_variables;
+        Ok(Self {
+            name: name.clone(),
+            notices,
+            objects,
+            services,
+            steps,
+            declared,
+            hides_variables,
+        })
     }
 
     /// Whether an object of this kind and name in Kubernetes is one of its own.

@@ -252,3 +252,19 @@ fn a_new_stack_needs_the_services_of_its_name() {
     };
     assert_eq!((needs("default"), needs("team")), (vec!["service=shop_db".to_owned()], vec![]));
 }
+
+#[test]
+fn a_missing_object_is_needed_by_the_name_that_it_will_have() {
+    let sections = "secrets: {pay_key: {external: true}}";
+    assert_eq!(needs(&cache_with(&[]), "secrets: [pay_key]", sections), "secret=pay_key");
+}
+
+#[test]
+fn existing_services_need_only_what_is_not_their_stacks() {
+    let stack = desired("default", "ops", "services: {web: {image: a, volumes: ['/srv:/a']}}");
+    let cache = cache_with(&[&shop(), &stack]);
+    for (stack, expected) in [(shop(), ""), (stack, "host-path=/srv")] {
+        let needs = of_existing(&stack.name, ImageNames::default(), &cache);
+        assert_eq!(grant::texts(&needs).join(" "), expected);
+    }
+}

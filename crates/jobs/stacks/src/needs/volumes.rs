@@ -11,7 +11,7 @@ use pontoon_docker_types::spec;
 use pontoon_model::docker::{self, ContainerSettings, VolumeSettings};
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::grant::{GrantKind, Grants};
-use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_STACK};
+use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_STACK, LABEL_EXACT_DEVICE};
 use pontoon_model::pod_security::{CheckedPod, with_access};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
@@ -24,6 +24,8 @@ pub(super) struct OwnVolumes {
     mounted: BTreeSet<String>,
     /// How the names of volumes begin in the stacks whose names begin with this one's.
     longer_prefixes: Vec<String>,
+    /// Whether the node must check that a volume leads nowhere else than its task says.
+    is_exact: bool,
 }
 
 fn volumes_of(
@@ -35,7 +37,7 @@ fn volumes_of(
 }
 
 impl OwnVolumes {
-    pub(super) fn new(stack: &StackName, cache: &Cache) -> Self {
+    pub(super) fn new(stack: &StackName, is_exact: bool, cache: &Cache) -> Self {
         let templates =
             workloads_of(stack, cache).filter_map(|workload| spec::pod_template(workload));
         let declared = templates.flat_map(volumes_of).map(|(_, volume)| volume);
@@ -48,6 +50,7 @@ impl OwnVolumes {
             stack: stack.clone(),
             mounted: declared.map(|volume| volume.name).collect(),
             longer_prefixes: longer.map(|other| format!("{other}_")).collect(),
+            is_exact,
         }
     }
 
@@ -73,8 +76,10 @@ impl OwnVolumes {
 
     fn has(&self, volume: &VolumeSettings, cache: &Cache) -> bool {
         let (name, label) = (&volume.name, self.stack.label());
+        let is_checked = volume.class.is_some() || volume.labels.contains_key(LABEL_EXACT_DEVICE);
         // An external volume has no labels.
         if volume.labels.get(LABEL_DOCKER_STACK) != Some(&label)
+            || (self.is_exact && !is_checked)
             || !name.starts_with(&format!("{}_", self.stack.name))
         {
             return false;

@@ -9,11 +9,11 @@ use pontoon_cache::{Cache, CachedObject};
 use pontoon_compose::{DesiredStack, STEP_LABEL, StackEvent, StackReporter};
 use pontoon_docker_types::names::shown_labels;
 use pontoon_docker_types::spec::{self, ReferenceKind};
-use pontoon_model::docker::previous_revision;
+use pontoon_model::docker::{PreviousService, previous_revision};
 use pontoon_model::names::{ANNOTATION_REVISION, LABEL_DOCKER_STACK};
 use pontoon_model::pod_references;
 use pontoon_model::stack::StackName;
-use pontoon_services::{FoundService, workloads_in};
+use pontoon_services::{FoundService, previous, workloads_in};
 
 use crate::account::Account;
 use crate::needs::{own_name, workloads_of};
@@ -35,8 +35,11 @@ pub(crate) async fn remove_others(
 ) {
     let is_other = |workload: &CachedObject| !desired.declared.contains(own_name(workload));
     let mut failures = remove_services(account, is_other, report).await;
+    let kept = previous_variables(account.stack, &account.access.view.read());
     for kind in [ReferenceKind::Secret, ReferenceKind::Config] {
-        let is_other = |entry: &CachedObject| !desired.has_object(kind, &entry.meta().name);
+        let is_other = |entry: &CachedObject| {
+            !desired.has_object(kind, &entry.meta().name) && !kept.contains(&entry.meta().name)
+        };
         failures.extend(remove_objects(account, kind, is_other, report).await);
     }
     failures.into_iter().for_each(|why| report(StackEvent::Notice(why)));
@@ -131,7 +134,16 @@ fn user_of(object: &CachedObject, namespace: &str, cache: &Cache) -> Option<Stri
 
 /// Deletes the earlier revisions of the stack's workloads, which have variables in plain text.
 /// Returns whether all are gone.
-pub(crate) async fn forget_revisions(account: &Account<'_>, report: &StackReporter<'_>) -> bool {
+pub(crate) async fn forget_revisions(
+    account: &Account<'_>,
+    desired: &DesiredStack,
+    report: &StackReporter<'_>,
+) -> bool {
+    for name in idle_services(desired, &account.access.view.read()) {
+        let why = "its profile is off, so it keeps its variables in plain text";
+        report(StackEvent::Notice(format!("the service {name} is not deployed: {why}")));
+    }
+
     let revisions = old_revisions(account.stack, &account.access.view.read());
     let mut is_complete = true;
     for revision in &revisions {
@@ -141,6 +153,30 @@ pub(crate) async fn forget_revisions(account: &Account<'_>, report: &StackReport
         }
     }
     is_complete
+}
+
+/// The existing services that a version does not deploy.
+fn idle_services(desired: &DesiredStack, cache: &Cache) -> Vec<String> {
+    let names = workloads_of(&desired.name, cache).map(|workload| own_name(workload));
+    let is_deployed = |name: &str| desired.services.iter().any(|service| service.spec.name == name);
+    let idle = names.filter(|name| desired.declared.contains(*name) && !is_deployed(name));
+    idle.map(str::to_owned).collect()
+}
+
+/// The Secrets with the variables that `docker service rollback` would go back to.
+fn previous_variables(stack: &StackName, cache: &Cache) -> BTreeSet<String> {
+    let names = |previous: PreviousService| {
+        let containers = previous.workload.spec["template"]["spec"]["containers"].as_array();
+        let sources = containers
+            .into_iter()
+            .flatten()
+            .filter_map(|container| container["envFrom"].as_array());
+        let names = sources.flatten().filter_map(|source| source["secretRef"]["name"].as_str());
+        Vec::from_iter(names.map(str::to_owned))
+    };
+    let previous =
+        workloads_of(stack, cache).filter_map(|workload| previous::find(workload, cache));
+    previous.flat_map(names).collect()
 }
 
 fn old_revisions(stack: &StackName, cache: &Cache) -> Vec<Arc<CachedObject>> {

@@ -3,6 +3,7 @@
 use anyhow::Context;
 use jiff::Timestamp;
 use pontoon_diagnosis::stack::findings;
+use pontoon_model::grant;
 use pontoon_model::stack::{Stack, StackDeployment};
 use serde_json::{Value, json};
 
@@ -85,6 +86,11 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         version.domains.iter().map(|(host, to)| format!("{host} → {}:{}", to.service, to.port));
     let number =
         |number: u32| if number == 0 { String::new() } else { format!("deployment {number}") };
+    let waiting = stack.status.git.as_ref().filter(|git| !git.needs.is_empty());
+    let approval = waiting.map(|git| {
+        format!("pontoon stack grant {} {}", client.id().argument(), grant::arguments(&git.needs))
+    });
+
     let fields = [
         ("Name", client.name.to_owned()),
         ("Namespace", client.namespace.to_owned()),
@@ -102,6 +108,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Variables", joined(&json!(Vec::from_iter(version.variables.keys())))),
         ("Domains", Vec::from_iter(domains).join(", ")),
         ("Grants", joined(&summary["grants"])),
+        ("To approve", approval.unwrap_or_default()),
         ("Problem", joined(&summary["problems"])),
     ];
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {

@@ -154,3 +154,24 @@ fn a_project_has_limits() {
         assert!(error.contains(limit), "{error}");
     }
 }
+
+#[test]
+fn a_hidden_config_does_not_replace_a_secret_with_its_key() {
+    let stack = desired(
+        "services: {web: {image: a, secrets: [app], configs: [app]}}
+secrets: {app: {content: a}}
+configs: {app: {content: '${PASSWORD}'}}",
+    );
+    let files = &stack.services[0].spec.task_template.container_spec.secrets;
+    let names = BTreeSet::from_iter(files.iter().map(|file| json!(file)["SecretName"].to_string()));
+    assert_eq!(names.len(), 2, "{names:?}");
+}
+
+#[test]
+fn a_config_with_a_name_and_a_variable_gets_a_notice() {
+    let stack = desired(
+        "services: {web: {image: a, configs: [app]}}
+configs: {app: {name: shared, content: '${PASSWORD}'}}",
+    );
+    assert!(stack.notices.concat().contains("configs.app: the role `view` can read"));
+}
