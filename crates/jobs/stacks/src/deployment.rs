@@ -240,6 +240,10 @@ impl Run<'_> {
         if !missing.is_empty() && host.reader.enforces_grants() {
             return Err(advice(&desired.name, &missing));
         }
+
+        let mut services = history::services(self.earlier);
+        services.extend(desired.declared.iter().map(String::as_str));
+        rollout::remove_leftovers(&self.account(), &services).await?;
         site::check_free(host, &desired)?;
 
         self.rollout(&self.account_for(&desired), &desired, report).run_steps().await

@@ -31,6 +31,12 @@ pub(crate) fn hides_variables(history: &[StackDeployment]) -> bool {
     }
 }
 
+/// The names of the services that these deployments have left.
+pub(crate) fn services(history: &[StackDeployment]) -> BTreeSet<&str> {
+    let records = history.iter().flat_map(|deployment| deployment.status.services.iter().flatten());
+    records.map(|record| record.name.as_str()).collect()
+}
+
 /// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
 /// is the last good one with another version before it, so that each rollback goes further back.
 #[must_use]

@@ -27,6 +27,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::account::Account;
 use crate::needs::workloads_of;
+use crate::reader::StackReader;
 use crate::{StackHost, deployment, follow, history, rollout};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
@@ -278,11 +279,8 @@ impl Keeper {
 
         // Services of this name that it has never deployed are not its own.
         if !has(FINALIZER_ORPHAN) && stack.status.latest > 0 {
-            // The audit log has the person beside the deletion of the stack.
-            let account = self.name.account();
-            if let Err(cause) =
-                rollout::remove_all(&Account::new(&self.host, &self.name, &account)).await
-            {
+            let history = self.history(&stack).await?;
+            if let Err(cause) = self.remove_objects(&stack, &history).await {
                 self.patch_status(json!({ "cause": cause })).await?;
                 return Err(Status::internal(cause));
             }
@@ -296,5 +294,23 @@ impl Keeper {
         stack.metadata.finalizers =
             Some(finalizers.into_iter().filter(|name| name != FINALIZER_SERVICES).collect());
         self.objects().update_as(&stack).await.map(drop)
+    }
+
+    async fn remove_objects(
+        &self,
+        stack: &Stack,
+        history: &[StackDeployment],
+    ) -> Result<(), String> {
+        // A deployment that has failed has no records.
+        let desired =
+            StackReader::desired(&self.name, &stack.spec.version, Default::default()).await;
+        let mut services = history::services(history);
+        services.extend(desired.iter().flat_map(|desired| &desired.declared).map(String::as_str));
+
+        // The audit log has the person beside the deletion of the stack.
+        let person = self.name.account();
+        let account = Account::new(&self.host, &self.name, &person);
+        rollout::remove_leftovers(&account, &services).await?;
+        rollout::remove_all(&account).await
     }
 }

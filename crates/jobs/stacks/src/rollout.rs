@@ -19,7 +19,9 @@ use pontoon_docker_types::names::shown_labels;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exists, named};
 
-pub(crate) use self::cleanup::{forget_revisions, remove_all, remove_others, remove_steps};
+pub(crate) use self::cleanup::{
+    forget_revisions, remove_all, remove_leftovers, remove_others, remove_steps,
+};
 use self::failure::LINES_OF_STEP;
 use self::watch::Watch;
 use crate::account::Account;

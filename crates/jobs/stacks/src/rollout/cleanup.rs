@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
-use pontoon_cache::{Cache, CachedObject};
+use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_compose::{DesiredStack, STEP_LABEL, StackEvent, StackReporter};
-use pontoon_docker_types::names::shown_labels;
+use pontoon_docker_types::names::{object_name, shown_labels};
 use pontoon_docker_types::spec::{self, ReferenceKind};
 use pontoon_model::docker::{PreviousService, previous_revision};
-use pontoon_model::names::{ANNOTATION_REVISION, LABEL_DOCKER_STACK};
+use pontoon_model::names::{ANNOTATION_REVISION, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::pod_references;
+use pontoon_model::resource::SERVICES;
 use pontoon_model::stack::StackName;
-use pontoon_services::{FoundService, previous, workloads_in};
+use pontoon_services::{FoundService, named, previous, workloads_in};
 
 use crate::account::Account;
 use crate::needs::{own_name, workloads_of};
@@ -43,6 +44,29 @@ pub(crate) async fn remove_others(
         failures.extend(remove_objects(account, kind, is_other, report).await);
     }
     failures.into_iter().for_each(|why| report(StackEvent::Notice(why)));
+}
+
+/// Removes the Services that are left of these services, because `kubectl` has deleted only their
+/// workloads. They would keep their names, ports and networks.
+pub(crate) async fn remove_leftovers(
+    account: &Account<'_>,
+    services: &BTreeSet<&str>,
+) -> Result<(), String> {
+    let leftovers = {
+        let (cache, namespace) = (account.access.view.read(), &account.stack.namespace);
+        let gone = services.iter().filter(|name| named(&cache, namespace, name).is_none());
+        let keys = gone.map(|name| Key::new(SERVICES, Some(namespace), &object_name(name)));
+        let entries = keys.filter_map(|key| cache.entry(&key).cloned());
+        Vec::from_iter(
+            entries.filter(|entry| entry.meta().labels.contains_key(LABEL_DOCKER_SERVICE)),
+        )
+    };
+
+    for entry in &leftovers {
+        let deleted = delete(account, "service", entry).await;
+        deleted.map_err(|why| format!("remove the Service {}: {why}", entry.meta().name))?;
+    }
+    Ok(())
 }
 
 /// Removes all objects of a stack. The error names one that is left.
