@@ -11,6 +11,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_builder::Builder;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
+use pontoon_image::RegistryConfig;
 use pontoon_model::registry_logins::LOGINS_PATH;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +25,7 @@ pub fn serve(
     manager: &ManagerContext,
     guard: &StackGuard,
     builder: Builder,
+    registries: Arc<RegistryConfig>,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let ManagerContext { kube, objects, view, .. } = manager.clone();
@@ -35,7 +37,7 @@ pub fn serve(
         builder,
         stop,
     });
-    let logins = Arc::new(logins::Logins { kube, objects, view });
+    let logins = Arc::new(logins::Logins { kube, objects, view, registries });
     let webhooks = Arc::new(webhook::Webhooks(manager.objects.clone()));
     manager.kube.mount(BUILDS_PATH, Arc::downgrade(&builds) as _);
     manager.kube.mount(LOGINS_PATH, Arc::downgrade(&logins) as _);

@@ -2,6 +2,7 @@
 //! Secrets store and list them here, and nobody gets a password back.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
@@ -12,7 +13,7 @@ use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::{Body, percent};
-use pontoon_image::ImageReference;
+use pontoon_image::{ImageReference, LoginError, RegistryConfig, RegistryCredentials, check_login};
 use pontoon_manager::view::View;
 use pontoon_model::names::SECRET_TYPE_DOCKER_CONFIG;
 use pontoon_model::registry_logins::{
@@ -28,11 +29,13 @@ const LOGINS_MAX: usize = 50;
 const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// For writes that meet those of others.
 const ATTEMPTS: usize = 10;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Logins {
     pub kube: Arc<dyn KubernetesApi>,
     pub objects: Objects,
     pub view: Arc<View>,
+    pub registries: Arc<RegistryConfig>,
 }
 
 impl MountedApi for Logins {
@@ -69,10 +72,11 @@ impl Logins {
             Method::GET => listing(&RegistryLogins::of(&self.read(namespace).await?)),
             Method::PUT => {
                 let login = checked(read_json(body).await?, &user)?;
+                let warning = self.try_login(&registry, &login).await?;
                 let is_stored = self
                     .change(&user, namespace, |logins| store(logins, &registry, &login))
                     .await?;
-                json!({"registry": registry, "isStored": is_stored})
+                json!({"registry": registry, "isStored": is_stored, "warning": warning})
             }
             _ => {
                 let missing = || {
@@ -111,6 +115,32 @@ impl Logins {
                 user.user
             ))
         })
+    }
+
+    /// Fails if the registry refuses a login, so that a typing error replaces no good one. Returns a
+    /// warning if it cannot be asked.
+    async fn try_login(
+        &self,
+        scope: &str,
+        login: &RegistryLogin,
+    ) -> Result<Option<String>, RpcError> {
+        // The look-up of its images follows at once.
+        if login.is_automatic {
+            return Ok(None);
+        }
+
+        let host = scope.split('/').next().unwrap_or(scope);
+        let (username, password) = (login.username.clone(), login.password.clone());
+        let check = check_login(host, RegistryCredentials { username, password }, &self.registries);
+        let why = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
+            Ok(Ok(())) => return Ok(None),
+            Ok(Err(error @ LoginError::Refused { .. })) => {
+                return Err(RpcError::bad_request(error.to_string()));
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("{host} does not answer"),
+        };
+        Ok(Some(format!("the login is stored unchecked: {why}")))
     }
 
     /// A missing Secret is an empty one without a uid.

@@ -171,7 +171,7 @@ async fn look_up(host: &StackHost, logins: &Keychain, name: String) -> (String, 
             Ok(image) => Lookup::Found(image),
             Err(error @ ImageError::NotInRegistry { .. }) => Lookup::Refused(error.to_string()),
             Err(error @ ImageError::Denied { .. }) => Lookup::Refused(format!(
-                "{error}; check the name, or store a login with `pontoon registry login`"
+                "{error}; check the name, and store a login that may pull it with `pontoon registry login`"
             )),
             Err(error) => Lookup::Unknown(error.to_string()),
         }

@@ -68,6 +68,7 @@ impl ClusterMember {
             &manager,
             &own.stack_guard,
             server.builder().clone(),
+            Arc::clone(&images.images().registries),
             context.stop.clone(),
         ));
         let access = ClusterAccess { objects: manager.objects.clone(), view: manager.view.clone() };

@@ -44,6 +44,10 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
             let login = json!({"username": username, "password": password});
             let stored =
                 cluster.call(Method::PUT, &path(namespace, &registry), Some(&login)).await?;
+            if let Some(warning) = stored["warning"].as_str() {
+                output::note(&format!("warning: {warning}"));
+            }
+
             let note = format!(
                 "the namespace {namespace} pulls from {} as {username}",
                 text(&stored["registry"])
