@@ -56,6 +56,16 @@ pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
     response.is_some_and(|response| response.status == StatusCode::NOT_FOUND)
 }
 
+/// Adds advice to a refusal in the namespace `default`, which a user may not have meant.
+pub(crate) fn suggest_namespace(namespace: &str, error: anyhow::Error) -> anyhow::Error {
+    let response = error.downcast_ref::<ErrorResponse>();
+    let is_forbidden = response.is_some_and(|response| response.status == StatusCode::FORBIDDEN);
+    match is_forbidden && namespace == pontoon_model::names::NAMESPACE_DEFAULT {
+        true => anyhow::anyhow!("{error:#}; name your namespace with --namespace"),
+        false => error,
+    }
+}
+
 /// Whether an object was not changed because it has changed since it was read.
 pub(crate) fn is_conflict(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ErrorResponse>().is_some_and(|response| response.reason == "Conflict")

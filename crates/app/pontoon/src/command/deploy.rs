@@ -26,7 +26,7 @@ use crate::output;
 
 const ONLY_FOR_APPS: &str = "--host, --port, --publish, --replicas and --pre-deploy are for a \
     project without a Compose file; write `x-ports`, `ports`, `deploy.replicas` or `x-pre_deploy` there";
-const NEEDS_EDIT: &str = "keep the repository's credentials in a Secret, which takes the role edit";
+const NEEDS_EDIT: &str = "the repository's credentials need a Secret; if you may not create one, ask somebody with the role edit";
 const NAMESPACES: &str = "/api/v1/namespaces";
 
 pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Result<()> {
@@ -225,6 +225,12 @@ async fn follow(
     let credentials = credentials(given)?;
     let secrets = format!("{NAMESPACES}/{}/secrets", client.namespace);
     let mut secret_name = same.secret_name.clone();
+    let is_ssh = GitSource { url: url.to_owned(), ..same.clone() }.ssh_authority().is_some();
+    ensure!(
+        !is_ssh || !secret_name.is_empty() || given.git_key_file.is_some(),
+        "{url} is read over SSH; name a key for it with --git-key-file"
+    );
+
     let is_new = secret_name.is_empty() && !credentials.is_empty();
     if is_new {
         secret_name = format!("{}-git-{request:.6}", client.name.replace('_', "-"));

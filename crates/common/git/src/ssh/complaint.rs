@@ -26,7 +26,7 @@ pub(super) fn of_exit(url: &SshUrl, code: Option<i32>, complaint: &str) -> GitEr
             let fingerprint = text.split(' ').find(|word| word.starts_with("SHA256:"));
             format!(
                 "the host key of {host} differs from the known one: it is {} now; if the server's \
-                 owner confirms that, replace the known hosts",
+                 owner confirms that, give the new key with --git-known-hosts",
                 fingerprint.unwrap_or("another").trim_end_matches('.')
             )
         }

@@ -81,7 +81,8 @@ impl AppCause {
             ),
             Self::PlainVariables { stack } => format!(
                 "Its variables are in plain text in its workloads, where the role view reads them; \
-                 `pontoon stack redeploy {stack}` moves them into Secrets, and restarts their tasks"
+                 from an hour after the upgrade of the last manager, `pontoon stack redeploy {stack}` \
+                 moves them into Secrets, and restarts their tasks"
             ),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler does not scale: {}", clause(why))

@@ -4,6 +4,7 @@ use anyhow::bail;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
+use pontoon_model::stack::StackName;
 use serde_json::Value;
 
 use crate::cli::Logs;
@@ -59,6 +60,7 @@ impl Application {
         let is_meant = |of: &&Resource| {
             ["", of.singular, of.plural].contains(&kind) || of.short_names.contains(&kind)
         };
+        let stack = StackName::new(namespace, name);
         let (mut found, namespace) = (Vec::new(), encode(namespace));
         for resource in KINDS.into_iter().filter(is_meant).filter(|_| !name.is_empty()) {
             let (version, plural) = (resource.api_version(), resource.plural);
@@ -80,19 +82,14 @@ impl Application {
             bail!("{name} can be {} or {}; name one of these", first.name, second.name);
         }
         match found.pop() {
-            None if ["", "stack"].contains(&kind) => {
-                Self::find_stack(client, &namespace, name).await
-            }
+            None if ["", "stack"].contains(&kind) => Self::find_stack(client, &stack).await,
             found => Ok(found),
         }
     }
 
-    /// The services of a stack, as one application. `namespace` is encoded.
-    async fn find_stack(
-        client: &DaemonClient,
-        namespace: &str,
-        name: &str,
-    ) -> anyhow::Result<Option<Self>> {
+    /// The services of a stack, as one application.
+    async fn find_stack(client: &DaemonClient, stack: &StackName) -> anyhow::Result<Option<Self>> {
+        let (namespace, name, label) = (encode(&stack.namespace), &stack.name, stack.label());
         let (mut path, mut services) = (None, Vec::new());
         for resource in KINDS {
             let (version, plural) = (resource.api_version(), resource.plural);
@@ -101,7 +98,7 @@ impl Application {
             let list = client.get(&query).await?;
 
             let all = items(&list["items"]).map(|workload| &workload["metadata"]);
-            for own in all.filter(|meta| meta["labels"][LABEL_DOCKER_STACK] == name) {
+            for own in all.filter(|meta| meta["labels"][LABEL_DOCKER_STACK] == label) {
                 path.get_or_insert_with(|| format!("{collection}/{}", encode(text(&own["name"]))));
                 services.extend(own["labels"][LABEL_DOCKER_SERVICE].as_str().map(str::to_owned));
             }

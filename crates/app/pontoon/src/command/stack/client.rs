@@ -7,7 +7,7 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName};
 use serde_json::json;
 
-use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found};
+use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
 use crate::output;
 
 pub(in crate::command) const API: &str = "/apis/pontoon.io/v1";
@@ -50,7 +50,8 @@ impl StackClient<'_> {
     pub(in crate::command) async fn find(&self) -> anyhow::Result<Option<Stack>> {
         match self.cluster.get(&self.path()).await {
             Err(error) if is_not_found(&error) => Ok(None),
-            stack => Ok(Some(serde_json::from_value(stack?)?)),
+            Err(error) => Err(suggest_namespace(self.namespace, error)),
+            Ok(stack) => Ok(Some(serde_json::from_value(stack)?)),
         }
     }
 

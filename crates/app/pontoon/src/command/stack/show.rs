@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::client::{API, StackClient};
 use crate::cli::OutputFormat;
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, suggest_namespace};
 use crate::output::{self, TextTable, age, one_line, print_line, text};
 
 fn is_document(output: OutputFormat) -> bool {
@@ -48,7 +48,9 @@ pub(super) async fn list(
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let scope = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
-    let stacks = cluster.get(&format!("{API}{scope}/stacks")).await?["items"].take();
+    let suggest = |error| suggest_namespace(namespace.map_or("", String::as_str), error);
+    let stacks =
+        cluster.get(&format!("{API}{scope}/stacks")).await.map_err(suggest)?["items"].take();
     let stacks: Vec<Stack> = serde_json::from_value(stacks)?;
 
     let hidden = usize::from(namespace.is_some());

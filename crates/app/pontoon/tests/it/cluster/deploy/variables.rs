@@ -140,4 +140,9 @@ pub(super) fn changes_by_hand_are_noticed_and_undone(cluster: &Cluster) {
     );
     assert_eq!(cluster.task("default", "diary_web"), web);
     wait_until("the drift is gone", || (cluster.state("diary") == "Succeeded").then_some(()));
+
+    // This leaves the Service.
+    cluster.kubectl("delete deployment -l com.docker.stack.namespace=diary");
+    cluster.dev(Path::new("/"), "stack restore diary").expect_ok();
+    cluster.dev(Path::new("/"), "logs diary_web").expect_ok();
 }
