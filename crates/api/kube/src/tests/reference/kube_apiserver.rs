@@ -62,13 +62,14 @@ impl KubeApiserver {
              --listen-peer-urls=http://127.0.0.1:{peer}"
         );
         // The advertised address is never used: nothing writes the endpoints of `kubernetes`.
+        // With its cache, a watch times out if a write of another kind came last.
         let of_server = format!(
             "--etcd-servers={store} --bind-address=127.0.0.1 --secure-port={port} \
              --advertise-address=192.0.2.1 --endpoint-reconciler-type=none --allow-privileged \
              --tls-cert-file=cert.pem --tls-private-key-file=key.pem --token-auth-file=tokens.csv \
              --service-account-key-file=cert.pem --service-account-signing-key-file=key.pem \
              --service-account-issuer=https://kubernetes.default.svc \
-             --service-cluster-ip-range=10.96.0.0/16"
+             --service-cluster-ip-range=10.96.0.0/16 --watch-cache=false"
         );
         let mut processes = [
             Process::start(&server, &of_server, dir.path(), "server.log"),
