@@ -13,7 +13,9 @@ use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::{Body, percent};
-use pontoon_image::{ImageReference, LoginError, RegistryConfig, RegistryCredentials, check_login};
+use pontoon_image::{
+    DefaultRegistry, ImageReference, LoginError, RegistryConfig, RegistryCredentials, check_login,
+};
 use pontoon_manager::view::View;
 use pontoon_model::names::SECRET_TYPE_DOCKER_CONFIG;
 use pontoon_model::registry_logins::{
@@ -194,12 +196,13 @@ impl Logins {
 
 /// `HOST[:PORT][/PATH]` as images name it, from that or from the URL that Docker keeps.
 fn scope(encoded: &str) -> Result<String, RpcError> {
-    let text = percent::decode::<String>(encoded).unwrap_or_default().to_ascii_lowercase();
+    let text = percent::decode::<String>(encoded).unwrap_or_default();
     let rest = text.split_once("://").map_or(text.as_str(), |(_, rest)| rest).trim_end_matches('/');
     let rest = rest.strip_suffix("/v1").or_else(|| rest.strip_suffix("/v2")).unwrap_or(rest);
 
     let image = format!("{rest}/a/b").parse::<ImageReference>().ok();
-    let name = image.filter(|image| image.registry().is_some()).map(|image| image.name());
+    let image = image.filter(|image| image.registry().is_some());
+    let name = image.map(|image| image.fully_qualified(&DefaultRegistry::default()).name());
     let scope = name.as_deref().and_then(|name| name.strip_suffix("/a/b"));
     scope.map(str::to_owned).ok_or_else(|| {
         RpcError::bad_request(format!(

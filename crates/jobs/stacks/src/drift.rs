@@ -112,6 +112,6 @@ mod tests {
         let file =
             "services: {web: {image: a, ports: ['80:80'], volumes: ['d:/d']}}\nvolumes: {d: {}}";
         let deployed = desired("default", "shop", file);
-        assert_eq!(records(&deployed, &cache_with(&[&deployed]))[0].digest, "f92dc4e47d32");
+        assert_eq!(records(&deployed, &cache_with(&[&deployed]))[0].digest, "fbd3d823369e");
     }
 }

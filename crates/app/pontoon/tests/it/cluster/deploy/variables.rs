@@ -144,5 +144,6 @@ pub(super) fn changes_by_hand_are_noticed_and_undone(cluster: &Cluster) {
     // This leaves the Service.
     cluster.kubectl("delete deployment -l com.docker.stack.namespace=diary");
     cluster.dev(Path::new("/"), "stack restore diary").expect_ok();
-    cluster.dev(Path::new("/"), "logs diary_web").expect_ok();
+    let logs = format!("logs diary_web --kubeconfig {}", cluster.path("dev.yaml").display());
+    cluster.dev(Path::new("/"), &logs).expect_ok();
 }
