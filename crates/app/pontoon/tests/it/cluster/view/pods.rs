@@ -59,7 +59,13 @@ fn start_pontoon() -> Option<Cluster> {
     let world = cluster_of_managers(&["a"])?;
     world.pontoon("a", &["image", "load", &images(&world)]).expect_ok();
     let kubeconfig = world.data_dir("a").join("admin.kubeconfig");
-    Some(Cluster { world, kubeconfig })
+    let cluster = Cluster { world, kubeconfig };
+
+    // A pod that starts earlier lacks its variables, as under a kubelet.
+    wait_until("the API has its Service", || {
+        cluster.kubectl(&["get", "service", "kubernetes"], "").ok.then_some(())
+    });
+    Some(cluster)
 }
 
 fn pods_see_what_they_see_under_kubelet(cluster: &Cluster) {
