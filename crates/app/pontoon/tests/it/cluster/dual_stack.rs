@@ -153,6 +153,7 @@ fn a_restart_and_a_flush_change_nothing(world: &World) {
     shell(world, "a", "nft flush ruleset; ip link delete pontoon0; ip link delete pontoon-vx");
 
     wait_until("the Service works again", || reaches_far(world, "kept").then_some(()));
+    wait_until("the daemon is back", || world.pontoon("b", &["members"]).ok.then_some(()));
     world.wait_for_nodes("a", 2);
     assert_eq!(addresses(world, "far", "podIPs"), before);
 }
