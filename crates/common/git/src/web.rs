@@ -73,7 +73,7 @@ pub(crate) fn printable(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
 }
 
-/// What an answer from `url` means that is no success.
+/// The error for an unsuccessful response from `url`.
 pub(crate) fn refusal(url: &Url, status: StatusCode, headers: &HeaderMap) -> GitError {
     let mut message = format!("the server answers {status}");
     let target = headers.get(LOCATION).and_then(|target| url.join(target.to_str().ok()?).ok());

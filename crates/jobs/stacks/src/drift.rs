@@ -1,7 +1,7 @@
 //! Compares a stack's services with what its deployment has left. Pure.
 //!
 //! The comparison is with what was stored, and not with the Compose file, so that what a webhook
-//! adds is no drift. It covers Docker's specification, which is what a deployment puts back.
+//! adds is not drift. It covers Docker's specification, which is what a deployment puts back.
 
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use pontoon_cache::Cache;

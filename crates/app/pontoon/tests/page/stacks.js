@@ -255,6 +255,6 @@ export async function aBuildFromGitIsWatched(page) {
   await fillDialog(page, { Repository: `${forge.replace('http://', 'ssh://git@')}/greeter.git`, 'Deploy key': 'ssh-ed25519 public' });
   await audit(page, 'a deploy key');
   await confirm(page, 'Save and build');
-  await sees(details(page).getByRole('region', { name: 'Cause' }), 'the SSH key is no private key');
+  await sees(details(page).getByRole('region', { name: 'Cause' }), 'the SSH key is not a private key');
   await kubectl('delete stack greeter --wait=false');
 }

@@ -17,7 +17,7 @@ pub(super) fn tidy(text: &str) -> String {
 pub(super) fn check(key: &str) -> Result<(), Failure> {
     let header = key.lines().next().unwrap_or_default();
     if !header.starts_with("-----BEGIN ") || !header.ends_with(" PRIVATE KEY-----") {
-        return Err("the SSH key is no private key in OpenSSH's or PEM format; \
+        return Err("the SSH key is not a private key in OpenSSH's or PEM format; \
                     use the file without .pub that ssh-keygen writes"
             .into());
     }

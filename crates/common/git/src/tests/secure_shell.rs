@@ -88,7 +88,7 @@ fn each_failure_is_told_apart() {
         ("other", "refuses the SSH key"),
         ("locked", "has a passphrase"),
         ("locked.pem", "has a passphrase"),
-        ("key.pub", "no private key"),
+        ("key.pub", "not a private key"),
         ("cut", "cannot read the SSH key"),
     ] {
         world.refuses(&site(key), &[expected]);
