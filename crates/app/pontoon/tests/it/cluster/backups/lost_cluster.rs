@@ -273,18 +273,23 @@ fn a_volume_without_a_backup_waits_for_a_decision(story: &Story) {
 
 fn one_volume_is_restored(story: &Story) {
     let (site, world) = (&story.site, &story.site.world);
-    let page = story.volume("x", "shop_site").join("index.html");
-    fs::write(&page, "defaced").unwrap();
+    let first_backup =
+        |volume| text(&world.json("x", &["backup", "ls", volume])["snapshots"][0]["id"]);
+    let [page, note] = ["index.html", "note"].map(|name| story.volume("x", "shop_site").join(name));
 
+    fs::write(&note, "").unwrap();
     site.pontoon("x", "volume restore shop_site --as second_site --node x").expect_ok();
     assert_has_attributes(&story.volume("x", "second_site"));
-    assert_eq!(story.page("x", 8080), "defaced");
-    site.pontoon("x", "volume restore shop_site --backup").expect_ok();
+    assert!(note.exists());
+
+    // The new cluster's first round may still run, so the newest backup may have the damage.
+    fs::write(&page, "defaced").unwrap();
+    let first = first_backup("shop_site");
+    site.pontoon("x", &format!("volume restore shop_site --backup {first}")).expect_ok();
     assert_eq!(story.page("x", 8080), "the shop");
 
     // The first backup lacks a row. The StatefulSet takes the restored claim for a second replica.
-    let listed = world.json("x", &["backup", "ls", "data-ledger-0"]);
-    let first = text(&listed["snapshots"][0]["id"]);
+    let first = first_backup("data-ledger-0");
     let restore = format!("volume restore data-ledger-0 --backup {first:.8}");
     let refusal = site.pontoon("x", &format!("{restore} -n kube-system")).expect_error();
     assert!(refusal.contains("has no backup with the ID"), "{refusal}");
