@@ -1,6 +1,8 @@
 //! Admission of what users do with stacks. A stack acts with its grants, so only somebody who holds
 //! those may give them, change the stack, or enter its tasks. The [rules](rules) are pure.
+//! A write that deploys must also pass its [plan].
 
+mod plan;
 mod rules;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -14,11 +16,12 @@ use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
 use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_STACK, NAMESPACE_DEFAULT};
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
 use pontoon_model::stack::{
-    GitSource, RESOURCE_BUILDS, STACK_SECRETS_PROTOCOL, STACKS_PROTOCOL, Stack, StackName,
+    AppSettings, GitSource, RESOURCE_BUILDS, STACK_SECRETS_PROTOCOL, STACKS_PROTOCOL, Stack,
+    StackName,
 };
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
-use pontoon_stacks::StackReader;
+use pontoon_stacks::{StackHost, StackReader, drop_descriptions, read_history};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -32,16 +35,19 @@ pub struct StackGuard {
     objects: Objects,
     reader: StackReader,
     roles: OnceLock<Weak<dyn KubernetesApi>>,
+    /// Looks up the images for a dry run.
+    host: OnceLock<Weak<StackHost>>,
 }
 
 impl StackGuard {
-    /// Only administrators pass it until it has its [roles](Self::use_roles).
+    /// Only administrators pass it until it has its [roles](Self::connect).
     #[must_use]
     pub fn new(objects: Objects, reader: StackReader) -> Arc<Self> {
-        Arc::new(Self { objects, reader, roles: OnceLock::new() })
+        Arc::new(Self { objects, reader, roles: OnceLock::new(), host: OnceLock::new() })
     }
 
-    pub(crate) fn use_roles(&self, kube: &Arc<dyn KubernetesApi>) {
+    pub(crate) fn connect(&self, kube: &Arc<dyn KubernetesApi>, host: &Arc<StackHost>) {
+        self.host.get_or_init(|| Arc::downgrade(host));
         self.roles.get_or_init(|| Arc::downgrade(kube));
     }
 
@@ -60,6 +66,11 @@ impl StackGuard {
         let (caller, mut old) = (self.caller(request)?, read_old(request)?);
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
+        new.metadata.namespace = Some(name.namespace.clone());
+        new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
+        if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
+            drop_descriptions(&mut new.spec.version);
+        }
 
         if let Some(old) = old.as_mut().filter(|old| old.spec.grants.is_none()) {
             let inherited = self.reader.inherited_grants(&name, &[&old.spec.version]).await;
@@ -73,12 +84,20 @@ impl StackGuard {
             new.spec.git.as_ref(),
         )?;
 
+        let history = match old.as_ref().filter(|old| plan::is_deployment(Some(old), &new)) {
+            Some(old) => read_history(&self.objects, old).await?,
+            None => Vec::new(),
+        };
+        plan::settle_rollback(old.as_ref(), &mut new, &history);
+
         let needs = self.needs(&name, old.as_ref(), &new).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };
         change
             .admit(&mut new, &caller)
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why))?;
-        value["spec"]["grants"] = json!(new.spec.grants);
+        self.review(old.as_ref(), &mut new, &history, request.dry_run).await?;
+
+        value["spec"] = json!(new.spec);
         value["metadata"]["annotations"] = json!(new.metadata.annotations);
         Ok(())
     }
@@ -108,7 +127,13 @@ impl StackGuard {
 
     fn check_protocol(&self, name: &StackName, stack: &Stack) -> Result<(), Status> {
         let has_ssh = stack.spec.git.as_ref().is_some_and(|git| git.ssh_authority().is_some());
+        let has_new_options = |git: &GitSource| {
+            !git.build_args.is_empty() || git.app.iter().any(AppSettings::has_new_features)
+        };
+        let is_new =
+            stack.spec.version.has_new_features() || stack.spec.git.iter().any(has_new_options);
         let (protocol, what) = match name.namespace.as_str() {
+            _ if is_new => (STACK_SECRETS_PROTOCOL, "stacks with these options"),
             NAMESPACE_DEFAULT if !has_ssh => (STACKS_PROTOCOL, "stacks"),
             NAMESPACE_DEFAULT => (STACK_SECRETS_PROTOCOL, "repositories over SSH"),
             _ => (STACK_SECRETS_PROTOCOL, "stacks outside of the namespace default"),

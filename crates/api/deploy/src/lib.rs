@@ -9,34 +9,30 @@ mod webhook;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_builder::Builder;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
-use pontoon_image::RegistryConfig;
 use pontoon_model::registry_logins::LOGINS_PATH;
-use tokio_util::sync::CancellationToken;
+use pontoon_stacks::StackHost;
 
 pub use builds::BUILDS_PATH;
 pub use guard::StackGuard;
 pub use webhook::{KEY_WEBHOOK, webhook_path};
 
-/// Serves the requests beside the Kubernetes API, until the future is dropped. `stop` ends the
-/// running builds.
+/// Serves the requests beside the Kubernetes API, until the future is dropped.
 pub fn serve(
     manager: &ManagerContext,
     guard: &StackGuard,
-    builder: Builder,
-    registries: Arc<RegistryConfig>,
-    stop: CancellationToken,
+    host: Arc<StackHost>,
 ) -> BoxFuture<'static, ()> {
     let ManagerContext { kube, objects, view, .. } = manager.clone();
-    guard.use_roles(&kube);
+    guard.connect(&kube, &host);
 
     let builds = Arc::new(builds::RemoteBuilds {
         kube: Arc::clone(&kube),
         view: Arc::clone(&view),
-        builder,
-        stop,
+        builder: host.builder.clone(),
+        stop: host.stop.clone(),
     });
+    let registries = Arc::clone(&host.images.images().registries);
     let logins = Arc::new(logins::Logins { kube, objects, view, registries });
     let webhooks = Arc::new(webhook::Webhooks(manager.objects.clone()));
     manager.kube.mount(BUILDS_PATH, Arc::downgrade(&builds) as _);
@@ -44,7 +40,7 @@ pub fn serve(
     manager.kube.mount(WEBHOOKS_PATH, Arc::downgrade(&webhooks) as _);
 
     Box::pin(async move {
-        let _mounted = (builds, logins, webhooks);
+        let _mounted = (builds, logins, webhooks, host);
         std::future::pending().await
     })
 }

@@ -55,8 +55,8 @@ pub(crate) use daemon::{
     UpOptions,
 };
 pub(crate) use deploy::{
-    AppOptions, ClusterChoice, DeployOptions, GitOptions, RegistryCommand, RegistryOptions,
-    RollbackOptions, StackCommand, StackOptions, TemplateCommand, TemplateOptions,
+    AppOptions, ClusterChoice, DeployOptions, GitOptions, KeptOption, PlanOptions, RegistryCommand,
+    RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand, TemplateOptions,
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
@@ -79,7 +79,8 @@ pub(crate) use top::{Top, TopOrder, TopSubject};
 pub(crate) use user::{NewUserOptions, UserCommand};
 pub(crate) use volume::VolumeCommand;
 pub(crate) use workload::{
-    DEMO_IMAGE, Exec, Logs, NamespaceOptions, PortMapping, RunOptions, ServiceCommand, WaitOptions,
+    DEMO_IMAGE, Exec, Logs, NamespaceOptions, PortMapping, Ps, RunOptions, ServiceCommand,
+    WaitOptions,
 };
 
 /// Joins independent Linux servers into one machine that runs containers.
@@ -89,7 +90,7 @@ pub(crate) use workload::{
     version,
     propagate_version = true,
     max_term_width = 100,
-    after_help = "Examples:\n  pontoon demo                 a demonstration with three local nodes\n  pontoon up                   creates a cluster with this server, and prints how others join"
+    after_help = "Examples:\n  pontoon demo                 a demonstration with three local nodes\n  pontoon up                   creates a cluster with this server, and prints how others join\n  pontoon deploy               runs the Compose file or Dockerfile in this directory\n  pontoon deploy --image nginx --name blog --port 80 --host blog.example.com\n  pontoon logs blog"
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -350,14 +351,15 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon volume ls\n  pontoon volume backup db-data --file db.tar\n  pontoon volume move db-data b"
     )]
     Volume(VolumeCommand),
-    /// Run an application: creates a Deployment, and a Service if it has a port
+    /// Create a plain Deployment and Service; `deploy --image` also has a plan and a way back
     #[command(
+        hide = true,
         after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application."
     )]
     Run(RunOptions),
-    /// Build an application and roll it out without a gap; goes back if the new version fails
+    /// Run or update an application, from its source or an image; goes back if it fails
     #[command(
-        after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main\n  pontoon deploy --template postgres --name db"
+        after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --image nginx --name blog --port 80 --host blog.example.com\n  pontoon deploy --dry-run                    only shows the plan\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main\n  pontoon deploy --template postgres --name db"
     )]
     Deploy(Box<DeployOptions>),
     /// Go back to an earlier deployment of a stack
@@ -383,6 +385,7 @@ pub(crate) enum CliCommand {
     Build(BuildOptions),
     /// Run the services of Compose files, as `docker stack deploy` does
     #[command(
+        hide = true,
         after_help = "Examples:\n  pontoon compose up                                         runs what compose.yaml describes\n  pontoon compose convert | kubectl apply -f -"
     )]
     Compose(Compose),
@@ -395,7 +398,7 @@ pub(crate) enum CliCommand {
     /// List and remove services
     #[command(
         subcommand,
-        after_help = "Examples:\n  pontoon service ls\n  pontoon service rm hello\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods."
+        after_help = "Examples:\n  pontoon service ls\n  pontoon service rm shop_worker"
     )]
     Service(ServiceCommand),
     /// Show the hosts that Ingresses serve, and their requests
@@ -410,19 +413,23 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432"
     )]
     Policy(PolicyCommand),
-    /// List the cluster's pods
-    #[command(after_help = "Examples:\n  pontoon ps -A")]
-    Ps(NamespaceOptions),
+    /// List pods: all, or those of a stack or a service
+    #[command(
+        after_help = "Examples:\n  pontoon ps shop\n  pontoon ps shop_web -o wide\n  pontoon ps -A"
+    )]
+    Ps(Ps),
     /// Show the CPU and memory that nodes or pods use (on a manager)
     #[command(after_help = "Examples:\n  pontoon top\n  pontoon top pods -A --sort-by memory")]
     Top(Top),
     /// Print the log of a pod, or of all pods of an application
     #[command(
-        after_help = "Examples:\n  pontoon logs -f hello\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs hello --since 2d --grep timeout     on all nodes, of deleted pods too"
+        after_help = "Examples:\n  pontoon logs -f shop_web\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     on all nodes, of deleted pods too"
     )]
     Logs(Logs),
-    /// Run a command in a pod's container
-    #[command(after_help = "Examples:\n  pontoon exec -it web-0 -- sh")]
+    /// Run a command in a container of a service or a pod
+    #[command(
+        after_help = "Examples:\n  pontoon exec -it shop_web -- sh\n  pontoon exec shop_db --kubeconfig me.yaml -- pg_dumpall -U postgres > all.sql"
+    )]
     Exec(Exec),
     /// Manage machines: test nodes in namespaces of this computer, and servers that ssh reaches
     #[command(

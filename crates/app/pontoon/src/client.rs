@@ -1,6 +1,6 @@
 //! The client for this node's daemon: HTTP over its Unix socket. `/pontoon/v1` is the daemon's
 //! admin API, `/api` and `/apis` are the Kubernetes API as `system:masters`. The commands for stacks
-//! can also use the Kubernetes API of a remote cluster.
+//! and pods can also use the Kubernetes API of a remote cluster.
 
 mod remote;
 
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use http::{Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::RpcReason;
@@ -176,6 +176,19 @@ impl DaemonClient {
         UnixStream::connect(&self.socket).await.is_ok()
     }
 
+    /// Opens the connection for a request, and adds the headers that a remote cluster needs.
+    ///
+    /// # Errors
+    /// When the daemon cannot be reached.
+    pub(crate) async fn open(&self, headers: &mut HeaderMap) -> anyhow::Result<BoxedStream> {
+        let Some(remote) = &self.remote else { return Ok(Box::new(self.connect().await?)) };
+
+        let host = remote.server.authority().map_or("", |host| host.as_str());
+        headers.insert(header::HOST, host.parse()?);
+        headers.extend(remote.authorization.clone().map(|token| (header::AUTHORIZATION, token)));
+        remote.connect().await
+    }
+
     /// Sends a request and returns the response, whatever its status.
     ///
     /// # Errors
@@ -184,18 +197,7 @@ impl DaemonClient {
         &self,
         mut request: Request<Body>,
     ) -> anyhow::Result<Response<Incoming>> {
-        let stream: BoxedStream = match &self.remote {
-            Some(remote) => {
-                let (headers, host) = (request.headers_mut(), remote.server.authority());
-                headers.insert(header::HOST, host.map_or("", |host| host.as_str()).parse()?);
-                headers.extend(
-                    remote.authorization.clone().map(|token| (header::AUTHORIZATION, token)),
-                );
-                remote.connect().await?
-            }
-            None => Box::new(self.connect().await?),
-        };
-
+        let stream = self.open(request.headers_mut()).await?;
         let sent = client::send(stream, request).await;
         let (response, connection) = sent.context("send a request to the daemon")?;
         connection.detach();

@@ -37,6 +37,7 @@ mod page;
 mod pod_problem;
 mod policy;
 mod registry;
+mod resolver;
 mod restore;
 mod secret;
 mod secrets_key;
@@ -111,17 +112,17 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Compose(options) => compose::run(&client, &global, options).await?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
         CliCommand::Service(ServiceCommand::Ls(scope)) => {
-            kube::print_list(&client, output, &scope, "services").await?;
+            kube::print_list(&client, output, &scope, "services", None).await?;
         }
         CliCommand::Service(ServiceCommand::Rm { names, namespace }) => {
             application::remove(&client, output, &namespace, &names).await?;
         }
         CliCommand::Ingress(command) => ingress::run(&client, &global, command).await?,
         CliCommand::Policy(command) => policy::run(&client, output, command).await?,
-        CliCommand::Top(options) => top::run(&client, output, options).await?,
-        CliCommand::Ps(scope) => kube::print_list(&client, output, &scope, "pods").await?,
+        CliCommand::Top(options) => top::run(&global, options).await?,
+        CliCommand::Ps(options) => kube::ps(&global, &options).await?,
         CliCommand::Logs(options) => logs::run(&global, &options).await?,
-        CliCommand::Exec(options) => return exec::run(&client, options).await,
+        CliCommand::Exec(options) => return exec::run(&global, options).await,
         CliCommand::Machine(command) => return machine::run(&global, command).await,
         CliCommand::Demo(options) => return demo::run(&global, &options).await,
         CliCommand::Completion { shell } => print_completion(shell)?,

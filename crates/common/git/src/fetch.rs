@@ -37,7 +37,9 @@ pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Fail
         submodules: Vec::new(),
         skipped: Vec::new(),
     };
+    let mut subject = String::new();
     if let Some(objects) = objects {
+        subject = crate::subject(&objects.load(id, Kind::Commit)?);
         checkout::create_directory(&request.work_tree())?;
         let location = access.home.clone();
         fetch.write(
@@ -49,7 +51,7 @@ pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Fail
     }
 
     let (submodules, host_key) = (fetch.skipped, access.new_host_keys()?);
-    Ok(GitCommit { id: id.to_string(), submodules, host_key })
+    Ok(GitCommit { id: id.to_string(), subject, submodules, host_key })
 }
 
 /// A commit, and its empty directory in the work tree.

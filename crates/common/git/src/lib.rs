@@ -8,6 +8,7 @@ mod checkout;
 mod error;
 mod fetch;
 mod lfs;
+mod local;
 mod location;
 mod objects;
 mod pack;
@@ -21,11 +22,12 @@ mod tests;
 mod transport;
 mod web;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 pub use error::GitError;
+pub use local::{LocalCommit, head, project_name};
 pub use process::{run, run_if_git};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -58,16 +60,22 @@ impl GitRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GitCommit {
     pub id: String,
+    /// The first line of its message, if the files were fetched.
+    pub subject: String,
     /// The paths of the submodules that are not fetched, which are empty directories.
     pub submodules: Vec<String>,
     /// What to pass as [`GitRequest::known_hosts`] from now on, if that was empty and SSH was used.
     pub host_key: String,
 }
 
-/// The ID of the commit that is checked out in or above a directory of this computer.
-#[must_use]
-pub fn head(directory: &Path) -> Option<String> {
-    Some(gix::discover(directory).ok()?.head_id().ok()?.to_string())
+/// The longest subject that is kept, in characters.
+const SUBJECT_MAX: usize = 200;
+
+/// The first line of the message in a commit object.
+fn subject(commit: &[u8]) -> String {
+    let text = String::from_utf8_lossy(commit);
+    let line = text.split_once("\n\n").and_then(|(_, message)| message.trim_start().lines().next());
+    line.unwrap_or_default().chars().take(SUBJECT_MAX).collect()
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -5,7 +5,10 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity, VolumeAttachment};
-use pontoon_model::names::{ANNOTATION_ANY_PORT, LABEL_INGRESS, MANAGER_CONTROLLERS};
+use pontoon_model::names::{
+    ANNOTATION_ANY_PORT, LABEL_DOCKER_STACK, LABEL_INGRESS, MANAGER_CONTROLLERS,
+};
+use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, JOBS};
 use pontoon_model::{csi, docker_volumes, load_balancer, networks, volumes};
 use pontoon_routes::gateway::objects::Reference;
 use pontoon_routes::ingress::References;
@@ -62,6 +65,8 @@ pub enum Relation {
     RecordOf(String),
     /// Such records that a task of this slot has had.
     UsedInSlot(String),
+    /// Deployments, Jobs and CronJobs in this namespace with this label of a stack.
+    InStack(String, String),
     /// Pods and Services with an address in the `Network` with this uid.
     MemberOf(String),
     /// Services whose status the controller of load balancers writes, unless a setting forbids it.
@@ -124,6 +129,10 @@ fn of_kind(entry: &CachedObject) -> Vec<Relation> {
             .map(|claim| Relation::UserOf(namespace(), claim))
             .chain(memberships())
             .collect();
+    }
+    if [DEPLOYMENTS, JOBS, CRON_JOBS].contains(&entry.object.resource) {
+        let stack = entry.meta().labels.get(LABEL_DOCKER_STACK);
+        return Vec::from_iter(stack.map(|stack| Relation::InStack(namespace(), stack.clone())));
     }
     if let Some(autoscaler) = entry.get::<HorizontalPodAutoscaler>() {
         return vec![Relation::Scales(namespace(), autoscaler.spec.scale_target_ref.name.clone())];

@@ -12,6 +12,7 @@ mod dns_service;
 mod endpoints;
 mod eviction;
 mod garbage;
+mod handover;
 mod job;
 mod plans;
 mod ranking;

@@ -1,5 +1,7 @@
 //! The EndpointSlice controller, for Services with a selector.
 
+mod handover;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use pontoon_ip_family::IpFamily;
 use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME};
 use pontoon_model::{ip_families, resource};
 
+use self::handover::Handover;
 use crate::plan::{Plan, PlanAction};
 use crate::service_backends::{self, BackendPort};
 use crate::slice_writer::SliceWriter;
@@ -37,26 +40,36 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 }
 
 /// Brings the slices in line with the Service's pods, with as few writes as possible.
-pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
+pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
     let namespace = key.namespace.as_deref();
     let mut existing = managed_by(MANAGER, key, cache);
     let service = cache.get::<Service>(namespace, &key.name);
     let service = service.filter(|s| s.metadata.deletion_timestamp.is_none());
     if let Some(service) = service.filter(|s| service_backends::selector(s).is_some()) {
+        let by_family: Vec<_> = ip_families::of_service(service)
+            .into_iter()
+            .map(|family| (family, service_backends::backends_by_ports(service, family, cache)))
+            .collect();
+        let backends: Vec<_> =
+            by_family.iter().flat_map(|(_, by_ports)| by_ports.values().flatten()).collect();
+        let handover = Handover::of(now, &backends, &existing, cache);
+        if let Some(remaining) = handover.remaining(now) {
+            plan.requeue_in(remaining);
+        }
+
         let mut writer = SliceWriter {
             owner: key,
             uid: service.metadata.uid.as_deref().unwrap_or_default(),
             labels: labels(key, service),
             family: IpFamily::V4,
-            annotate: None,
+            annotate: &|endpoints, annotations| handover.annotate(endpoints, annotations),
             keeps_empty: true,
             cache,
             plan: &mut plan,
             created: 0,
         };
-        for family in ip_families::of_service(service) {
-            let mut backends_by_ports = service_backends::backends_by_ports(service, family, cache);
+        for (family, mut backends_by_ports) in by_family {
             if backends_by_ports.is_empty() {
                 // An empty slice tells clients that the Service has no endpoints.
                 let (no_ports, no_backends) = (Vec::new(), Vec::new());

@@ -24,7 +24,7 @@ use crate::edit;
 use crate::endpoint_slices::MANAGED_BY;
 use crate::plan::Plan;
 use crate::service_backends::{self, ServiceBackend};
-use crate::slice_writer::SliceWriter;
+use crate::slice_writer::{Annotations, SliceWriter};
 
 const MANAGER: &str = "network-controller.pontoon.io";
 /// The longest name of a pod in Docker that is also one in its networks.
@@ -77,7 +77,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let names: BTreeMap<&str, &BTreeSet<String>> =
         members.iter().map(|(member, names)| (member.address.as_str(), names)).collect();
     let docker_name = network.meta().annotations.get(ANNOTATION_DOCKER_NAME);
-    let annotate = |endpoints: &[Endpoint]| -> BTreeMap<String, String> {
+    let annotate = |endpoints: &[Endpoint], annotations: &mut Annotations| {
         let addresses = endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
         let listed: BTreeMap<&str, &BTreeSet<String>> = addresses
             .filter_map(|address| names.get_key_value(address.as_str()))
@@ -85,7 +85,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
             .collect();
         let aliases = (ANNOTATION_ALIASES.to_owned(), edit::to_json(&listed).to_string());
         let docker_name = docker_name.map(|name| (ANNOTATION_DOCKER_NAME.to_owned(), name.clone()));
-        [aliases].into_iter().chain(docker_name).collect()
+        *annotations = [aliases].into_iter().chain(docker_name).collect();
     };
     let labels = [(LABEL_NETWORK, key.name.as_str()), (MANAGED_BY, MANAGER)];
     let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned()));
@@ -93,7 +93,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         owner: key,
         uid,
         labels: labels.into(),
-        annotate: Some(&annotate),
+        annotate: &annotate,
         family: IpFamily::V4,
         keeps_empty: false,
         cache,

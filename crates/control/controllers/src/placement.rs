@@ -1,18 +1,20 @@
-//! The placement of Docker's tasks: constraints that nodes must also meet while tasks run, and
-//! nodes that the scheduler avoids because tasks have failed there.
+//! The placement of Docker's tasks: constraints that nodes must also meet while tasks run, nodes
+//! that the scheduler avoids because tasks have failed there, and the spread during an update.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::{Cache, Key, time};
 use pontoon_model::names::{
-    ANNOTATION_PLACEMENT, LABEL_CONTROLLER_REVISION_HASH, LABEL_DOCKER_SERVICE,
+    ANNOTATION_PLACEMENT, LABEL_CONTROLLER_REVISION_HASH, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
     LABEL_POD_TEMPLATE_HASH,
 };
-use pontoon_model::resource::PODS;
+use pontoon_model::resource::{PODS, STACKS};
+use pontoon_model::stack::StackName;
 use pontoon_model::task_record::{TaskEnd, TaskRecord, TaskRecordSpec};
 use pontoon_scheduler::fnv::FnvMap;
 use pontoon_scheduler::{ClusterSnapshot, NodeInfo, PodInfo};
@@ -39,6 +41,11 @@ impl NodeConstraints {
     /// The constraints in a pod; `None` if it has none.
     pub(crate) fn of_pod(pod: &Pod) -> Option<Self> {
         Self::parse(pod.metadata.annotations.as_ref()?.get(ANNOTATION_PLACEMENT)?)
+    }
+
+    /// `None` for an empty list.
+    pub(crate) fn of_texts(constraints: &[String]) -> Option<Self> {
+        Self::parse(&json!({ "constraints": constraints }).to_string())
     }
 
     fn parse(placement: &str) -> Option<Self> {
@@ -69,24 +76,51 @@ pub(crate) fn renewal(pod: &Pod, template: &Value) -> Option<PlanAction> {
     Some(edit::conditional_patch(&key, meta, PatchedPart::Whole, patch))
 }
 
-/// Marks in the snapshot the nodes that these pods should avoid, because tasks of their Docker
-/// services have failed there too often.
-pub fn avoid_failing_nodes(
+/// Whether a workload with these labels belongs to a stack that the cluster keeps.
+pub(crate) fn is_of_kept_stack(
+    cache: &Cache,
+    namespace: &str,
+    labels: &BTreeMap<String, String>,
+) -> bool {
+    let label = labels.get(LABEL_DOCKER_STACK);
+    let stack = label.and_then(|label| StackName::of_label(namespace, label));
+    stack.and_then(|stack| cache.entry(&Key::new(STACKS, Some(namespace), &stack.name))).is_some()
+}
+
+/// Tells the scheduler about the Docker services of these pods: on which nodes their tasks have
+/// failed too often, and which tasks the pods replace.
+pub fn describe_services(
     now: Timestamp,
     cache: &Cache,
     snapshot: &mut ClusterSnapshot,
     pods: &[Arc<Pod>],
 ) {
-    let mut failing = FnvMap::default();
+    let (mut failing, mut outgoing) = (FnvMap::default(), FnvMap::default());
     for pod in pods {
         let labels = pod.metadata.labels.as_ref();
         let Some(service) = labels.and_then(|all| all.get(LABEL_DOCKER_SERVICE)) else { continue };
-        let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        failing
-            .entry((namespace, service.clone()))
-            .or_insert_with(|| failing_nodes(now, cache, pod));
+        let key = (pod.metadata.namespace.clone().unwrap_or_default(), service.clone());
+        failing.entry(key.clone()).or_insert_with(|| failing_nodes(now, cache, pod));
+        outgoing.entry(key).or_insert_with(|| outgoing_tasks(cache, pod));
     }
     snapshot.set_failing_nodes(failing);
+    snapshot.set_outgoing_tasks(outgoing);
+}
+
+/// The names of the tasks in the other revisions of a kept stack's service. Swarm counts them in
+/// the spread, so tasks that start before the old ones stop crowd the remaining nodes.
+fn outgoing_tasks(cache: &Cache, pod: &Pod) -> Vec<String> {
+    let Some((key, workload)) = task_history::workload_of(pod, cache) else { return Vec::new() };
+    if !is_of_kept_stack(cache, key.namespace(), &workload.meta().labels) {
+        return Vec::new();
+    }
+
+    let owners = pod.metadata.owner_references.as_deref().unwrap_or_default();
+    let sets = cache.controlled::<ReplicaSet>(&workload.meta().uid);
+    let uids = sets.filter_map(|set| set.metadata.uid.as_deref());
+    let others = uids.filter(|uid| owners.iter().all(|owner| owner.uid != *uid));
+    let tasks = others.flat_map(|uid| cache.controlled::<Pod>(uid));
+    tasks.filter_map(|task| task.metadata.name.clone()).collect()
 }
 
 /// The nodes on which tasks with the pod's template have failed too often of late.

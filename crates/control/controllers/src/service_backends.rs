@@ -12,7 +12,7 @@ use pontoon_model::ip_families::pod_address;
 use pontoon_model::names::LABEL_ZONE;
 use pontoon_model::pod_resources::lasting_containers;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
-use pontoon_model::resource;
+use pontoon_model::{drain, resource};
 
 use crate::failover;
 use crate::fencing;
@@ -36,7 +36,8 @@ pub(crate) struct ServiceBackend {
     pub(crate) node: Option<String>,
     pub(crate) zone: Option<String>,
     pub(crate) hostname: Option<String>,
-    /// The pod is ready and its node is not lost, or the Service has no such pod.
+    /// The pod is ready and its node is not lost, or the Service has no such pod. A draining pod
+    /// does not serve: as a last resort, it would never run out of requests.
     pub(crate) serving: bool,
     pub(crate) terminating: bool,
     /// The pod gets new connections: it is serving and not terminating, or the Service publishes
@@ -205,7 +206,7 @@ pub(crate) fn backend_at(
 ) -> ServiceBackend {
     let node = pod.node_name().map(str::to_owned);
     let is_node_lost = node.as_deref().is_some_and(|n| cache.is_lost(n));
-    let serving = pod.is_ready() && !is_node_lost;
+    let serving = pod.is_ready() && !is_node_lost && drain::timeout(pod).is_none();
     let terminating = pod.is_terminating();
     let zone = node.as_deref().and_then(|n| zone_of(cache.node(n)));
     ServiceBackend {

@@ -24,7 +24,7 @@ use pontoon_scheduler::{ClusterSnapshot, Move, SchedulingOutcome, rebalance, sch
 use serde_json::{Value, json};
 
 use crate::ALL;
-use crate::placement::avoid_failing_nodes;
+use crate::placement::describe_services;
 use crate::plan::{Plan, PlanAction};
 use crate::rebalancing::{movable_pods, will_be_replaced};
 use crate::volumes::{ClaimsOfPod, claims_of_pod, prepare_scheduling};
@@ -510,7 +510,7 @@ impl SimulatedWorld {
         let seed = self.random_below(1_000) as u64;
         let mut has_changed = false;
         prepare_scheduling(&self.cache, &mut self.snapshot, &pods);
-        avoid_failing_nodes(self.now, &self.cache, &mut self.snapshot, &pods);
+        describe_services(self.now, &self.cache, &mut self.snapshot, &pods);
         let placements = schedule(&mut self.snapshot, &pods, seed);
         for (pod, placement) in pods.iter().zip(placements) {
             let SchedulingOutcome::Node(node) = placement.outcome else { continue };

@@ -19,8 +19,9 @@ use crate::service_backends::ServiceBackend;
 /// The maximum number of endpoints of a slice. It keeps writes small, however many there are.
 const MAX_ENDPOINTS: usize = 100;
 
-/// The annotations of a slice with these endpoints.
-pub(crate) type Annotate<'a> = &'a dyn Fn(&[Endpoint]) -> BTreeMap<String, String>;
+pub(crate) type Annotations = BTreeMap<String, String>;
+/// Updates the annotations of a slice with these endpoints.
+pub(crate) type Annotate<'a> = &'a dyn Fn(&[Endpoint], &mut Annotations);
 
 /// Plans the slices of one object, such as a Service.
 pub(crate) struct SliceWriter<'a> {
@@ -30,8 +31,7 @@ pub(crate) struct SliceWriter<'a> {
     pub(crate) labels: BTreeMap<String, String>,
     /// That of new slices.
     pub(crate) family: IpFamily,
-    /// Without this, the annotations stay as they are.
-    pub(crate) annotate: Option<Annotate<'a>>,
+    pub(crate) annotate: Annotate<'a>,
     /// Whether to keep an empty slice when no endpoints exist.
     pub(crate) keeps_empty: bool,
     pub(crate) cache: &'a Cache,
@@ -82,11 +82,14 @@ impl SliceWriter<'_> {
         }
     }
 
+    fn annotations(&self, endpoints: &[Endpoint], old: Option<Annotations>) -> Option<Annotations> {
+        let mut annotations = old.unwrap_or_default();
+        (self.annotate)(endpoints, &mut annotations);
+        (!annotations.is_empty()).then_some(annotations)
+    }
+
     fn update(&mut self, slice: &EndpointSlice, endpoints: Vec<Endpoint>) {
-        let annotations = match self.annotate {
-            Some(annotate) => Some(annotate(&endpoints)),
-            None => slice.metadata.annotations.clone(),
-        };
+        let annotations = self.annotations(&endpoints, slice.metadata.annotations.clone());
         let has_same_endpoints = slice.endpoints.as_deref().unwrap_or_default() == endpoints;
         let has_same_metadata = slice.metadata.labels.as_ref() == Some(&self.labels)
             && slice.metadata.annotations.clone().unwrap_or_default()
@@ -121,7 +124,7 @@ impl SliceWriter<'_> {
                 name: Some(name),
                 namespace: self.owner.namespace.clone(),
                 labels: Some(self.labels.clone()),
-                annotations: self.annotate.map(|annotate| annotate(endpoints)),
+                annotations: self.annotations(endpoints, None),
                 owner_references: Some(vec![edit::controller_reference(self.owner, uid)]),
                 ..ObjectMeta::default()
             },

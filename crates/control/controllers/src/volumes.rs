@@ -8,12 +8,14 @@ mod claim;
 pub(crate) mod conditions;
 mod drivers;
 pub(crate) mod ephemeral;
+mod groups;
 mod named;
 mod needs;
 pub(crate) mod protection;
 pub(crate) mod provisioning;
 mod reclaim;
 mod resizing;
+mod split;
 mod tasks;
 
 use std::sync::Arc;
@@ -30,11 +32,13 @@ use pontoon_scheduler::{NodeInfo, PodInfo};
 use crate::placement::NodeConstraints;
 use crate::plan::Plan;
 pub use drivers::missing_driver;
+pub use groups::{node_of_claim, nodes_meeting};
 pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
 pub use needs::{
     ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, where_volumes_are,
     why_unbound,
 };
+pub use split::{is_split, services_by_node};
 
 /// The pods that use a claim, finished ones included. For one of Docker's named volumes, these are
 /// tasks and the mirrors of containers.

@@ -141,6 +141,8 @@ pub enum ClaimCause {
     Unusable(String),
     /// A replicated volume has one current copy, or none.
     Unreplicated(String),
+    /// Services that name one volume have it on different nodes. Each text has a node's services.
+    Split(Vec<String>),
 }
 
 impl ClaimCause {
@@ -155,6 +157,11 @@ impl ClaimCause {
                 format!("The data is on node {node}, which does not respond")
             }
             Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
+            Self::Split(places) => format!(
+                "Services that share the volume do not see the same files: {}. Stop the stack, \
+                 gather the files on one node, run `docker volume rm` on the others, and start it",
+                places.join("; ")
+            ),
             Self::Unreplicated(why) => {
                 format!("The volume's copies need attention{}", because(why))
             }

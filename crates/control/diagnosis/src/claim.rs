@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
+use pontoon_controllers::volumes::{is_split, services_by_node};
 use pontoon_model::conditions::{self, ConditionExt};
 use pontoon_model::docker_volumes;
 use pontoon_model::node_state::NodeExt;
@@ -17,6 +18,8 @@ use crate::words::{quote, seconds};
 
 /// How long a claim may wait for a volume that it should get at once.
 const SETTLING_SECONDS: i64 = 30;
+/// The most nodes, and the most services on each, that the cause of a split volume names.
+const NAMES_MAX: usize = 4;
 
 /// `volume` is the one that is bound to the claim.
 pub fn findings(
@@ -27,7 +30,26 @@ pub fn findings(
 ) -> Vec<Finding> {
     let of_volume = volume
         .and_then(|volume| of_copies(cache, claim, volume).or_else(|| of_volume(cache, volume)));
+    let of_volume = of_volume.or_else(|| split(cache, volume?));
     unbound(claim, clock).into_iter().chain(of_volume).chain(unattached(claim, clock)).collect()
+}
+
+/// Only the volume on the first node has the finding, so that there is one problem.
+fn split(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
+    let name = docker_volumes::recorded_name(volume)?;
+    if docker_volumes::VolumeUse::of(volume).slots.is_empty() {
+        return None;
+    }
+    let services = Some(services_by_node(cache, name)).filter(is_split)?;
+    if services.keys().next().map(String::as_str) != volumes::only_node(volume) {
+        return None;
+    }
+
+    let places = services.into_iter().take(NAMES_MAX).map(|(node, services)| {
+        format!("{} on {node}", Vec::from_iter(services.into_iter().take(NAMES_MAX)).join(", "))
+    });
+    let cause = Cause::Claim(ClaimCause::Split(places.collect()));
+    Some(Finding::new(State::Warning, Show::Pods, cause).read_from(PERSISTENT_VOLUMES))
 }
 
 /// A volume that moves to another node cannot be attached for a moment.

@@ -7,6 +7,7 @@ use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary};
 use pontoon_controllers::service_backends::{has_target_port, selector};
 use pontoon_model::certificate_problem::CertificateProblemKind;
 use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
+use pontoon_model::names::ANNOTATION_AWAITS_SUCCESSOR;
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{ENDPOINTS, SECRETS};
 use pontoon_routes::ingress::ServicePort;
@@ -75,8 +76,12 @@ pub fn findings(
         });
     }
 
-    if let Some(route) = host.routes.iter().find(|route| route.endpoints == Some(0)) {
+    let idle = host.routes.iter().filter(|route| route.endpoints == Some(0));
+    let idle =
+        idle.map(|route| (route.port.as_ref().is_some_and(|port| is_held(cache, port)), route));
+    if let Some((is_held, route)) = idle.min_by_key(|(is_held, _)| *is_held) {
         let state = settled(if is_down { State::Failing } else { State::Warning });
+        let state = if is_held { State::Pending } else { state };
         let cause = HostCause::NoEndpoint { backend: route.backend.clone(), mistake: None };
         findings.push(finding(state, Show::Pods, cause).read_from(ENDPOINTS));
     }
@@ -91,6 +96,17 @@ pub fn findings(
     };
     findings.extend(of_certificate.map(|finding| finding.read_from(SECRETS)));
     findings
+}
+
+/// Whether the proxies hold a backend's requests while its last task is replaced. That has a time
+/// limit, after which the annotation goes.
+fn is_held(cache: &Cache, port: &ServicePort) -> bool {
+    let (namespace, name) = &port.service;
+    let service = cache.get::<Service>(Some(namespace), name);
+    service.and_then(|service| service.metadata.uid.as_deref()).is_some_and(|uid| {
+        let mut slices = cache.dependents(uid);
+        slices.any(|(_, slice)| slice.meta().annotations.contains_key(ANNOTATION_AWAITS_SUCCESSOR))
+    })
 }
 
 /// The finding of a host on which this share of the requests has failed since a time.

@@ -162,7 +162,8 @@ impl<'c> PodCase<'c> {
         let deadline = seconds(&meta.deletion_timestamp);
         let grace = meta.deletion_grace_period_seconds.unwrap_or(0);
         let since = deadline.map(|deadline| deadline.saturating_sub(grace));
-        if !self.clock.has_passed(deadline, STOPPING_SECONDS) {
+        let drain = pontoon_model::drain::timeout(self.pod).unwrap_or_default();
+        if !self.clock.has_passed(deadline, STOPPING_SECONDS + drain.as_secs().cast_signed()) {
             return self.finding(State::Pending, Show::Events, PodCause::Stopping).since(since);
         }
 

@@ -18,10 +18,10 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::ingress;
 use pontoon_diagnosis::workload;
-use pontoon_model::names::CONDITION_INGRESS_UNAVAILABLE;
+use pontoon_model::names::{ANNOTATION_AWAITS_SUCCESSOR, CONDITION_INGRESS_UNAVAILABLE};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{
-    CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINTS, INGRESSES, NETWORKS, NODES,
+    CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINT_SLICES, ENDPOINTS, INGRESSES, NETWORKS, NODES,
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES, STACK_DEPLOYMENTS,
     STACKS,
 };
@@ -72,6 +72,7 @@ pub(crate) fn mark_dependents(
         outdated.mark(list, [key.clone()]);
     }
     crate::backups::mark_dependents(change, cache, outdated);
+    outdated.mark(List::Volumes, volumes::possibly_split(cache, change));
     if key.is(PODS) {
         let [old, new] = [&change.old, &change.new].map(|pod| Some(&pod.as_ref()?.meta().labels));
         if old != new {
@@ -88,12 +89,21 @@ pub(crate) fn mark_dependents(
         outdated.mark(List::Hosts, ingress::users_of(cache, key));
         let service = Key { resource: SERVICES, ..key.clone() };
         outdated.mark(List::Services, key.is(ENDPOINTS).then_some(service));
+    } else if key.is(ENDPOINT_SLICES) {
+        mark_held_sites(change, cache, outdated);
     } else if key.is(PERSISTENT_VOLUMES) {
         let states = change.states().filter_map(|state| state.get::<PersistentVolume>());
         outdated.mark(List::Volumes, states.filter_map(|volume| volumes::claim_of(volume)));
         outdated.mark(List::Pods, volumes::pods_with_named(cache, change));
     } else if key.is(NODES) {
         mark_users_of_node(change, cache, relations, outdated);
+    } else if key.is(STACKS) {
+        let [was_stopped, is_stopped] =
+            [&change.old, &change.new].map(|stack| stack.as_deref().is_some_and(hosts::is_stopped));
+        if was_stopped != is_stopped {
+            let ingresses = cache.entries(INGRESSES, Some(key.namespace()));
+            outdated.mark(List::Hosts, ingresses.map(|(key, _)| key.clone()));
+        }
     } else if key.is(STACK_DEPLOYMENTS) && change.old.is_none() {
         let names = change.states().filter_map(|state| state.meta().labels.get(LABEL_STACK));
         outdated
@@ -102,6 +112,16 @@ pub(crate) fn mark_dependents(
         mark_app(change, cache, outdated);
     } else if ingress::changes_classes(change) {
         outdated.mark(List::Hosts, cache.entries(INGRESSES, None).map(|(key, _)| key.clone()));
+    }
+}
+
+/// Marks the sites whose requests are held, or were until this change of an EndpointSlice.
+fn mark_held_sites(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
+    let states = change.states().map(|slice| slice.meta());
+    let held = states.filter(|slice| slice.annotations.contains_key(ANNOTATION_AWAITS_SUCCESSOR));
+    for owner in held.filter_map(|slice| slice.controller()) {
+        let service = Key::new(SERVICES, Some(change.key.namespace()), &owner.name);
+        outdated.mark(List::Hosts, ingress::users_of(cache, &service));
     }
 }
 

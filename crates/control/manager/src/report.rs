@@ -24,7 +24,8 @@ use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_REPLICATION_SUPPORT,
-    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
+    ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
@@ -119,12 +120,13 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 6] = [
+const BUILT_IN: [OwnAnnotation; 7] = [
     OwnAnnotation {
         key: ANNOTATION_FOREIGN_IMAGES,
         accept: |names| (names.len() <= FOREIGN_IMAGES_BYTES_MAX).then(|| names.to_owned()),
     },
     OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
+    OwnAnnotation { key: ANNOTATION_SERVES_HANDOVERS, accept: |_| Some("true".to_owned()) },
     volumes::DIRECTORY,
     volumes::REPLICATION_SUPPORT,
     OwnAnnotation { key: ANNOTATION_SERVES_TRAFFIC, accept: |_| Some("true".to_owned()) },

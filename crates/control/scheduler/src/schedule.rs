@@ -19,7 +19,7 @@ use crate::fnv::{FnvMap, hash_of};
 use crate::no_room::NoRoom;
 use crate::pod_info::PodInfo;
 use crate::score;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::{ClusterSnapshot, PodCounts};
 use crate::task_refusal;
 use crate::task_spread::TaskSpread;
 use crate::topology::Topology;
@@ -125,6 +125,8 @@ struct NodeSearch<'a> {
     task_spread: TaskSpread,
     /// The nodes on which tasks of the pods' Docker service have failed too often.
     failing_nodes: Vec<usize>,
+    /// The tasks of that service which an update replaces.
+    outgoing: PodCounts,
     seed: u64,
     /// The nodes to filter: all, or those that the pods name.
     nodes: Vec<usize>,
@@ -170,6 +172,7 @@ impl<'a> NodeSearch<'a> {
             topology: Topology::of(snapshot, info),
             task_spread: TaskSpread::of(snapshot, info),
             failing_nodes: snapshot.failing_nodes_of(info),
+            outgoing: snapshot.outgoing_tasks_of(info),
             seed: hash_of(&(seed, &info.namespace, &info.workload)),
             nodes,
             candidates: BinaryHeap::new(),
@@ -352,9 +355,10 @@ impl<'a> NodeSearch<'a> {
         let workload = self.snapshot.workload(self.info);
         let workload_pods =
             workload.and_then(|w| w.pods_by_node.get(&node_index)).copied().unwrap_or(0);
+        let outgoing = self.outgoing.get(&node_index).copied().unwrap_or(0);
         let is_failing = self.failing_nodes.contains(&node_index);
         Candidate {
-            cost: score::cost(self.info, node, workload_pods, is_failing),
+            cost: score::cost(self.info, node, workload_pods, outgoing, is_failing),
             tie_breaker: hash_of(&(self.seed, node_index)),
             node_index,
         }

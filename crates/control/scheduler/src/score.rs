@@ -5,6 +5,8 @@ use crate::pod_info::PodInfo;
 
 /// Cost of each pod of the same workload on the node.
 const WORKLOAD_POD: i64 = 1_000_000;
+/// Cost of a node with pods of the workload that are being replaced, whatever their number.
+const OUTGOING_PODS: i64 = WORKLOAD_POD / 2;
 /// Cost of an untolerated `PreferNoSchedule` taint: that of three pods of the workload.
 const SOFT_TAINT: i64 = 3 * WORKLOAD_POD;
 /// What the cost is reduced by for each point of weight of a matching node preference: a weight of
@@ -18,9 +20,15 @@ const VOLUME_MOVE: i64 = FAILING_NODE / 10;
 /// Cost of a fully allocated node; always less than one pod of the workload.
 const FULL_NODE: i64 = WORKLOAD_POD / 10;
 
-/// The cost of a node that already has this number of pods of the same workload. An even spread
-/// comes first, then node preferences, then the least allocated node.
-pub(crate) fn cost(pod: &PodInfo, node: &NodeInfo, workload_pods: u32, is_failing: bool) -> i64 {
+/// The cost of a node that already has this number of pods of the same workload, of which some are
+/// `outgoing`. An even spread comes first, then node preferences, then the least allocated node.
+pub(crate) fn cost(
+    pod: &PodInfo,
+    node: &NodeInfo,
+    workload_pods: u32,
+    outgoing: u32,
+    is_failing: bool,
+) -> i64 {
     let soft_taints = if node.taints.is_empty() {
         0
     } else {
@@ -31,7 +39,8 @@ pub(crate) fn cost(pod: &PodInfo, node: &NodeInfo, workload_pods: u32, is_failin
 
     i64::from(is_failing) * FAILING_NODE
         + i64::from(home.is_some_and(|home| *home != node.name)) * VOLUME_MOVE
-        + i64::from(workload_pods) * WORKLOAD_POD
+        + i64::from(workload_pods.saturating_sub(outgoing)) * WORKLOAD_POD
+        + i64::from(outgoing > 0) * OUTGOING_PODS
         + soft_taints * SOFT_TAINT
         - preference(pod, node) * PREFERENCE_POINT
         + utilization(pod, node)

@@ -95,6 +95,8 @@ pub struct ClusterSnapshot {
     /// The nodes on which the tasks of Docker's services have failed too often, by the namespace
     /// and name of the service.
     failing_nodes: FnvMap<(String, String), Vec<String>>,
+    /// The names of the tasks that an update replaces, by the namespace and name of their service.
+    outgoing_tasks: FnvMap<(String, String), Vec<String>>,
     /// The pending pods for which others were evicted, counted on their nodes.
     nominations: BTreeMap<(String, String), PlacedPod>,
     /// Where the next search that compares only a sample of the nodes starts.
@@ -207,6 +209,26 @@ impl ClusterSnapshot {
         let key = service.map(|service| (pod.namespace.clone(), service.clone()));
         let nodes = key.and_then(|key| self.failing_nodes.get(&key)).into_iter().flatten();
         self.present_indexes(&nodes.map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// Sets the names of the tasks that the next pods will replace, by the namespace and name of
+    /// their service. These tasks only break ties in the spread.
+    pub fn set_outgoing_tasks(&mut self, tasks: FnvMap<(String, String), Vec<String>>) {
+        self.outgoing_tasks = tasks;
+    }
+
+    /// How many of the pods in [`Self::workload`] are such tasks.
+    pub(crate) fn outgoing_tasks_of(&self, pod: &PodInfo) -> PodCounts {
+        let key = |name: &String| (pod.namespace.clone(), name.clone());
+        let service = pod.labels.get(LABEL_DOCKER_SERVICE).map(key);
+        let names = service.and_then(|service| self.outgoing_tasks.get(&service));
+        let tasks = names.into_iter().flatten().filter_map(|name| self.pods.get(&key(name)));
+
+        let mut counts = PodCounts::default();
+        for task in tasks.filter(|task| !task.info.terminating) {
+            adjust(&mut counts, task.node, CountChange::Add);
+        }
+        counts
     }
 
     /// Whether the node has fewer tasks of the pod's Docker service than it may have.

@@ -16,8 +16,10 @@ impl TaskSpread {
         if pod.task_rules.as_ref().is_none_or(|rules| rules.spread.is_empty()) {
             return spread;
         }
+        let outgoing = snapshot.outgoing_tasks_of(pod);
         for (index, tasks) in snapshot.workload(pod).into_iter().flat_map(|w| &w.pods_by_node) {
-            spread.add(&pod.spread_values(&snapshot.nodes[*index]), *tasks);
+            let staying = tasks.saturating_sub(outgoing.get(index).copied().unwrap_or(0));
+            spread.add(&pod.spread_values(&snapshot.nodes[*index]), staying);
         }
         spread
     }

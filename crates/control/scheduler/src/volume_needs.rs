@@ -23,6 +23,8 @@ pub struct VolumeNeeds {
     pub bytes: i64,
     /// The claims that only one pod may use at a time, or only the pods of one node.
     pub exclusive: Vec<(String, Sharing)>,
+    /// Pods of a namespace with the same value get the same node, until the first of them is bound.
+    pub group: Option<String>,
     /// Whether only nodes that serve CSI can run the pod.
     pub needs_csi: bool,
     /// The CSI drivers that the node must run, each with the volumes that count for its limit.

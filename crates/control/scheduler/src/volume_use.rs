@@ -17,7 +17,7 @@ pub(crate) const NO_STORAGE: &str = "node(s) did not have enough free storage";
 /// The use of claims and storage.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VolumeUse {
-    /// The numbers of placed pods by namespace and claim.
+    /// The numbers of placed pods by namespace and claim, or [group](group_key).
     pods_by_claim: FnvMap<(String, String), PodCounts>,
     /// The nodes and the size of each volume that nodes have created.
     created: FnvMap<String, (BTreeSet<String>, i64)>,
@@ -59,8 +59,8 @@ impl VolumeUse {
         index: usize,
         change: CountChange,
     ) {
-        for claim in &pod.claims {
-            let claim = (pod.namespace.clone(), claim.clone());
+        let claims = pod.claims.iter().map(|claim| (pod.namespace.clone(), claim.clone()));
+        for claim in claims.chain(group_key(pod)) {
             let counts = self.pods_by_claim.entry(claim.clone()).or_default();
             adjust(counts, index, change);
             if counts.is_empty() {
@@ -92,6 +92,10 @@ impl VolumeUse {
         if let Some(conflict) = self.drivers.conflict(needs, &node.name) {
             return Some(conflict);
         }
+        let group = group_key(pod).and_then(|group| self.pods_by_claim.get(&group));
+        if group.is_some_and(|pods| !pods.contains_key(&index)) {
+            return Some("node(s) didn't have the pods that share its volumes");
+        }
         needs.exclusive.iter().find_map(|(claim, sharing)| {
             let users = self.pods_by_claim.get(&(pod.namespace.clone(), claim.clone()))?;
             let is_used_elsewhere = users.keys().any(|user| *user != index);
@@ -104,4 +108,10 @@ impl VolumeUse {
             }
         })
     }
+}
+
+/// A pod's group counts like a claim. No claim has a slash in its name.
+fn group_key(pod: &PodInfo) -> Option<(String, String)> {
+    let group = pod.volumes.as_ref()?.group.as_ref()?;
+    Some((pod.namespace.clone(), format!("/{group}")))
 }

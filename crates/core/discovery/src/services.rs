@@ -11,7 +11,10 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_ip_family::IpFamily;
-use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME, LABEL_SERVICE_PROXY_NAME};
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_DRAINING, LABEL_HEADLESS, LABEL_SERVICE_NAME,
+    LABEL_SERVICE_PROXY_NAME,
+};
 
 /// The default timeout of session affinity, in seconds.
 const DEFAULT_AFFINITY_SECONDS: u64 = 10_800;
@@ -170,6 +173,21 @@ impl ServiceEndpoints<'_> {
     /// Whether nodes serve the Service's cluster IP and node ports.
     pub fn is_proxied(&self) -> bool {
         is_proxied(&self.service.metadata)
+    }
+
+    /// Whether the last ready pod is being replaced, so that new connections should wait.
+    pub fn awaits_successor(&self) -> bool {
+        self.slice_annotations(ANNOTATION_AWAITS_SUCCESSOR).next().is_some()
+    }
+
+    /// The addresses of the pods that stop as soon as their open requests have ended.
+    pub fn draining(&self) -> Vec<IpAddr> {
+        let lists = self.slice_annotations(ANNOTATION_DRAINING);
+        lists.flat_map(|list| list.split(',')).filter_map(|address| address.parse().ok()).collect()
+    }
+
+    fn slice_annotations(&self, name: &'static str) -> impl Iterator<Item = &String> {
+        self.slices.iter().filter_map(move |slice| slice.metadata.annotations.as_ref()?.get(name))
     }
 
     /// Where new connections to the port with that name and protocol go, among this family's

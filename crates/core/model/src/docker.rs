@@ -83,6 +83,9 @@ pub struct ContainerSettings {
     /// Whether the output goes only to attached clients.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_log: bool,
+    /// A port that the program probably opens. It is ready when it has, or has had time enough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_port: Option<u16>,
     #[serde(skip_serializing_if = "RunOptions::is_default")]
     pub run: RunOptions,
     /// The id of a container of `docker run`. Its node has a directory for it, with what it keeps

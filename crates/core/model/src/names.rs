@@ -339,6 +339,17 @@ pub const CONDITION_NO_ROOM: &str = "pontoon.io/NoRoom";
 /// On a named volume in a task. The task does not start if its node has the volume with another path
 /// or share than the task names, because the task's stack was not granted that one.
 pub const LABEL_EXACT_DEVICE: &str = "pontoon.exact-device";
+/// The [`crate::stack_volumes::VolumeGroup`] of a stack's service, among its labels in Docker.
+pub const LABEL_VOLUME_GROUP: &str = "com.docker.stack.volumes";
+/// On a volume that a stack has named: `image` for a `VOLUME`, or `anonymous`.
+pub const LABEL_UNNAMED_VOLUME: &str = "pontoon.unnamed";
+/// On a stack's container or its image: the paths of the unnamed volumes that each task gets anew,
+/// separated by commas, or `all`.
+pub const LABEL_EPHEMERAL_VOLUMES: &str = "pontoon.ephemeral-volumes";
+/// The [`crate::stack_volumes::Handover`]s of a task's pod.
+pub const ANNOTATION_HANDOVERS: &str = "pontoon.io/handovers";
+/// `true` on a node whose version carries them out.
+pub const ANNOTATION_SERVES_HANDOVERS: &str = "pontoon.io/serves-handovers";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.
@@ -365,6 +376,13 @@ pub const ANNOTATION_SLOTS: &str = "pontoon.io/slots";
 pub const ANNOTATION_REPLACED_SLOTS: &str = "pontoon.io/replaced-slots";
 /// `true` on such a ReplicaSet: its pods start only after those that they replace have stopped.
 pub const ANNOTATION_STOP_FIRST: &str = "pontoon.io/stop-first";
+/// How long a deleted pod may [finish its requests](crate::drain) before its grace period begins.
+pub const ANNOTATION_DRAIN_TIMEOUT: &str = "pontoon.io/drain-timeout";
+/// On an EndpointSlice: the addresses of its pods that are draining, separated by commas.
+pub const ANNOTATION_DRAINING: &str = "pontoon.io/draining";
+/// On the EndpointSlices of a Service whose last ready pod is being replaced: nodes let new
+/// requests wait. Only the controller reads the value.
+pub const ANNOTATION_AWAITS_SUCCESSOR: &str = "pontoon.io/awaits-successor";
 /// When a pod that an update has created began to run, or `failed` if it ended too soon after that.
 pub const ANNOTATION_UPDATE_TASK: &str = "pontoon.io/update-task";
 /// `true` on a DaemonSet whose pods run once: a global job of Swarm.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::grant::{self, Grants};
 use crate::names::NAMESPACE_DEFAULT;
 use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
+use crate::stack_plan::{DeploymentPlan, Harm};
 
 /// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
 pub const STACKS_PROTOCOL: u32 = 8;
@@ -36,6 +37,9 @@ pub const FINALIZER_SERVICES: &str = "pontoon.io/stack-services";
 pub const RESOURCE_BUILDS: &str = "builds";
 /// The resource on which `get`, `update` and `delete` allow pulls, pushes and deletions of images.
 pub const RESOURCE_IMAGES: &str = "images";
+
+/// The build argument and the variable that have the ID of a build's commit.
+pub const VARIABLE_COMMIT: &str = "PONTOON_COMMIT";
 
 /// The registry in the names of builds. It does not exist, so no pull can replace them.
 const BUILD_REGISTRY: &str = "stack.local";
@@ -152,7 +156,7 @@ pub struct StackSpec {
     /// Any text. A change deploys the version again.
     #[serde(skip_serializing_if = "is_default")]
     pub request: String,
-    /// The deployment that the version is from. It has no effect once the version differs.
+    /// The deployment whose files and images the version has. It has no effect once those differ.
     #[serde(skip_serializing_if = "is_default")]
     pub rollback_to: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
@@ -183,6 +187,9 @@ pub struct StackVersion {
     /// Those that are not UTF-8.
     #[serde(skip_serializing_if = "is_default")]
     pub binary_files: BTreeMap<String, ByteString>,
+    /// The permissions of those that are in directories which services bind.
+    #[serde(skip_serializing_if = "is_default")]
+    pub file_modes: BTreeMap<String, u32>,
     /// The working directory.
     #[serde(skip_serializing_if = "is_default")]
     pub directory: String,
@@ -193,6 +200,9 @@ pub struct StackVersion {
     pub env_files: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub profiles: Vec<String>,
+    /// The arguments of all builds, besides those in the files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub build_args: BTreeMap<String, String>,
     /// The variables of the client's shell that the files use.
     #[serde(skip_serializing_if = "is_default")]
     pub environment: BTreeMap<String, String>,
@@ -211,6 +221,25 @@ pub struct StackVersion {
     pub builds: BTreeMap<String, ServiceImage>,
     #[serde(skip_serializing_if = "is_default")]
     pub commit: String,
+    /// The first line of the commit's message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub message: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub origin: Option<ProjectOrigin>,
+    /// Whether no task is to run.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stopped: bool,
+}
+
+/// Where a version comes from, which tells two projects of one name apart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ProjectOrigin {
+    /// A directory, a repository with the directory in it, or an image without its tag.
+    pub project: String,
+    /// Empty if it is unknown, and `HEAD` for a repository's default.
+    #[serde(skip_serializing_if = "is_default")]
+    pub branch: String,
 }
 
 impl StackVersion {
@@ -218,6 +247,16 @@ impl StackVersion {
     #[must_use]
     pub fn has_source(&self) -> bool {
         !(self.files.is_empty() && self.binary_files.is_empty() && self.builds.is_empty())
+            || self.app.as_ref().is_some_and(|app| !app.image.is_empty())
+    }
+
+    /// Whether a manager before [`STACK_SECRETS_PROTOCOL`] would deploy something else.
+    #[must_use]
+    pub fn has_new_features(&self) -> bool {
+        self.stopped
+            || !self.build_args.is_empty()
+            || !self.file_modes.is_empty()
+            || self.app.as_ref().is_some_and(AppSettings::has_new_features)
     }
 
     /// This version with the variables and domains of the one that it replaces.
@@ -260,6 +299,32 @@ pub struct AppSettings {
     /// A command for the shell, which runs before the rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub pre_deploy: String,
+    /// The image to run in place of a build.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image: String,
+    /// Its path in the project's directory. With it, a Compose file there is not read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dockerfile: String,
+    /// The stage to build.
+    #[serde(skip_serializing_if = "is_default")]
+    pub target: String,
+    /// The names of the stack's volumes, by their paths in the containers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub volumes: BTreeMap<String, String>,
+}
+
+impl AppSettings {
+    /// Whether they say what to run, whichever files the project has.
+    #[must_use]
+    pub fn names_source(&self) -> bool {
+        !(self.image.is_empty() && self.dockerfile.is_empty())
+    }
+
+    /// See [`StackVersion::has_new_features`].
+    #[must_use]
+    pub fn has_new_features(&self) -> bool {
+        self.names_source() || !self.target.is_empty() || !self.volumes.is_empty()
+    }
 }
 
 /// The result of a service's build.
@@ -272,6 +337,9 @@ pub struct ServiceImage {
     /// The TCP ports that the image exposes.
     #[serde(skip_serializing_if = "is_default")]
     pub ports: Vec<u16>,
+    /// The commit that has last changed the image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub commit: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -291,6 +359,8 @@ pub struct GitSource {
     pub env_files: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub profiles: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub build_args: BTreeMap<String, String>,
     /// The settings for commits without a Compose file.
     #[serde(skip_serializing_if = "is_default")]
     pub app: Option<AppSettings>,
@@ -371,6 +441,8 @@ pub struct GitStatus {
     pub build_error: String,
     /// The grants that the commit waits for.
     pub needs: Vec<String>,
+    /// What has stopped the commit.
+    pub harms: Vec<Harm>,
     /// Why the repository cannot be read.
     pub fetch_error: String,
     pub since: Option<Timestamp>,
@@ -432,6 +504,9 @@ pub struct DeploymentStatus {
     pub images: BTreeMap<String, String>,
     pub urls: Vec<String>,
     pub log: LogTail,
+    /// What it has set out to change.
+    #[serde(skip_serializing_if = "is_default")]
+    pub plan: Option<DeploymentPlan>,
     /// The services as it has left them.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Option<Vec<ServiceRecord>>,

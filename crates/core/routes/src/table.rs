@@ -216,6 +216,10 @@ pub struct Backend {
     pub external: Option<(String, u16)>,
     /// Without one, gRPC's requests use HTTP/2, and others HTTP/1.1.
     pub protocol: Option<Protocol>,
+    /// Former endpoints that stop as soon as the proxies have closed their connections.
+    pub draining: Vec<IpAddr>,
+    /// Whether it has no endpoint but expects one, for which requests wait.
+    pub holds_requests: bool,
 }
 
 /// A certificate chain with its private key, as PEM.

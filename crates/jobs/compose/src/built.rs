@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_docker_types::spec::LABEL_SIDECARS;
 use pontoon_http::percent::{encode, encode_path};
-use pontoon_model::stack::ServiceImage;
+use pontoon_model::stack::{ServiceImage, VARIABLE_COMMIT};
 use serde_json::{Value, json};
 
 use crate::engine::DockerEngine;
@@ -29,6 +29,21 @@ pub struct ImageBuild {
 
 fn image_of(service: &StackService) -> &str {
     service.spec["Labels"][IMAGE_LABEL].as_str().unwrap_or_default()
+}
+
+/// Tells the program its commit, unless the file sets that variable.
+fn set_commit(service: &mut StackService, commit: &str) {
+    let is_id = !commit.is_empty() && commit.chars().all(|digit| digit.is_ascii_hexdigit());
+    let container = &mut service.spec["TaskTemplate"]["ContainerSpec"];
+    let mut lines = container["Env"].as_array().cloned().unwrap_or_default();
+    let mut names = lines.iter().filter_map(|line| line.as_str()?.split('=').next());
+    let is_set = names.any(|name| name == VARIABLE_COMMIT)
+        || service.variables.contains_key(VARIABLE_COMMIT);
+
+    if is_id && !is_set {
+        lines.push(json!(format!("{VARIABLE_COMMIT}={commit}")));
+        container["Env"] = json!(lines);
+    }
 }
 
 /// The name without its tag.
@@ -101,6 +116,7 @@ impl Stack {
                 ))
             })?;
             service.set_image(&built.image);
+            set_commit(service, &built.commit);
 
             let platforms = &mut service.spec["TaskTemplate"]["Placement"]["Platforms"];
             if platforms.is_null() {

@@ -66,8 +66,10 @@ pub fn deploy<'d>(
     report: &'d StackReporter<'d>,
 ) -> BoxFuture<'d, Result<(), ComposeError>> {
     Box::pin(async move {
+        let earlier_failures = final_failures(engine, stack).await?;
         let (ids, earlier_updates) = (BTreeMap::new(), BTreeMap::new());
-        let mut deployment = Deployment { engine, stack, options, report, ids, earlier_updates };
+        let mut deployment =
+            Deployment { engine, stack, options, report, ids, earlier_updates, earlier_failures };
         // Before secrets and configs change, which updates the services that use them.
         let existing = deployment.services().await?;
         let mut existing: BTreeMap<String, Value> = existing
@@ -114,6 +116,24 @@ pub fn deploy<'d>(
     })
 }
 
+/// The tasks of a stack that have the present specification of their services.
+async fn current_tasks(engine: &DockerEngine, stack: &Stack) -> ComposeResult<Vec<Value>> {
+    let mut filter = label_filter(&stack.name);
+    filter["_up-to-date"] = json!(["true"]);
+    engine.list("/tasks", &filter).await
+}
+
+/// The current tasks that have failed, if the stack has a service that never replaces those.
+async fn final_failures(engine: &DockerEngine, stack: &Stack) -> ComposeResult<Vec<Value>> {
+    if stack.services.iter().all(|service| service.restart_condition() != "none") {
+        return Ok(Vec::new());
+    }
+
+    let mut tasks = current_tasks(engine, stack).await?;
+    tasks.retain(|task| matches!(task["Status"]["State"].as_str(), Some("failed" | "rejected")));
+    Ok(tasks)
+}
+
 /// The id of an object.
 pub(crate) fn id(object: &Value) -> &str {
     object["ID"].as_str().or_else(|| object["Id"].as_str()).unwrap_or_default()
@@ -128,6 +148,8 @@ struct Deployment<'d> {
     ids: BTreeMap<(&'static str, String), String>,
     /// The states of the services' last updates before this deployment, by service name.
     earlier_updates: BTreeMap<String, Value>,
+    /// The tasks that had failed before this deployment.
+    earlier_failures: Vec<Value>,
 }
 
 impl Deployment<'_> {
@@ -214,11 +236,17 @@ impl Deployment<'_> {
             (self.report)(StackEvent::Done(format!("created service {name}")));
             return Ok(());
         };
+
+        // Each update runs a job again, but not a service that has failed for good.
+        let has_failed =
+            self.earlier_failures.iter().any(|task| task["ServiceID"] == present["ID"]);
+        let restarts = has_failed && !service.is_job() && service.restart_condition() == "none";
         let mut attempt = 1;
         loop {
-            // Keep the counter: a change of it restarts the tasks.
+            // A change of the counter restarts the tasks.
             let forced = &present["Spec"]["TaskTemplate"]["ForceUpdate"];
-            spec["TaskTemplate"]["ForceUpdate"] = json!(forced.as_u64().unwrap_or(0));
+            spec["TaskTemplate"]["ForceUpdate"] =
+                json!(forced.as_u64().unwrap_or(0).wrapping_add(restarts.into()));
             let path = format!("/services/{}", id(&present));
             let update = format!("{path}/update?version={}", version(&present));
             match self.engine.post(&update, &spec).await {
@@ -352,10 +380,9 @@ impl Deployment<'_> {
         &self,
         names: &BTreeSet<String>,
     ) -> ComposeResult<Vec<(String, ServiceProgress)>> {
-        let mut filter = label_filter(&self.stack.name);
         let services = self.services().await?;
-        filter["_up-to-date"] = json!(["true"]);
-        let tasks = self.engine.list("/tasks", &filter).await?;
+        let mut tasks = current_tasks(self.engine, self.stack).await?;
+        tasks.retain(|task| self.earlier_failures.iter().all(|failed| id(failed) != id(task)));
         let progress = |name: &String| {
             let service = services.iter().find(|service| service["Spec"]["Name"] == json!(name));
             let service = service.ok_or_else(|| {

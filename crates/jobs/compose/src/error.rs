@@ -2,6 +2,9 @@
 
 use std::fmt::Display;
 
+/// How many refused mounts end the search for more.
+const REFUSED_MOUNTS_MAX: usize = 20;
+
 /// The result of loading or deploying a project.
 pub(crate) type ComposeResult<T> = Result<T, ComposeError>;
 
@@ -17,6 +20,7 @@ pub struct ComposeError {
 enum ErrorKind {
     Other,
     LoadedImage,
+    Mount,
 }
 
 /// A message of Docker's API without its prefix `rpc error: code = … desc = `.
@@ -36,7 +40,36 @@ impl ComposeError {
         Self { kind: ErrorKind::LoadedImage, ..self }
     }
 
+    /// Marks the refusal of a mount, after which the others are still checked.
+    pub(crate) fn about_mount(self) -> Self {
+        Self { kind: ErrorKind::Mount, ..self }
+    }
+
     pub(crate) fn is_about_loaded_image(&self) -> bool {
         self.kind == ErrorKind::LoadedImage
+    }
+}
+
+/// Collects results. It goes on after a refused mount, so that one attempt reports all of those.
+pub(crate) fn collect_all<T>(
+    results: impl Iterator<Item = ComposeResult<T>>,
+) -> ComposeResult<Vec<T>> {
+    let (mut values, mut refusals) = (Vec::new(), Vec::new());
+    for result in results {
+        match result {
+            Ok(value) => values.push(value),
+            Err(error) if error.kind == ErrorKind::Mount => {
+                refusals.extend(error.message.lines().map(str::to_owned));
+            }
+            Err(error) => return Err(error),
+        }
+        if refusals.len() >= REFUSED_MOUNTS_MAX {
+            break;
+        }
+    }
+
+    match refusals.is_empty() {
+        true => Ok(values),
+        false => Err(ComposeError::new(refusals.join("\n")).about_mount()),
     }
 }

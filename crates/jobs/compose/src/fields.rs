@@ -189,6 +189,11 @@ impl<'n> FieldReader<'n> {
         self.take(name).filter(|field| field.node.text() != Some(""))
     }
 
+    /// Drops a field if it has this value.
+    pub(crate) fn skip_value(&mut self, name: &str, value: &str) {
+        self.fields.retain(|own, field| *own != name || field.node.text() != Some(value));
+    }
+
     /// Takes a field, and converts it.
     pub(crate) fn read<T>(
         &mut self,

@@ -1,5 +1,6 @@
 //! The files of a project, and the paths in them.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
@@ -9,6 +10,7 @@ use pontoon_model::stack::StackName;
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
+use crate::listing::{self, FileListing};
 use crate::pasted::IS_ALONE;
 use crate::variables::{ComposeVariables, Expander};
 use crate::yaml::{self, YamlNode};
@@ -27,6 +29,14 @@ pub trait ProjectFiles {
     /// # Errors
     /// If it cannot be read.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+
+    /// The files in a directory and below it, without `.git` and the `skipped` paths in it.
+    ///
+    /// # Errors
+    /// If it cannot be read, is too large, or has something that cannot be copied.
+    fn list(&self, _directory: &Path, _skipped: &[PathBuf]) -> io::Result<FileListing> {
+        Err(ErrorKind::NotFound.into())
+    }
 }
 
 /// The files of this machine.
@@ -43,11 +53,15 @@ impl ProjectFiles for LocalFiles {
         }
         Ok(content)
     }
+
+    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+        listing::list(directory, skipped)
+    }
 }
 
 /// Reads files with variables.
 pub(crate) struct FileLoader<'l> {
-    files: &'l dyn ProjectFiles,
+    pub files: &'l dyn ProjectFiles,
     pub variables: ComposeVariables,
     /// The variables that neither a file nor the shell has set.
     pub unset: BTreeSet<String>,
@@ -69,6 +83,14 @@ pub(crate) struct KeptProject {
     pub hides_variables: bool,
     /// Whether its Compose file is generated, so that all values in `environment` are variables.
     pub is_app: bool,
+    /// The working directory.
+    pub directory: PathBuf,
+    /// The stack's own variables.
+    pub variables: BTreeMap<String, String>,
+    /// Whether those take precedence over the project's `.env` in `env_file`.
+    pub overrides_env_file: bool,
+    /// The missing env files for which those have stood in.
+    pub replaced_files: RefCell<BTreeSet<PathBuf>>,
 }
 
 impl<'l> FileLoader<'l> {
@@ -86,6 +108,14 @@ impl<'l> FileLoader<'l> {
         }
     }
 
+    /// A path for messages. The root of a kept project's paths means nothing to its user.
+    pub(crate) fn shown(&self, path: &Path) -> String {
+        match &self.kept {
+            Some(kept) => relative(path, &kept.directory).display().to_string(),
+            None => path.display().to_string(),
+        }
+    }
+
     /// Whether a file exists, even if it cannot be read.
     pub(crate) fn exists(&self, path: &Path) -> bool {
         let missing = [ErrorKind::NotFound, ErrorKind::NotADirectory, ErrorKind::IsADirectory];
@@ -94,7 +124,7 @@ impl<'l> FileLoader<'l> {
 
     /// The content of a file.
     pub(crate) fn bytes(&self, path: &Path) -> ComposeResult<Vec<u8>> {
-        let name = path.display();
+        let name = self.shown(path);
         let content = self.files.read(path);
         let content =
             content.map_err(|error| ComposeError::new(format!("read {name}: {error}")))?;
@@ -118,7 +148,7 @@ impl<'l> FileLoader<'l> {
     pub(crate) fn raw(&self, path: &Path, directory: &Path) -> ComposeResult<Vec<YamlNode>> {
         let name = match path.to_str() {
             Some(STDIN) => "stdin".to_owned(),
-            _ => path.display().to_string(),
+            _ => self.shown(path),
         };
         let text = self.text(path)?;
         if let Some(line) = text.lines().position(|line| line.contains(NOT_UTF_8)) {
@@ -156,7 +186,8 @@ impl<'l> FileLoader<'l> {
         let other = |name: &str| others.get(name).cloned().flatten();
         let find = |name: &str| self.variables.get(name).map(str::to_owned).or_else(|| other(name));
         let parsed = read.parse(&self.text(path)?, format, &find, &self.budget);
-        parsed.map_err(|(line, why)| ComposeError::new(format!("{}:{line}: {why}", path.display())))
+        parsed
+            .map_err(|(line, why)| ComposeError::new(format!("{}:{line}: {why}", self.shown(path))))
     }
 
     /// Reads files with variables. Later files take precedence over earlier ones, and variables
@@ -179,7 +210,7 @@ impl<'l> FileLoader<'l> {
         if self.kept.is_some() && !text.starts_with('/') {
             return Err(format!(
                 "the nodes do not have {text}; copy it into the image, use a volume for data, or \
-                 bind single files or an absolute path of the nodes"
+                 bind an absolute path of the nodes"
             ));
         }
         Ok(())
@@ -237,6 +268,14 @@ pub(crate) fn normal(path: &Path) -> PathBuf {
     normal
 }
 
+/// The way from a directory to a path.
+pub(crate) fn relative(path: &Path, directory: &Path) -> PathBuf {
+    let (path, directory) = (normal(path), normal(directory));
+    let shared = path.iter().zip(&directory).take_while(|(left, right)| left == right).count();
+    let up = directory.components().skip(shared).map(|_| Component::ParentDir);
+    up.chain(path.components().skip(shared)).collect()
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -255,6 +294,15 @@ pub(crate) mod tests {
     impl ProjectFiles for FilesInMemory {
         fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
             self.0.get(path).cloned().ok_or_else(|| ErrorKind::NotFound.into())
+        }
+
+        /// Scripts are executable.
+        fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+            let files = self.0.iter().map(|(path, content)| match content.starts_with(b"#!") {
+                true => (path.clone(), listing::EXECUTABLE_MODE),
+                false => (path.clone(), listing::PLAIN_MODE),
+            });
+            Ok(listing::select(files, directory, skipped))
         }
     }
 

@@ -4,7 +4,9 @@
 mod app;
 mod defaults;
 mod desired;
+mod directories;
 mod domains;
+mod env_files;
 mod notices;
 mod outline;
 mod prepare;
@@ -17,7 +19,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{StackName, StackVersion, VERSION_BYTES_MAX};
+use pontoon_model::stack::{AppSettings, StackName, StackVersion, VERSION_BYTES_MAX};
 use serde_json::{Value, json};
 
 use self::app::AppFiles;
@@ -25,6 +27,8 @@ pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, Desired
 pub use self::prepare::{DEPLOYMENT_LABEL, STEP_LABEL};
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal};
+use crate::lifetime;
+use crate::listing::{self, FileListing};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
 use crate::stack::Stack;
 use crate::variables::ComposeVariables;
@@ -48,7 +52,10 @@ pub fn has_compose_file(
             Some(_) => options.directory.display().to_string(),
             None => "the top directory".to_owned(),
         };
-        ComposeError::new(format!("{directory} has neither a compose.yaml nor a Dockerfile"))
+        ComposeError::new(format!(
+            "{directory} has neither a compose.yaml nor a Dockerfile; name one with --file or \
+             --dockerfile, or an image with --image"
+        ))
     })
 }
 
@@ -60,13 +67,14 @@ pub fn kept_name(
     options: &ProjectOptions,
     files: &dyn ProjectFiles,
 ) -> Result<String, ComposeError> {
-    match (&options.name, has_compose_file(options, files)?) {
-        (None, false) => project::name_of_directory(&options.directory),
+    match (&options.name, has_compose_file(options, files)) {
+        (None, Ok(false) | Err(_)) => project::name_of_directory(&options.directory),
         _ => project::project_name(options, files),
     }
 }
 
 /// Loads a project with the variables, domains and application's settings of an earlier version.
+/// A variable of that version's shell keeps its value, unless something else sets it now.
 /// Returns the stack, whose builds have the paths of `files`, and the new version without builds.
 ///
 /// # Errors
@@ -80,22 +88,26 @@ pub fn snapshot(
     if options.files.iter().any(|path| path == Path::new(STDIN)) {
         return Err(ComposeError::new("a stack cannot be kept from the standard input"));
     }
-    let is_app = !has_compose_file(options, files)?;
+    let options = &with_earlier_shell(options, files, earlier);
+    let is_app = earlier.app.as_ref().is_some_and(AppSettings::names_source)
+        || !has_compose_file(options, files)?;
     let mut version = StackVersion {
         profiles: options.profiles.clone(),
+        build_args: earlier.build_args.clone(),
         variables: earlier.variables.clone(),
         domains: earlier.domains.clone(),
         app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
         ..StackVersion::default()
     };
 
-    let recorder = Recorder { files, read: RefCell::default() };
+    let recorder = Recorder { files, read: RefCell::default(), listed: RefCell::default() };
     let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, false)?;
+    env_files::check_none_is_lost(&stack, earlier)?;
     version.environment.clone_from(&options.environment);
     version.environment.retain(|name, _| variables.was_read(name));
     version.environment.retain(|name, _| !earlier.variables.contains_key(name));
 
-    let mut read = recorder.read.into_inner();
+    let (mut read, listed) = (recorder.read.into_inner(), recorder.listed.into_inner());
     for secret in take_build_secrets(&mut stack) {
         read.retain(|_, content| *content != secret);
         version.environment.retain(|_, value| value.as_bytes() != secret);
@@ -104,14 +116,17 @@ pub fn snapshot(
     // The files keep their whole paths only if one of them is named by that.
     let mut roots = options.directory.ancestors();
     let root = roots.find(|root| read.keys().all(|path| path.starts_with(root)));
-    let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, version.clone());
+    let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, &listed, version.clone());
     let is_whole = |kept: &StackVersion| {
-        let same = load_files(name, kept, false)
-            .map(|mut same| (take_build_secrets(&mut same), same.requests()).1);
-        same.is_ok_and(|same| same == stack.requests())
+        load_files(name, kept, false).is_ok_and(|mut same| {
+            take_build_secrets(&mut same);
+            let mut pairs = same.containers().zip(stack.containers());
+            same.requests() == stack.requests()
+                && pairs.all(|(left, right)| left.copies == right.copies)
+        })
     };
     if !is_whole(&kept) {
-        kept = below(Path::new("/"), options, &read, version);
+        kept = below(Path::new("/"), options, &read, &listed, version);
     }
     if !is_whole(&kept) {
         return Err(ComposeError::new(
@@ -121,12 +136,26 @@ pub fn snapshot(
 
     if kept.bytes() > VERSION_BYTES_MAX {
         return Err(ComposeError::new(format!(
-            "the Compose files, with their variables, secrets, configs and bound files, have more \
-             than {} KiB; copy large files into the image",
+            "the Compose files, with their variables, secrets, configs, bound files and directories, \
+             have more than {} KiB; copy large files into the image",
             VERSION_BYTES_MAX >> 10
         )));
     }
     Ok((stack, kept))
+}
+
+fn with_earlier_shell(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+    earlier: &StackVersion,
+) -> ProjectOptions {
+    let mut kept = project::unset_among(&earlier.environment, options, files);
+    // These name files of the client, which whoever has written the stack must not choose.
+    kept.retain(|name, _| !name.starts_with("COMPOSE_") || name == "COMPOSE_PROFILES");
+
+    let mut options = options.clone();
+    options.environment.extend(kept);
+    options
 }
 
 /// Removes the secrets that only builds use, and returns those values that nothing else has.
@@ -157,6 +186,7 @@ fn below(
     root: &Path,
     options: &ProjectOptions,
     read: &BTreeMap<PathBuf, Vec<u8>>,
+    listed: &FileListing,
     mut version: StackVersion,
 ) -> StackVersion {
     let inside =
@@ -172,6 +202,7 @@ fn below(
         true => format!("/{}", inside(&normal(path))),
         false => inside(path),
     };
+    version.file_modes = listed.iter().map(|(path, mode)| (inside(path), *mode)).collect();
     version.directory = inside(&options.directory);
     version.compose_files = options.files.iter().map(option).collect();
     version.env_files = options.env_files.iter().map(option).collect();
@@ -195,6 +226,13 @@ fn load_ready(
     take_build_secrets(&mut stack);
     stack.use_builds(&version.builds)?;
     stack.services.iter_mut().for_each(|service| defaults::leave_no_gap(service, &stack.sidecars));
+    // Older managers don't know that label, and a version that they have deployed lacks it.
+    if hides_variables {
+        defaults::expect_ports(&mut stack.services, &version.builds);
+    }
+    for service in &mut stack.services {
+        lifetime::allow_end(service, &["none", "on-failure"]);
+    }
     Ok(stack)
 }
 
@@ -228,8 +266,18 @@ fn load_with(
 
     let files = app.as_ref().map_or(files, |app| app as &dyn ProjectFiles);
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
-    loader.kept = Some(KeptProject { name: name.clone(), hides_variables, is_app: app.is_some() });
+    loader.kept = Some(KeptProject {
+        name: name.clone(),
+        hides_variables,
+        is_app: app.is_some(),
+        directory: options.directory.clone(),
+        variables: version.variables.clone(),
+        // A version from before that rule has no origin, and keeps its meaning.
+        overrides_env_file: version.origin.is_some(),
+        replaced_files: RefCell::default(),
+    });
     let mut stack = project::load_by(&options, &mut loader)?;
+    stack.replaced_files = loader.kept.map(|kept| kept.replaced_files.take()).unwrap_or_default();
     domains::add(&mut stack, &version.domains)?;
     Ok((stack, loader.variables))
 }
@@ -242,12 +290,25 @@ impl ProjectFiles for StackVersion {
         let content = text.or_else(|| self.binary_files.get(&*name).map(|bytes| bytes.0.clone()));
         content.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "the stack has no such file"))
     }
+
+    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+        let mut prefix = directory.to_string_lossy().trim_matches('/').to_owned();
+        if !prefix.is_empty() {
+            prefix.push('/');
+        }
+
+        let following = self.file_modes.range(prefix.clone()..);
+        let inside = following.take_while(|(path, _)| path.starts_with(&prefix));
+        let files = inside.map(|(path, mode)| (Path::new("/").join(path), *mode));
+        Ok(listing::select(files, directory, skipped))
+    }
 }
 
 /// Keeps what is read.
 struct Recorder<'r> {
     files: &'r dyn ProjectFiles,
     read: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
+    listed: RefCell<FileListing>,
 }
 
 impl ProjectFiles for Recorder<'_> {
@@ -255,6 +316,13 @@ impl ProjectFiles for Recorder<'_> {
         let content = self.files.read(path)?;
         self.read.borrow_mut().insert(normal(path), content.clone());
         Ok(content)
+    }
+
+    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+        let listing = self.files.list(directory, skipped)?;
+        let files = listing.iter().map(|(path, mode)| (directory.join(path), *mode));
+        self.listed.borrow_mut().extend(files);
+        Ok(listing)
     }
 }
 

@@ -19,7 +19,9 @@ mod files;
 mod import;
 mod include;
 mod kept;
+mod lifetime;
 mod limits;
+mod listing;
 mod merge;
 mod names;
 mod objects;
@@ -50,6 +52,8 @@ pub use kept::{
     DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, STEP_LABEL,
     has_compose_file, kept_name, load_kept, snapshot,
 };
+pub use lifetime::Lifetime;
+pub use listing::FileListing;
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
 pub use service::{BuildSource, DependencyCondition, IMAGE_LABEL, ServiceBuild, ServiceDependency};

@@ -56,7 +56,10 @@ impl ServiceProgress {
             _ => {}
         }
         // Nothing replaces its tasks.
-        if restarts == Some("none") && count("failed") + count("rejected") > 0 {
+        if restarts == Some("none")
+            && progress.wanted > 0
+            && count("failed") + count("rejected") > 0
+        {
             progress.failure = Some(progress.detail.clone());
         }
         progress

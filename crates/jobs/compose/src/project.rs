@@ -93,6 +93,23 @@ pub fn project_name(
     Ok(open(options, &mut loader)?.name)
 }
 
+/// Those of these variables that neither the shell nor a file of the project sets.
+pub(crate) fn unset_among(
+    candidates: &BTreeMap<String, String>,
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+) -> BTreeMap<String, String> {
+    let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
+    let mut unset = candidates.clone();
+    if unset.keys().any(|name| !options.environment.contains_key(name)) {
+        // An error may be for the lack of these variables. Any other comes again with the load.
+        drop(open(options, &mut loader));
+    }
+
+    unset.retain(|name, _| loader.variables.get(name).is_none());
+    unset
+}
+
 /// Finds and parses the files, and reads the variables of the project. `.env` can be in the working
 /// directory and beside the first file.
 fn open(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> ComposeResult<ProjectSource> {
@@ -155,9 +172,11 @@ fn find(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> ComposeResult<
         let mut files = Vec::new();
         for mut paths in candidates.into_iter().filter(|paths| !paths.is_empty()) {
             let first = paths.remove(0);
-            let ignored = paths.iter().map(|path| {
-                format!("{} is ignored, because {} is there", path.display(), first.display())
-            });
+            let used = loader.shown(&first);
+            let notice = |path: &PathBuf| {
+                format!("{} is ignored, because {used} is there", loader.shown(path))
+            };
+            let ignored = Vec::from_iter(paths.iter().map(notice));
             loader.notices.extend(ignored);
             files.push(first);
         }

@@ -2,6 +2,7 @@
 //! that of `docker stack deploy`, which ignores some of the fields that are supported here.
 
 mod build;
+mod copies;
 mod deploy;
 mod environment;
 mod hardware;
@@ -21,10 +22,12 @@ use serde_json::{Value, json};
 
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
+use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, dns_name};
 use crate::objects::{DeclaredObject, DeclaredVolume, JsonMembers, ProjectScope, put};
 use crate::refusals::{self, refusal};
 pub use build::{BuildSource, ServiceBuild};
+use copies::CopiedDirectory;
 pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
 /// The label with the image's name in the file. If it has not changed, Docker's clients keep the
@@ -63,7 +66,6 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("develop", ""),
     ("device_cgroup_rules", "name the devices in `devices`"),
     ("domainname", "write the whole name in `hostname`"),
-    ("expose", ""),
     ("external_links", "put both services into one network"),
     ("ipc", OWN_NAMESPACE),
     ("isolation", "only Windows has it"),
@@ -79,6 +81,16 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("storage_opt", "use a volume"),
     ("userns_mode", OWN_NAMESPACE),
     ("uts", OWN_NAMESPACE),
+];
+
+/// Values of those fields that ask for what happens anyway, and so need no notice.
+const FULFILLED: [(&str, &str); 6] = [
+    ("ipc", "private"),
+    ("isolation", "default"),
+    ("oom_kill_disable", "false"),
+    ("pull_policy", "always"),
+    ("runtime", "runc"),
+    ("userns_mode", "host"),
 ];
 
 /// The objects that services can use.
@@ -130,6 +142,11 @@ pub(crate) struct StackService {
     pub directories: Vec<String>,
     /// The requests for the secrets that stand for the project's files that it binds.
     pub bound_files: Vec<Value>,
+    /// The project's directories that it binds, by their paths in the container.
+    pub copies: BTreeMap<String, CopiedDirectory>,
+    /// The port in `expose`, if that has only one.
+    pub exposed_port: Option<u16>,
+    pub lifetime: Lifetime,
     /// The service whose network it shares.
     pub host: Option<ServiceDependency>,
     /// What `x-pre_deploy` changes in the container.
@@ -159,6 +176,7 @@ struct ServiceDraft {
     mounts: Vec<Value>,
     directories: Vec<String>,
     bound_files: Vec<Value>,
+    copies: BTreeMap<String, CopiedDirectory>,
     host: Option<ServiceDependency>,
     task: JsonMembers,
     endpoint: JsonMembers,
@@ -205,6 +223,17 @@ fn read_image(field: &ComposeField<'_>) -> ComposeResult<String> {
     Err(field.error(format!("{image:?} {why}")))
 }
 
+/// Refuses the fields that must not be ignored, and drops those whose values hold anyway.
+fn take_unsupported(fields: &mut FieldReader<'_>) -> ComposeResult<()> {
+    for (name, advice) in REFUSED {
+        if let Some(field) = fields.take(name) {
+            return Err(field.error(format!("is not supported: {advice}")));
+        }
+    }
+    FULFILLED.iter().for_each(|(name, value)| fields.skip_value(name, value));
+    Ok(())
+}
+
 fn read(
     field: &ComposeField<'_>,
     name: &str,
@@ -213,11 +242,7 @@ fn read(
     notices: &mut Vec<String>,
 ) -> ComposeResult<StackService> {
     let mut fields = field.reader()?;
-    for (name, advice) in REFUSED {
-        if let Some(field) = fields.take(name) {
-            return Err(field.error(format!("is not supported: {advice}")));
-        }
-    }
+    take_unsupported(&mut fields)?;
     let image = fields.take_filled("image").as_ref().map(read_image).transpose()?;
     let build = fields.take("build");
     let lacks_source = scope.loader.is_pasted && image.is_none();
@@ -242,6 +267,7 @@ fn read(
     reach::read(&mut fields, &mut context, &mut draft)?;
     deploy::read(&mut fields, &mut context, &mut draft)?;
     x_ports::read(&mut fields, &mut context, &mut draft)?;
+    let exposed_port = fields.take("expose").as_ref().and_then(ports::only_exposed);
     let pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
     let dependencies = read_dependencies(&mut fields, context.notices)?;
     // These fields were read before.
@@ -253,7 +279,7 @@ fn read(
     let image = image.ok_or_else(|| field.error("needs the field `image`"))?;
     put(&mut draft.container, "Image", image.as_str());
     let spec = draft.finish(scope, name, image);
-    let ServiceDraft { networks, directories, bound_files, host, .. } = draft;
+    let ServiceDraft { networks, directories, bound_files, copies, host, .. } = draft;
     Ok(StackService {
         name: name.to_owned(),
         spec,
@@ -263,6 +289,9 @@ fn read(
         lacks_source,
         directories,
         bound_files,
+        copies,
+        exposed_port,
+        lifetime: Lifetime::Lasting,
         host,
         pre_deploy,
         variables,

@@ -2,7 +2,8 @@
 //! service, its host.
 
 use pontoon_docker_types::spec::{
-    LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_RESTART_ON_CHANGE, LABEL_SIDECARS, LABEL_VARIABLES,
+    LABEL_DEVICES, LABEL_DIRECTORIES, LABEL_PRIVILEGED, LABEL_RESTART_ON_CHANGE, LABEL_SIDECARS,
+    LABEL_VARIABLES,
 };
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use crate::service::{DependencyCondition, ServiceDependency, StackService};
 
 /// The beginning of the labels that Docker's clients give to all services.
 const DOCKER_LABELS: &str = "com.docker.";
-const OWN_LABELS: [&str; 3] = [LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_VARIABLES];
+const OWN_LABELS: [&str; 4] = [LABEL_DEVICES, LABEL_DIRECTORIES, LABEL_PRIVILEGED, LABEL_VARIABLES];
 
 /// Takes the sidecars out of the services. Their hosts get their dependencies and dependents.
 pub(crate) fn separate(

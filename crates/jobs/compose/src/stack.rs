@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::path::PathBuf;
 
 use pontoon_docker_types::error::DockerError;
 use pontoon_docker_types::{CreateRequests, manifests};
 use serde_json::{Value, json};
 
-use crate::error::{ComposeError, ComposeResult, plain_message};
+use crate::error::{ComposeError, ComposeResult, collect_all, plain_message};
 use crate::fields::{ComposeField, EXTENSION};
 use crate::files::FileLoader;
 use crate::names::dns_name;
@@ -16,12 +17,11 @@ use crate::objects::{
 };
 use crate::project::is_active;
 use crate::service::{
-    self, DEFAULT_NETWORK, DeclaredObjects, DependencyCondition, NO_NETWORK, StackService,
-    lone_network,
+    self, DEFAULT_NETWORK, DeclaredObjects, NO_NETWORK, StackService, lone_network,
 };
 use crate::subnets::NetworkDemand;
 use crate::yaml::{YamlNode, YamlValue};
-use crate::{limits, sidecars};
+use crate::{lifetime, limits, sidecars};
 
 /// The sections of a file that other modules read, or that have no effect.
 const OTHER_SECTIONS: [&str; 3] = ["models", "name", "version"];
@@ -46,6 +46,8 @@ pub struct Stack {
     pub(crate) declared: BTreeSet<String>,
     /// The file, line and path of each object, by its kind and its name in the cluster.
     pub(crate) places: BTreeMap<(&'static str, String), String>,
+    /// The missing env files for which the variables of a kept stack stand in.
+    pub(crate) replaced_files: BTreeSet<PathBuf>,
 }
 
 impl Stack {
@@ -135,22 +137,13 @@ pub(crate) fn translate(
     let hidden = objects.configs.extract_if(.., |_, config| config.is_hidden(&scope));
     let hidden: BTreeMap<String, DeclaredObject> = hidden.collect();
     let sidecars = sidecars::separate(&mut services, &mut notices)?;
-    run_once(&mut services);
+    lifetime::mark_ending(&mut services);
+    if loader.kept.is_none() {
+        services.iter_mut().for_each(|service| lifetime::allow_end(service, &["none"]));
+    }
     let used: BTreeSet<&String> = services.iter().flat_map(|service| &service.networks).collect();
     objects.networks.retain(|name, _| used.contains(name));
-    let mut places = BTreeMap::new();
-    for (kind, declared) in
-        [("network", &objects.networks), ("secret", &objects.secrets), ("config", &objects.configs)]
-    {
-        for object in declared.values() {
-            places.insert((kind, object.name.clone()), object.place.clone());
-            // A kept stack lacks the secrets of its builds.
-            let unused =
-                object.problem.iter().filter(|_| !(loader.kept.is_some() && kind == "secret"));
-            notices
-                .extend(unused.map(|why| format!("{why}; it is left out, as no service uses it")));
-        }
-    }
+    let mut places = places_of(&objects, loader, &mut notices);
     for (name, field) in &active {
         places.insert(("service", dns_name(&scope.scoped(name))), field.place());
     }
@@ -170,7 +163,30 @@ pub(crate) fn translate(
         sidecars,
         declared: names,
         places,
+        ..Stack::default()
     })
+}
+
+/// The place of each object. One that has a problem gets a notice.
+fn places_of(
+    objects: &DeclaredObjects,
+    loader: &FileLoader<'_>,
+    notices: &mut Vec<String>,
+) -> BTreeMap<(&'static str, String), String> {
+    let mut places = BTreeMap::new();
+    for (kind, declared) in
+        [("network", &objects.networks), ("secret", &objects.secrets), ("config", &objects.configs)]
+    {
+        for object in declared.values() {
+            places.insert((kind, object.name.clone()), object.place.clone());
+            // A kept stack lacks the secrets of its builds.
+            let unused =
+                object.problem.iter().filter(|_| !(loader.kept.is_some() && kind == "secret"));
+            notices
+                .extend(unused.map(|why| format!("{why}; it is left out, as no service uses it")));
+        }
+    }
+    places
 }
 
 fn translate_services(
@@ -179,14 +195,13 @@ fn translate_services(
     objects: &DeclaredObjects,
     notices: &mut Vec<String>,
 ) -> ComposeResult<Vec<StackService>> {
-    let (mut services, mut ports) = (Vec::new(), 0);
-    for (name, field) in active {
+    let mut ports = 0;
+    collect_all(active.iter().map(|(name, field)| {
         let service = service::translate(field, name, scope, objects, notices)?;
         ports += service.spec["EndpointSpec"]["Ports"].as_array().map_or(0, Vec::len);
         limits::PORTS.check(scope.loader, field, ports)?;
-        services.push(service);
-    }
-    Ok(services)
+        Ok(service)
+    }))
 }
 
 /// Reads the sections with the objects to which services refer.
@@ -283,22 +298,6 @@ fn aliases(
         }
     }
     Ok(aliases)
-}
-
-/// Sets the restart policy of services if others wait until they complete. With Swarm's default,
-/// their tasks would be restarted after each success.
-fn run_once(services: &mut [StackService]) {
-    let dependencies = services.iter().flat_map(|service| &service.dependencies);
-    let awaited = dependencies.filter(|needed| needed.condition == DependencyCondition::Completed);
-    let awaited: BTreeSet<String> = awaited.map(|needed| needed.service.clone()).collect();
-    for service in services.iter_mut().filter(|service| awaited.contains(&service.name)) {
-        let mode = &service.spec["Mode"];
-        let is_job = mode["ReplicatedJob"].is_object() || mode["GlobalJob"].is_object();
-        let task = &mut service.spec["TaskTemplate"];
-        if !is_job && task["RestartPolicy"].is_null() {
-            task["RestartPolicy"] = json!({"Condition": "none"});
-        }
-    }
 }
 
 /// Sorts the services, so that each comes after those that it depends on.

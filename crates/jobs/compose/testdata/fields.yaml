@@ -233,3 +233,8 @@
   error: must be a list
 - fields: {tty: maybe}
   error: "\"maybe\" must be true or false"
+- fields: {ipc: private, oom_kill_disable: false, pull_policy: always, userns_mode: host}
+- fields: {ipc: host}
+  notice: has no effect
+- fields: {logging: {options: {mode: non-blocking, max-buffer-size: 4m}}}
+  task: {LogDriver: {Options: {max-buffer-size: 4m}}}

@@ -27,6 +27,8 @@ use pontoon_manager::view::View;
 pub use create::{already_exists, create};
 pub use deletion::{delete, remove};
 pub use find::{FoundService, find, is_service, named, workloads, workloads_in};
+pub use plan::{UpdateEffect, effect};
+pub use port_warnings::host_ports;
 pub use update::{ServiceChange, update};
 
 /// The cluster's objects. Reads come from the manager's cache, writes go through `objects`, and so

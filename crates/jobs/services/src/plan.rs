@@ -180,6 +180,29 @@ pub(crate) fn apply(
     Ok((!is_done).then_some(plan))
 }
 
+/// What [`ServiceChange::Apply`](crate::ServiceChange::Apply) would change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateEffect {
+    Nothing,
+    /// The tasks keep running.
+    Settings,
+    Tasks,
+}
+
+#[must_use]
+pub fn effect(found: &FoundService, wanted: &DockerServiceSpec, cache: &Cache) -> UpdateEffect {
+    match apply(found, wanted, cache).map(|plan| plan.map(|plan| plan.workload)) {
+        Ok(None) => UpdateEffect::Nothing,
+        Ok(Some(WorkloadChange::Difference { old, new, .. }))
+            if old.workload["spec"]["template"] == new.workload["spec"]["template"] =>
+        {
+            UpdateEffect::Settings
+        }
+        // The usual error is a secret or a network that is yet to be created.
+        Ok(Some(_)) | Err(_) => UpdateEffect::Tasks,
+    }
+}
+
 /// Plans the rollback to the state before the last update. Another rollback reverts this one.
 pub(crate) fn rollback(found: &FoundService, cache: &Cache) -> DockerResult<PlannedUpdate> {
     let Some(PreviousService { workload, service }) = previous::find(&found.workload, cache) else {

@@ -51,7 +51,7 @@ fn is_selected(service: &Service, pod: &Pod) -> bool {
 }
 
 /// The host ports of a pod that clients of its node reach.
-fn host_ports(pod: &Pod) -> impl Iterator<Item = PublicPort> {
+pub fn host_ports(pod: &Pod) -> impl Iterator<Item = PublicPort> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let ports = containers.flat_map(|container| container.ports.iter().flatten());
     let is_local = |port: &ContainerPort| {

@@ -13,8 +13,9 @@ use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
     DeploymentPhase, DeploymentStatus, STACK_SECRETS_PROTOCOL, Stack, StackDeployment,
-    TIMEOUT_SECONDS_DEFAULT,
+    StackVersion, TIMEOUT_SECONDS_DEFAULT,
 };
+use pontoon_model::stack_plan::ACCEPT_ALL;
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
@@ -22,6 +23,7 @@ use tokio::sync::{OnceCell, watch};
 use crate::account::Account;
 use crate::keeper::{Keeper, patch_status};
 use crate::needs::{Scope, advice};
+use crate::plan::{obstacles, refusal};
 use crate::reader::StackReader;
 use crate::rollout::{self, Rollout};
 use crate::site::{self, RunningService};
@@ -194,9 +196,11 @@ impl Run<'_> {
         }
     }
 
-    /// The objects of a deployment. One that has run gets the images that it had, and runs no job again.
+    /// The objects of a version in a deployment. One that has run gives it the images that it had,
+    /// and runs no job again.
     async fn load(
         &self,
+        version: &StackVersion,
         deployment: &StackDeployment,
         hides_variables: bool,
         report: &StackReporter<'_>,
@@ -211,12 +215,16 @@ impl Run<'_> {
             former_images: has_run.then(|| deployment.status.images.clone()),
         };
 
-        let mut desired =
-            StackReader::desired(&self.keeper.name, &deployment.spec.version, inputs).await?;
+        let mut desired = StackReader::desired(&self.keeper.name, version, inputs).await?;
         if !has_run && self.status.borrow().log.text.is_empty() {
             desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
-        images::pin(host, &mut desired, has_run, report).await?;
+        let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
+        let pinning = images::Pinning { has_run, is_way_back, patience: images::PATIENCE };
+        images::pin(host, &mut desired, pinning, report).await?;
+        if has_run {
+            rollout::leave_out_ended(&mut desired, &host.view.read());
+        }
         Ok(Arc::new(desired))
     }
 
@@ -227,7 +235,9 @@ impl Run<'_> {
         };
         let deployment = self.earlier.iter().find(is_origin).unwrap_or(self.deployment);
         self.desired
-            .get_or_init(|| self.load(deployment, self.hides_variables, report))
+            .get_or_init(|| {
+                self.load(&self.deployment.spec.version, deployment, self.hides_variables, report)
+            })
             .await
             .clone()
     }
@@ -241,12 +251,29 @@ impl Run<'_> {
             return Err(advice(&desired.name, &missing));
         }
 
+        self.check_plan(&desired).await?;
+
         let mut services = history::services(self.earlier);
         services.extend(desired.declared.iter().map(String::as_str));
         rollout::remove_leftovers(&self.account(), &services).await?;
-        site::check_free(host, &desired)?;
 
         self.rollout(&self.account_for(&desired), &desired, report).run_steps().await
+    }
+
+    /// Records the plan. Its harms were accepted with the write of the stack, but another stack may
+    /// have taken a name or a port since then.
+    async fn check_plan(&self, desired: &Arc<DesiredStack>) -> Result<(), String> {
+        if self.status.borrow().plan.is_none() {
+            let (reader, version) = (&self.keeper.host.reader, &self.deployment.spec.version);
+            let plan = reader.plan(self.earlier, version, Arc::clone(desired)).await?;
+            self.status.send_modify(|status| status.plan = Some(plan));
+        }
+
+        let conflicts = self.status.borrow().plan.as_ref().map(|plan| obstacles(plan, ACCEPT_ALL));
+        match conflicts.filter(|conflicts| !conflicts.is_empty()) {
+            Some(conflicts) => Err(refusal(&conflicts, "")),
+            None => Ok(()),
+        }
     }
 
     async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
@@ -282,7 +309,8 @@ impl Run<'_> {
 
         // In the form that it had, so that the services which were not touched stay.
         let restore = async {
-            let desired = self.load(good, good.status.hides_variables, report).await?;
+            let desired =
+                self.load(&good.spec.version, good, good.status.hides_variables, report).await?;
             let account = self.account_for(&desired);
             self.rollout(&account, &desired, report).replace_services().await?;
             rollout::remove_others(&account, &desired, report).await;

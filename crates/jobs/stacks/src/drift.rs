@@ -112,6 +112,11 @@ mod tests {
         let file =
             "services: {web: {image: a, ports: ['80:80'], volumes: ['d:/d']}}\nvolumes: {d: {}}";
         let deployed = desired("default", "shop", file);
-        assert_eq!(records(&deployed, &cache_with(&[&deployed]))[0].digest, "fbd3d823369e");
+        let cache = cache_with(&[&deployed]);
+        let found = named(&cache, "default", "shop_web").unwrap();
+        assert_eq!(record_of(&found, &cache).unwrap().digest, "d73db6d614c2");
+
+        let without_ports = FoundService { endpoint: None, ..found };
+        assert_eq!(record_of(&without_ports, &cache).unwrap().digest, "fbd3d823369e");
     }
 }

@@ -4,6 +4,7 @@
 mod approval;
 mod builder;
 mod fetch;
+mod publish;
 mod setback;
 
 use std::path::{Path, PathBuf};
@@ -16,24 +17,24 @@ use pontoon_git::GitCommit;
 use pontoon_image::Digest;
 use pontoon_model::grant;
 use pontoon_model::stack::{
-    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, GitSource, GitStatus, POLL_SECONDS_DEFAULT, Stack,
-    StackVersion,
+    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackName, StackVersion,
 };
+use pontoon_model::stack_plan::ANNOTATION_ACCEPT;
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::watch;
 
 use self::builder::OwnBuilder;
-use self::fetch::{Checkout, fetch};
-pub use self::fetch::{KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME};
+use self::fetch::fetch;
+pub use self::fetch::{
+    KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, git_request,
+};
+use self::publish::Publication;
 use self::setback::Setback;
 use crate::keeper::Keeper;
 use crate::log::save_changes;
-use crate::needs::advice;
 use crate::source::{Source, SourceBuilder, SourceTree};
 
-/// The user in the history.
-const USER: &str = "git";
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(300));
 
 /// Follows whichever branch the stack names. Never returns.
@@ -57,9 +58,15 @@ pub(crate) async fn run(keeper: &Keeper) {
     }
 }
 
+fn poll_interval(git: &GitSource) -> Duration {
+    match git.poll_seconds.unwrap_or(POLL_SECONDS_DEFAULT) {
+        0 => Duration::MAX,
+        seconds => Duration::from_secs(seconds.into()),
+    }
+}
+
 async fn follow(keeper: &Keeper, git: &GitSource) {
-    let interval = Duration::from_secs(git.poll_seconds.unwrap_or(POLL_SECONDS_DEFAULT).into());
-    let poll = if interval.is_zero() { Duration::MAX } else { interval };
+    let poll = poll_interval(git);
     let (mut backoff, mut failing_since) = (BACKOFF.start(), None);
     loop {
         let stack = keeper.retry(|| keeper.newest()).await;
@@ -140,10 +147,7 @@ async fn update(
     status: &watch::Sender<GitStatus>,
 ) -> Result<(), Setback> {
     let earlier = &stack.spec.version;
-    let (newest, _) = {
-        let _turn = keeper.polls.acquire().await;
-        fetch(keeper, git, false).await?
-    };
+    let newest = newest_commit(keeper, git).await?;
     let attempts = [None, Some(earlier)].map(|failed_with| attempt(git, &newest.id, failed_with));
     if attempts.contains(&status.borrow().attempt) && !is_approved(keeper, stack) {
         return Ok(());
@@ -157,12 +161,12 @@ async fn update(
     let fresh = GitStatus { request, commit: newest.id, since, ..GitStatus::default() };
     status.send_replace(GitStatus { is_building: true, ..unfinished.unwrap_or(fresh) });
 
-    let failure = match deploy(keeper, git, earlier, status).await {
+    let failure = match deploy(keeper, git, stack, status).await {
         Err(setback) if setback.retry_in.is_some() => return Err(setback),
         result => result.err().map(|setback| setback.message),
     };
     if failure.is_some() {
-        keeper.retry(|| narrow_first_commit(keeper)).await;
+        keeper.retry(|| withdraw_consent(keeper, git)).await;
     }
     status.send_if_modified(|status| {
         status.attempt = attempt(git, &status.commit, failure.is_some().then_some(earlier));
@@ -179,114 +183,119 @@ fn is_approved(keeper: &Keeper, stack: &Stack) -> bool {
     !awaited.is_empty() && (has_all() || !keeper.host.reader.enforces_grants())
 }
 
-async fn narrow_first_commit(keeper: &Keeper) -> Result<(), Status> {
+/// What a person has allowed for a commit that has failed does not pass to the next one.
+async fn withdraw_consent(keeper: &Keeper, git: &GitSource) -> Result<(), Status> {
     let mut stack = keeper.newest().await?;
-    match approval::narrow(&mut stack) {
+    let is_followed = stack.spec.git.as_ref() == Some(git);
+    let annotations = stack.metadata.annotations.get_or_insert_default();
+    let had_accepted = annotations.remove(ANNOTATION_ACCEPT).is_some();
+    match is_followed && (approval::narrow(&mut stack) || had_accepted) {
         true => keeper.objects().update_as(&stack).await.map(drop),
         false => Ok(()),
     }
 }
 
-/// Fetches the newest commit, builds it, and makes it the stack's version.
+/// Builds the newest commit, and makes it the stack's version. A newer one ends the build.
 async fn deploy(
     keeper: &Keeper,
     git: &GitSource,
-    earlier: &StackVersion,
+    stack: &Stack,
     status: &watch::Sender<GitStatus>,
 ) -> Result<(), Setback> {
     let _turn = keeper.builds.acquire().await;
-    let (GitCommit { id: commit, submodules, .. }, directory) = fetch(keeper, git, true).await?;
-    status.send_modify(|status| status.commit.clone_from(&commit));
+    let version = loop {
+        let notified_at = keeper.stack.borrow().status.notified_at;
+        let (commit, checkout) = fetch(keeper, git, true).await?;
+        status.send_modify(|status| status.commit.clone_from(&commit.id));
 
-    let mut builder = OwnBuilder::new(keeper, status);
-    builder.note(&format!("fetched commit {commit}"));
-    submodules
-        .iter()
-        .for_each(|path| builder.note(&format!("warning: the submodule {path} is not fetched")));
-
-    let built = build(keeper, git, earlier, &directory, &mut builder).await;
-    let result = match built {
-        Ok(version) => {
-            let version = StackVersion { commit, ..version };
-            keeper.retry(|| publish(keeper, git, &version, status)).await
+        let mut builder = OwnBuilder::new(keeper, status);
+        let (name, earlier) = (&keeper.name, &stack.spec.version);
+        let built = tokio::select! {
+            built = build_commit(name, git, earlier, &commit, &checkout.files, &mut builder) => Some(built),
+            () = overtaken(keeper, git, &commit.id, notified_at) => None,
+        };
+        match built {
+            Some(Ok(version)) => break version,
+            Some(Err(message)) => {
+                return Err(Setback { message, retry_in: builder.retry_in, is_of_build: true });
+            }
+            None => builder.note("\na newer commit has cancelled this build"),
         }
-        Err(why) => Err(why),
+        keeper.retry(|| withdraw_consent(keeper, git)).await;
     };
-    result.map_err(|message| Setback { message, retry_in: builder.retry_in, is_of_build: true })
+
+    let is_requested = stack.status.git.as_ref().is_none_or(|known| {
+        known.request != git.request || known.attempt.is_empty() || !known.needs.is_empty()
+    });
+    let publication = Publication { keeper, git, version: &version, status, is_requested };
+    let result = keeper.retry(|| publication.attempt()).await;
+    result.map_err(|message| Setback { message, retry_in: None, is_of_build: true })
 }
 
-async fn build(
+/// Returns when the branch has left this commit.
+async fn overtaken(
     keeper: &Keeper,
     git: &GitSource,
+    commit: &str,
+    mut notified_at: Option<Timestamp>,
+) {
+    let (mut backoff, mut pause) = (BACKOFF.start(), poll_interval(git));
+    loop {
+        let pushed = keeper.wait_for(|stack| stack.status.notified_at > notified_at);
+        drop(tokio::time::timeout(pause, pushed).await);
+        notified_at = keeper.stack.borrow().status.notified_at;
+
+        pause = match newest_commit(keeper, git).await {
+            Ok(newest) if newest.id != commit => return,
+            Ok(_) => poll_interval(git),
+            Err(setback) => setback.pause(backoff.next_delay(), poll_interval(git)),
+        };
+    }
+}
+
+async fn newest_commit(keeper: &Keeper, git: &GitSource) -> Result<GitCommit, Setback> {
+    let _turn = keeper.polls.acquire().await;
+    Ok(fetch(keeper, git, false).await?.0)
+}
+
+/// Makes a version of a commit, whose files are in a directory without a symlink in its path.
+///
+/// # Errors
+/// What is wrong in the files, or why a build has failed.
+pub async fn build_commit(
+    stack: &StackName,
+    git: &GitSource,
     earlier: &StackVersion,
-    checkout: &Checkout,
-    builder: &mut OwnBuilder<'_>,
+    commit: &GitCommit,
+    files: &Path,
+    builder: &mut (dyn SourceBuilder + Send),
 ) -> Result<StackVersion, String> {
+    builder.note(&format!("fetched commit {}", commit.id));
+    for path in &commit.submodules {
+        builder.note(&format!("warning: the submodule {path} is not fetched"));
+    }
+
     let paths = |all: &[String]| all.iter().map(PathBuf::from).collect();
-    let options = ProjectOptions {
+    let options = &ProjectOptions {
         files: paths(&git.compose_files),
         directory: Path::new("/").join(&git.directory).components().collect(),
         profiles: git.profiles.clone(),
         env_files: paths(&git.env_files),
         ..ProjectOptions::default()
     };
-    let earlier =
-        &StackVersion { app: git.app.clone().or_else(|| earlier.app.clone()), ..earlier.clone() };
-    let tree = SourceTree::Confined(checkout.files.clone());
-    let version = Source { stack: &keeper.name, tree: &tree, options: &options, earlier }
-        .build(builder)
-        .await?;
+    let mut app = git.app.clone().or_else(|| earlier.app.clone());
+    app.iter_mut().for_each(|app| app.image.clear());
+    let earlier = &StackVersion { app, build_args: git.build_args.clone(), ..earlier.clone() };
+    let tree = &SourceTree::Confined(files.to_owned());
+    let version =
+        Source { stack, tree, options, earlier, commit: &commit.id }.build(builder).await?;
 
     if version.app.is_none() && earlier.app.as_ref().is_some_and(|app| *app != Default::default()) {
         builder.note("warning: the commit has a Compose file, which replaces the options of `pontoon deploy`");
     }
-    Ok(version)
-}
-
-/// Makes a version the stack's. The inner error says why it is refused.
-async fn publish(
-    keeper: &Keeper,
-    git: &GitSource,
-    version: &StackVersion,
-    status: &watch::Sender<GitStatus>,
-) -> Result<Result<(), String>, Status> {
-    let mut stack = keeper.newest().await?;
-    if stack.spec.git.as_ref() != Some(git) {
-        return Ok(Err("the stack follows another branch now".to_owned()));
-    }
-
-    // They may have changed during the build.
-    let version = version.inheriting(&stack.spec.version);
-    let reader = &keeper.host.reader;
-    let needs = match reader.needs(&keeper.name, &version).await {
-        Ok(needs) => needs,
-        Err(why) => return Ok(Err(why)),
+    let origin = ProjectOrigin {
+        project: pontoon_git::project_name(&git.url, Path::new(&git.directory)),
+        branch: if git.branch.is_empty() { "HEAD".to_owned() } else { git.branch.clone() },
     };
-    let awaited = approval::take_grants(&mut stack, &needs, reader.enforces_grants());
-    if !awaited.is_empty() {
-        // What the commit may take needs no approval later either.
-        let saved = save(keeper, &stack).await?;
-        status.send_if_modified(|status| {
-            status.needs = grant::texts(&awaited);
-            false
-        });
-        return Ok(saved.and(Err(advice(&keeper.name, &awaited))));
-    }
-
-    (stack.spec.request, stack.spec.rollback_to) =
-        (format!("{}/{}", git.request, version.commit), None);
-    let annotations = stack.metadata.annotations.get_or_insert_default();
-    annotations.extend(
-        [ANNOTATION_CHANGED_BY, ANNOTATION_AUTHOR].map(|name| (name.to_owned(), USER.to_owned())),
-    );
-    stack.spec.version = version;
-    save(keeper, &stack).await
-}
-
-/// The inner error is one that another attempt would have, too.
-async fn save(keeper: &Keeper, stack: &Stack) -> Result<Result<(), String>, Status> {
-    match keeper.objects().update_as(stack).await {
-        Err(status) if status.is_conflict() || status.code >= 500 => Err(status),
-        result => Ok(result.map(drop).map_err(|status| status.message)),
-    }
+    Ok(StackVersion { message: commit.subject.clone(), origin: Some(origin), ..version })
 }

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::stack::{
     ANNOTATION_CHANGED_BY, DeploymentPhase, DeploymentSpec, LABEL_STACK, Stack, StackDeployment,
-    deployment_name,
+    StackVersion, deployment_name,
 };
 use serde_json::{Value, json};
+
+use crate::version::has_same_source;
 
 /// How many deployments are kept, besides those that a rollback needs.
 const KEPT: usize = 10;
@@ -39,9 +41,17 @@ pub(crate) fn services(history: &[StackDeployment]) -> BTreeSet<&str> {
 
 /// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
 /// is the last good one with another version before it, so that each rollback goes further back.
+/// Unless the rollback is exact, what it would leave to the stack makes no other version.
 #[must_use]
-pub fn rollback_target(history: &[StackDeployment]) -> Option<&StackDeployment> {
+pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&StackDeployment> {
     let (newest, current) = (history.last()?, current(history)?);
+    // A version that has only been stopped has proven nothing.
+    let has_run = |deployment: &&StackDeployment| {
+        deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped
+    };
+    if current.spec.version.stopped {
+        return history.iter().rfind(has_run);
+    }
     if newest.spec.number != current.spec.number {
         return Some(current);
     }
@@ -50,11 +60,45 @@ pub fn rollback_target(history: &[StackDeployment]) -> Option<&StackDeployment> 
         one.spec.rollback_to.filter(|_| one.spec.number == origin).unwrap_or(origin)
     };
     let origin = history.iter().rev().fold(current.spec.number, follow);
+    // Only the first rollback after a change of variables undoes that.
+    let has_other_variables = |version: &StackVersion| {
+        current.spec.rollback_to.is_none() && version.variables != current.spec.version.variables
+    };
     history.iter().rfind(|one| {
         one.spec.number < origin
-            && one.status.phase == DeploymentPhase::Succeeded
-            && (one.spec.version != current.spec.version
+            && has_run(one)
+            && (!has_same_source(&one.spec.version, &current.spec.version)
+                || (is_exact && one.spec.version != current.spec.version)
+                || has_other_variables(&one.spec.version)
                 || one.status.images != current.status.images)
+    })
+}
+
+/// Whether the last deployment has changed only domains or options that outlast a rollback. That
+/// is then likely meant to undo them, which it would not.
+#[must_use]
+pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
+    let Some((last, earlier)) = history.split_last() else { return false };
+    let Some(before) = current(earlier) else { return false };
+    let (old, new) = (&before.spec.version, &last.spec.version);
+
+    last.status.phase == DeploymentPhase::Succeeded
+        && has_same_source(old, new)
+        && (&old.variables, &before.status.images) == (&new.variables, &last.status.images)
+        && (&old.domains, &old.app) != (&new.domains, &new.app)
+}
+
+/// The deployment that a version goes back to. It gets that one's images, without asking their
+/// registries.
+pub(crate) fn origin<'h>(
+    number: Option<u32>,
+    version: &StackVersion,
+    history: &'h [StackDeployment],
+) -> Option<&'h StackDeployment> {
+    history.iter().find(|deployment| {
+        Some(deployment.spec.number) == number
+            && deployment.status.phase == DeploymentPhase::Succeeded
+            && has_same_source(&deployment.spec.version, version)
     })
 }
 
@@ -72,12 +116,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
     let name = stack.metadata.name.clone()?;
     let number = last.map_or(0, |last| last.spec.number).max(stack.status.latest).checked_add(1)?;
     let user = stack.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_CHANGED_BY));
-    // A rollback gets its images without asking their registries.
-    let is_origin = |one: &&StackDeployment| {
-        Some(one.spec.number) == spec.rollback_to
-            && one.spec.version == spec.version
-            && one.status.phase == DeploymentPhase::Succeeded
-    };
+    let origin = origin(spec.rollback_to, &spec.version, history);
     Some(StackDeployment {
         metadata: ObjectMeta {
             name: Some(deployment_name(&name, number)),
@@ -90,7 +129,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             number,
             user: user.cloned().unwrap_or_default(),
             request: spec.request.clone(),
-            rollback_to: history.iter().find(is_origin).map(|one| one.spec.number),
+            rollback_to: origin.map(|origin| origin.spec.number),
             version: spec.version.clone(),
         },
         ..StackDeployment::default()
@@ -122,7 +161,7 @@ pub(crate) fn partition(
     history: &[StackDeployment],
 ) -> (Vec<&StackDeployment>, Vec<&StackDeployment>) {
     let good = history.iter().rposition(|one| one.status.phase == DeploymentPhase::Succeeded);
-    let before = good.and_then(|position| rollback_target(&history[..=position]));
+    let before = good.and_then(|position| rollback_target(&history[..=position], false));
     let recent = history.iter().rev().take(KEPT);
     let kept: BTreeSet<u32> =
         recent.chain(current(history)).chain(before).map(|one| one.spec.number).collect();
@@ -131,7 +170,7 @@ pub(crate) fn partition(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{ServiceImage, StackVersion};
+    use pontoon_model::stack::ServiceImage;
 
     use super::*;
 
@@ -171,7 +210,7 @@ mod tests {
             ("aa", None),
             ("Ab", None),
         ] {
-            let target = rollback_target(&history(letters)).map(|one| one.spec.number);
+            let target = rollback_target(&history(letters), false).map(|one| one.spec.number);
             assert_eq!(target, expected, "{letters}");
         }
     }
@@ -186,10 +225,28 @@ mod tests {
     }
 
     #[test]
+    fn only_an_exact_rollback_undoes_a_domain() {
+        let mut history = history("abb");
+        assert!(!has_only_lasting_changes(&history));
+        history[2].spec.version.domains.insert("typo.test".to_owned(), Default::default());
+
+        let target = |is_exact| rollback_target(&history, is_exact).unwrap().spec.number;
+        assert!(has_only_lasting_changes(&history));
+        assert_eq!([target(true), target(false)], [2, 1]);
+    }
+
+    #[test]
+    fn a_failed_start_goes_back_to_what_has_run() {
+        let mut history = history("aabB");
+        history[1..3].iter_mut().for_each(|deployment| deployment.spec.version.stopped = true);
+        assert_eq!(rollback_target(&history, false).unwrap().spec.number, 1);
+    }
+
+    #[test]
     fn each_rollback_goes_further_back() {
         let mut history = history("abcb");
         history[3].spec.rollback_to = Some(2);
-        assert_eq!(rollback_target(&history).map(|one| one.spec.number), Some(1));
+        assert_eq!(rollback_target(&history, false).map(|one| one.spec.number), Some(1));
     }
 
     #[test]

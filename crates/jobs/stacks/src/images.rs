@@ -1,5 +1,6 @@
 //! Resolves the tags of a deployment's images to digests, so that all nodes run the same image, and
 //! a rollback gets it again. A registry that refuses an image ends the deployment before it begins.
+//! The images also say which volumes the services have besides those in the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,22 +9,27 @@ use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use pontoon_cache::{Cache, Key};
 use pontoon_compose::{DesiredService, DesiredStack, IMAGE_LABEL, StackEvent, StackReporter};
-use pontoon_distribution::changes::is_loaded;
+use pontoon_distribution::changes::{copy_missing, is_loaded};
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::{self, DockerServiceSpec};
 use pontoon_image::{
-    ImageError, ImagePlatform, ImageReference, Keychain, RegistryConfig, RemoteImage,
+    ImageConfig, ImageError, ImagePlatform, ImageReference, Keychain, RegistryConfig, RemoteImage,
+    builtin,
 };
 use pontoon_model::docker::{DockerPlatform, registry_secret};
 use pontoon_model::registry_logins;
 use pontoon_model::resource::{SECRETS, SERVICE_ACCOUNTS};
 use pontoon_model::stack::StackName;
 use pontoon_services::{logins, named};
+use tokio::time::{Instant, timeout_at};
 
 use crate::StackHost;
+use crate::volumes::{self, ImageConfigs};
 
 const LOOKUPS_AT_ONCE: usize = 8;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The patience of a deployment. It includes the copy of a built image from another node.
+pub(crate) const PATIENCE: Duration = Duration::from_mins(10);
 
 enum Lookup {
     Found(RemoteImage),
@@ -35,18 +41,30 @@ enum Lookup {
     Unknown(String),
 }
 
-/// Pins the images of the services and steps. An image that has run before is never refused: its
-/// nodes may still have it.
+/// What the images are looked up for.
+#[derive(Clone, Copy)]
+pub(crate) struct Pinning {
+    /// Whether the version has run before.
+    pub has_run: bool,
+    /// Whether it returns because a deployment has failed.
+    pub is_way_back: bool,
+    /// The limit for all lookups, and again for reading the images. What takes longer is unknown.
+    pub patience: Duration,
+}
+
+/// Pins the images of the services and steps, and completes their volumes. An image that has run
+/// before is never refused: its nodes may still have it. Nothing is written to the cluster.
 pub(crate) async fn pin(
     host: &StackHost,
     desired: &mut DesiredStack,
-    has_run: bool,
+    Pinning { has_run, is_way_back, patience }: Pinning,
     report: &StackReporter<'_>,
 ) -> Result<(), String> {
     let keychain = keychain(desired, &host.view.read());
     let names = desired.services.iter().flat_map(DesiredService::images);
     let names: BTreeSet<String> = names.map(|(_, image)| image).collect();
-    let lookups = names.into_iter().map(|name| look_up(host, &keychain, name).boxed());
+    let deadline = Instant::now() + patience;
+    let lookups = names.into_iter().map(|name| look_up(host, &keychain, name, deadline).boxed());
     let lookups = stream::iter(Vec::from_iter(lookups)).buffer_unordered(LOOKUPS_AT_ONCE);
     let lookups: BTreeMap<String, Lookup> = lookups.collect().await;
 
@@ -60,7 +78,83 @@ pub(crate) async fn pin(
             Err(why) => return Err(format!("{}: {why}", service.place)),
         }
     }
+
+    let configs = read_configs(host, &keychain, desired, &lookups, patience, report).await;
+    let notices = volumes::complete(desired, &configs, is_way_back, &host.view.read())?;
+    notices.into_iter().for_each(|text| report(StackEvent::Notice(text)));
     Ok(())
+}
+
+/// Reads the defaults of the pinned images, and of those that they replace. A registry that has not
+/// answered is not asked again.
+async fn read_configs(
+    host: &StackHost,
+    logins: &Keychain,
+    desired: &DesiredStack,
+    lookups: &BTreeMap<String, Lookup>,
+    patience: Duration,
+    report: &StackReporter<'_>,
+) -> ImageConfigs {
+    let repository = |name: &str| name.parse::<ImageReference>().ok().map(|image| image.name());
+    let failed = lookups.iter().filter(|(_, lookup)| !matches!(lookup, Lookup::Found(_)));
+    let failed = BTreeSet::from_iter(failed.map(|(name, _)| repository(name)));
+
+    let names = desired.services.iter().flat_map(DesiredService::images);
+    let names: BTreeSet<String> = names.map(|(_, image)| image).collect();
+    let present = volumes::present_specs(desired, &host.view.read());
+    let former = present.iter().flat_map(DockerServiceSpec::containers);
+    let former = BTreeSet::from_iter(former.map(|container| container.image));
+
+    let (deadline, mut reads) = (Instant::now() + patience, Vec::new());
+    for name in &names | &former {
+        let logins = (name.contains('@') && !failed.contains(&repository(&name))).then_some(logins);
+        let read = async move {
+            let config = timeout_at(deadline, read_config(host, logins, &name)).await;
+            (config.ok().flatten(), name)
+        };
+        reads.push(read.boxed());
+    }
+
+    let (mut reads, mut configs) = (stream::iter(reads).buffered(LOOKUPS_AT_ONCE), BTreeMap::new());
+    while let Some((config, name)) = reads.next().await {
+        match config {
+            Some(config) => drop(configs.insert(name, config)),
+            None if !names.contains(&name) => {}
+            None => report(StackEvent::Notice(format!(
+                "cannot read the image {name}: its pull may fail, and a VOLUME of it that has no \
+                 volume yet starts empty"
+            ))),
+        }
+    }
+    configs
+}
+
+/// Without `logins`, it looks only in the cluster.
+async fn read_config(
+    host: &StackHost,
+    logins: Option<&Keychain>,
+    name: &str,
+) -> Option<ImageConfig> {
+    let reference: ImageReference = name.parse().ok()?;
+    if reference.registry() == Some(builtin::REGISTRY) {
+        return Some(ImageConfig::default());
+    }
+
+    let store = &host.images.images().store;
+    copy_missing(&*host.images, std::slice::from_ref(&reference)).await.ok()?;
+    if let Some(image) = store.get_any_platform(&reference) {
+        return Some(image.config.config.clone());
+    }
+
+    let registries = registry_config(host, logins?);
+    let read = store.remote_defaults(&reference, &registries);
+    tokio::time::timeout(LOOKUP_TIMEOUT, read).await.ok()?.ok()
+}
+
+fn registry_config(host: &StackHost, logins: &Keychain) -> RegistryConfig {
+    let (registries, mut keychain) = (&host.images.images().registries, logins.clone());
+    keychain.extend(registries.keychain.clone());
+    RegistryConfig { keychain, ..(**registries).clone() }
 }
 
 /// Returns notices. Without an answer of the registry, a service keeps the digest that it has.
@@ -154,7 +248,12 @@ fn keychain(desired: &DesiredStack, cache: &Cache) -> Keychain {
     keychain
 }
 
-async fn look_up(host: &StackHost, logins: &Keychain, name: String) -> (String, Lookup) {
+async fn look_up(
+    host: &StackHost,
+    logins: &Keychain,
+    name: String,
+    deadline: Instant,
+) -> (String, Lookup) {
     let lookup = async {
         let reference = match name.parse::<ImageReference>() {
             Ok(reference) => reference,
@@ -164,10 +263,8 @@ async fn look_up(host: &StackHost, logins: &Keychain, name: String) -> (String, 
             return Lookup::Loaded;
         }
 
-        let (images, mut keychain) = (host.images.images(), logins.clone());
-        keychain.extend(images.registries.keychain.clone());
-        let config = RegistryConfig { keychain, ..(*images.registries).clone() };
-        match images.store.describe_remote(&reference, &config).await {
+        let config = registry_config(host, logins);
+        match host.images.images().store.describe_remote(&reference, &config).await {
             Ok(image) => Lookup::Found(image),
             Err(error @ ImageError::NotInRegistry { .. }) => Lookup::Refused(error.to_string()),
             Err(error @ ImageError::Denied { .. }) => Lookup::Refused(format!(
@@ -176,7 +273,7 @@ async fn look_up(host: &StackHost, logins: &Keychain, name: String) -> (String, 
             Err(error) => Lookup::Unknown(error.to_string()),
         }
     };
-    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+    let lookup = timeout_at(deadline.min(Instant::now() + LOOKUP_TIMEOUT), lookup).await;
     (name, lookup.unwrap_or_else(|_| Lookup::Unknown("its registry does not answer".to_owned())))
 }
 

@@ -11,7 +11,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use parking_lot::Mutex;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
-use pontoon_distribution::changes;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_docker_types::spec;
 use pontoon_model::names::FINALIZER_ORPHAN;
@@ -28,11 +27,12 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::account::Account;
 use crate::needs::workloads_of;
 use crate::reader::StackReader;
+use crate::strays::remove_build;
 use crate::{StackHost, deployment, follow, history, rollout};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 /// How long a build waits for its deployment, as while the next service is built.
-const BUILD_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
+pub(crate) const BUILD_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 
 pub(crate) struct Keeper {
     pub host: Arc<StackHost>,
@@ -64,6 +64,34 @@ pub async fn patch_status(
         .patch(resource, Some(namespace), name, &patch, WrittenPart::Status, &options)
         .await
         .map(drop)
+}
+
+/// The deployments with a stack's name: its own, the oldest first, and those of an earlier stack.
+async fn deployments(
+    objects: &Objects,
+    stack: &Stack,
+) -> Result<(Vec<StackDeployment>, Vec<StackDeployment>), Status> {
+    let StackName { namespace, name } = StackName::of(stack);
+    let labels = ParsedLabelSelector::parse(&format!("{LABEL_STACK}={name}")).ok();
+    let options = ListOptions { labels, ..ListOptions::default() };
+    let mut all: Vec<StackDeployment> = objects.list_as(Some(&namespace), &options).await?;
+
+    all.sort_by_key(|deployment| deployment.spec.number);
+    Ok(all.into_iter().partition(|deployment| {
+        let mut owners = deployment.metadata.owner_references.iter().flatten();
+        owners.any(|owner| Some(&owner.uid) == stack.metadata.uid.as_ref())
+    }))
+}
+
+/// The deployments of a stack, the oldest first.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn read_history(
+    objects: &Objects,
+    stack: &Stack,
+) -> Result<Vec<StackDeployment>, Status> {
+    Ok(deployments(objects, stack).await?.0)
 }
 
 impl Keeper {
@@ -164,20 +192,11 @@ impl Keeper {
 
     /// The deployments, the oldest first. Those of an earlier stack with this name are deleted.
     async fn history(&self, stack: &Stack) -> Result<Vec<StackDeployment>, Status> {
-        let labels = ParsedLabelSelector::parse(&format!("{LABEL_STACK}={}", self.name.name)).ok();
-        let options = ListOptions { labels, ..ListOptions::default() };
-        let mut all: Vec<StackDeployment> =
-            self.objects().list_as(self.namespace(), &options).await?;
-
-        let is_own = |one: &StackDeployment| {
-            let mut owners = one.metadata.owner_references.iter().flatten();
-            owners.any(|owner| Some(&owner.uid) == stack.metadata.uid.as_ref())
-        };
-        for other in Vec::from_iter(all.extract_if(.., |one| !is_own(one))) {
-            self.delete(&other).await?;
+        let (own, others) = deployments(self.objects(), stack).await?;
+        for other in &others {
+            self.delete(other).await?;
         }
-        all.sort_by_key(|one| one.spec.number);
-        Ok(all)
+        Ok(own)
     }
 
     async fn create(&self, stack: &Stack, mut next: StackDeployment) -> Result<(), Status> {
@@ -227,7 +246,7 @@ impl Keeper {
                 one.spec.version.builds.values().any(|built| built.image == name)
             };
             if since.elapsed() >= BUILD_LIFETIME || expired.iter().any(has_it) {
-                self.remove_image(&name).await;
+                remove_build(&self.host, &name).await;
             } else {
                 self.unused.lock().insert(name, since);
             }
@@ -258,13 +277,6 @@ impl Keeper {
         Ok(builds.iter().map(|build| build.reference.to_string()).collect())
     }
 
-    async fn remove_image(&self, name: &str) {
-        let Ok(reference) = name.parse() else { return };
-        if let Err(error) = changes::remove(&*self.host.images, &reference).await {
-            tracing::debug!(%error, "cannot remove the build {name}");
-        }
-    }
-
     /// Removes the services and builds of a deleted stack, and lets it go. Volumes stay.
     async fn remove(&self) -> Result<(), Status> {
         let mut stack = match self.newest().await {
@@ -287,7 +299,7 @@ impl Keeper {
         }
         if !has(FINALIZER_ORPHAN) {
             for name in self.images().await? {
-                self.remove_image(&name).await;
+                remove_build(&self.host, &name).await;
             }
         }
 

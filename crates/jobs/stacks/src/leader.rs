@@ -15,8 +15,8 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::StackHost;
 use crate::keeper::Keeper;
+use crate::{StackHost, strays};
 
 /// How many repositories are asked for their newest commit at once, and how many are built.
 const POLLS_MAX: usize = 8;
@@ -39,8 +39,9 @@ struct Keepers {
 pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let mut changes = host.view.subscribe();
+    let mut sweep = strays::sweep(&host).boxed();
     let mut keepers = Keepers {
-        host,
+        host: Arc::clone(&host),
         polls: Arc::new(Semaphore::new(POLLS_MAX)),
         builds: Arc::new(Semaphore::new(BUILDS_MAX)),
         running: HashMap::new(),
@@ -56,6 +57,7 @@ pub async fn run(host: Arc<StackHost>) {
                 Some(_) => {}
                 None => return,
             },
+            never = &mut sweep => match never {},
             change = changes.recv() => match change {
                 Ok(change) => keepers.wake(&change),
                 Err(RecvError::Lagged(_)) => keepers.running.values().for_each(|keeper| keeper.touched.notify_one()),

@@ -11,10 +11,15 @@ mod keeper;
 mod leader;
 mod log;
 mod needs;
+mod plan;
+mod preview;
 mod reader;
 mod rollout;
 mod site;
 mod source;
+mod strays;
+mod version;
+mod volumes;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,14 +33,19 @@ use pontoon_services::tasks::Task;
 use tokio_util::sync::CancellationToken;
 
 pub use account::StackWrite;
-pub use follow::{KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME};
-pub use history::rollback_target;
-pub use keeper::patch_status;
+pub use follow::{
+    KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, build_commit, git_request,
+};
+pub use history::{has_only_lasting_changes, rollback_target};
+pub use keeper::{patch_status, read_history};
 pub use leader::run;
 pub use log::BuildLines;
 pub use needs::{ImageNames, advice};
+pub use plan::{obstacles, refusal};
+pub use preview::Preview;
 pub use reader::StackReader;
 pub use source::{Source, SourceBuilder, SourceTree, build_of, read_dockerfile};
+pub use version::{complete_rollback, drop_descriptions};
 
 /// What stacks use of a manager.
 pub struct StackHost {

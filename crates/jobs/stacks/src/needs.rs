@@ -3,7 +3,7 @@
 //! They are read from the objects that would be stored, and not from the Compose file. So it does
 //! not matter by which field, label, ID or variable the file has named something.
 
-mod ports;
+pub(crate) mod ports;
 #[cfg(test)]
 pub(crate) mod tests;
 mod volumes;

@@ -10,6 +10,7 @@ use pontoon_model::stack::{StackName, StackVersion};
 use tokio::sync::Semaphore;
 
 use crate::needs::{self, ImageNames, Scope};
+use crate::version::stop;
 
 /// More would take the cores from the store, and multiply the memory of the largest project.
 static TURNS: Semaphore = Semaphore::const_new(2);
@@ -48,7 +49,12 @@ impl StackReader {
     ) -> Result<DesiredStack, String> {
         let (name, version) = (name.clone(), version.clone());
         off_runtime(move || {
-            DesiredStack::of(&name, &version, &inputs).map_err(|why| why.to_string())
+            let mut desired =
+                DesiredStack::of(&name, &version, &inputs).map_err(|why| why.to_string())?;
+            if version.stopped {
+                stop(&mut desired);
+            }
+            Ok(desired)
         })
         .await
     }

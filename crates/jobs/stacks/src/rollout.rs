@@ -1,9 +1,12 @@
 //! Writes the objects of a version as the stack's account, and watches the view until they run.
 
 mod cleanup;
+mod displaced;
 mod failure;
 mod objects;
+mod probation;
 mod progress;
+mod runs;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -22,16 +25,14 @@ use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exis
 pub(crate) use self::cleanup::{
     forget_revisions, remove_all, remove_leftovers, remove_others, remove_steps,
 };
+pub(crate) use self::displaced::displaced_by;
 use self::failure::LINES_OF_STEP;
+pub(crate) use self::runs::{leave_out_ended, needs_restart};
 use self::watch::Watch;
 use crate::account::Account;
 
 /// How long a service may crash while it waits for another, as many do until their database is up.
 const CRASH_PATIENCE: Duration = Duration::from_secs(60);
-/// How long tasks must keep running: some programs exit soon after their start. The cluster itself
-/// monitors the tasks of an update, but not those of a new service.
-const SETTLE_TIME: Duration = Duration::from_millis(800);
-const SETTLE_TIME_OF_NEW: Duration = Duration::from_secs(3);
 
 pub(crate) struct Rollout<'r> {
     pub account: &'r Account<'r>,
@@ -73,56 +74,79 @@ impl Rollout<'_> {
 
     /// Deploys these services. A second crash of one is a failure once the `patience` is over.
     async fn deploy(&self, services: &[&DesiredService], patience: Duration) -> Result<(), String> {
-        let watch = Watch::new(self, services, patience);
+        let mut watch = Watch::new(self, services, patience);
         objects::check_external(self.account, self.desired, services)?;
         objects::write(self.account, self.desired, self.report).await?;
 
-        // How long the tasks of each service must keep running.
-        let mut settle_times = Vec::new();
-        for service in services {
-            for needed in service
-                .dependencies
-                .iter()
-                .filter(|needed| needed.condition != DependencyCondition::Started)
-            {
-                let mut written = services.iter().zip(&settle_times);
-                if let Some((other, time)) = written.find(|(other, _)| other.name == needed.service)
-                {
-                    watch.until(&[other], needed.condition, *time).await?;
+        for (position, service) in services.iter().enumerate() {
+            for needed in &service.dependencies {
+                let other = services[..position].iter().find(|other| other.name == needed.service);
+                match (other, needed.condition) {
+                    (Some(other), DependencyCondition::Started) => {
+                        watch.give_head_start(other).await
+                    }
+                    (Some(other), condition) => watch.until(&[other], condition).await?,
+                    (None, _) => {}
                 }
             }
-            settle_times.push(self.write_service(service).await?);
+
+            let is_changed = self.write_service(service).await?;
+            let is_restarted = self.restart_if_failed(service).await?;
+            let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+            if replicas != Some(0) && (is_changed || is_restarted || !self.is_settled) {
+                watch.note_change(service);
+            }
         }
 
         match services.last().filter(|last| last.is_step) {
-            Some(step) => {
-                watch.until(&[step], DependencyCondition::Completed, Duration::ZERO).await
-            }
-            None => {
-                let longest = settle_times.into_iter().max().unwrap_or_default();
-                watch.until(services, DependencyCondition::Healthy, longest).await
-            }
+            Some(step) => watch.until(&[step], DependencyCondition::Completed).await,
+            None => watch.until(services, DependencyCondition::Healthy).await,
         }
     }
 
-    /// Returns how long its tasks must keep running.
-    async fn write_service(&self, service: &DesiredService) -> Result<Duration, String> {
+    /// Returns whether the service has changed.
+    async fn write_service(&self, service: &DesiredService) -> Result<bool, String> {
         let name = &service.spec.name;
-        let (verb, settle_time) = match self.present(service) {
-            None => ("create", SETTLE_TIME_OF_NEW),
-            Some(_) => ("update", SETTLE_TIME),
-        };
+        let verb = if self.present(service).is_some() { "update" } else { "create" };
 
+        self.make_way(service).await?;
+        crate::volumes::hand_over(self.account, self.desired, service).await?;
         let written = self.account.write(verb, "service", name, || self.attempt(service)).await;
         let is_changed =
             written.map_err(|why| format!("{}: {}", service.place, plain_message(&why.message)))?;
         if is_changed {
             (self.report)(StackEvent::Done(format!("{verb}d service {name}")));
         }
+        Ok(is_changed)
+    }
 
-        let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
-        let has_new_tasks = replicas != Some(0) && (is_changed || !self.is_settled);
-        Ok(if has_new_tasks { settle_time } else { Duration::ZERO })
+    /// Gives another run to a service that has failed for good, such as a migration. Returns
+    /// whether it has needed one.
+    async fn restart_if_failed(&self, service: &DesiredService) -> Result<bool, String> {
+        let (account, name) = (self.account, &service.spec.name);
+        if !needs_restart(service, &account.stack.namespace, &account.access.view.read()) {
+            return Ok(false);
+        }
+
+        let written = account.write("update", "service", name, || self.restart(service)).await;
+        written.map_err(|why| format!("{}: {}", service.place, plain_message(&why.message)))?;
+        (self.report)(StackEvent::Done(format!("restarted service {name}, which had failed")));
+        Ok(true)
+    }
+
+    async fn restart(&self, service: &DesiredService) -> DockerResult<bool> {
+        let access = &self.account.access;
+        let Some(found) = self.present(service) else { return Ok(false) };
+        let stored = pontoon_docker_types::spec::read(
+            &found.workload,
+            found.service(),
+            &*access.view.read(),
+        );
+        let Some(mut spec) = stored.map(Box::new) else { return Ok(false) };
+
+        spec.task_template.force_update = spec.task_template.force_update.wrapping_add(1);
+        let change = ServiceChange::Update { spec, config: None, revision: found.revision() };
+        Ok(pontoon_services::update(access, &found.id(), &change).await?.is_changed)
     }
 
     fn present(&self, service: &DesiredService) -> Option<FoundService> {

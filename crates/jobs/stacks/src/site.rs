@@ -14,8 +14,6 @@ use pontoon_docker_types::spec::published_ports;
 use pontoon_http::{BoxedStream, client, full};
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem::{self, ProblemKind};
-use pontoon_model::names::{INGRESS_CLASS, LABEL_DOCKER_STACK};
-use pontoon_model::stack::StackName;
 use pontoon_services::named;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -28,7 +26,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
 const PATIENCE_WITH_ERROR: Duration = Duration::from_secs(2);
-const CONFLICTS: [ProblemKind; 2] = [ProblemKind::HostConflict, ProblemKind::PathConflict];
+/// The body of the proxy's own answer for a site that it does not know.
+const NO_ROUTE: &[u8] = b"404 Not Found\n";
+pub(crate) const CONFLICTS: [ProblemKind; 2] =
+    [ProblemKind::HostConflict, ProblemKind::PathConflict];
 
 /// How a service of the stack is reached.
 pub(crate) struct RunningService {
@@ -69,54 +70,6 @@ enum Obstacle {
     Error(String),
     /// It proves nothing about the version: a manager may not reach a public address.
     Unknown(String),
-}
-
-/// Refuses a route that another application has. It would get the route when that one is removed.
-pub(crate) fn check_free(host: &StackHost, desired: &DesiredStack) -> Result<(), String> {
-    let routes = Vec::from_iter(desired.services.iter().flat_map(DesiredService::routes));
-    let cache = host.view.read();
-    for ingress in cache.list::<Ingress>(None).filter(|_| !routes.is_empty()) {
-        let has = |route: &&LabelRoute| {
-            let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
-            let rules = rules.filter(|rule| rule.host.as_ref() == Some(&route.host));
-            let mut paths = rules.flat_map(|rule| rule.http.iter().flat_map(|http| &http.paths));
-            paths.any(|path| path.path.as_ref() == Some(&route.path))
-        };
-        let Some(route) = routes.iter().find(has) else { continue };
-
-        // One that has lost the route already, or is on its way out, holds nothing.
-        let (meta, annotations) =
-            (&ingress.metadata, ingress.metadata.annotations.clone().unwrap_or_default());
-        let has_lost =
-            ingress_problem::read(&annotations).iter().any(|one| CONFLICTS.contains(&one.kind));
-        let owner =
-            meta.owner_references.iter().flatten().next().map(|owner| cache.by_uid(&owner.uid));
-        let is_served = ingress
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.ingress_class_name.as_deref())
-            .is_none_or(|class| class == INGRESS_CLASS);
-        if has_lost || matches!(owner, Some(None)) || !is_served {
-            continue;
-        }
-
-        let label = owner
-            .flatten()
-            .and_then(|(_, workload)| workload.meta().labels.get(LABEL_DOCKER_STACK));
-        let stack = label.and_then(|label| StackName::of_label(meta.namespace.as_deref()?, label));
-        // The stacks of other namespaces are not the deployer's business.
-        let holder = match stack.filter(|stack| stack.namespace == desired.name.namespace) {
-            Some(stack) if stack == desired.name => continue,
-            Some(stack) => format!("the stack {}", stack.name),
-            None => "another application; see `pontoon ingress ls`".to_owned(),
-        };
-        return Err(format!(
-            "the site {}{} belongs to {holder}",
-            route.host,
-            route.path.trim_end_matches('/')
-        ));
-    }
-    Ok(())
 }
 
 /// # Errors
@@ -163,7 +116,12 @@ async fn probe(
     service: &RunningService,
     route: &LabelRoute,
 ) -> Result<(), Obstacle> {
-    let addresses = addresses(host, service, route)?;
+    let mut addresses = addresses(host, service, route)?;
+    // The Ingress names no node whose proxy lacks a port, although the proxy serves the other.
+    if addresses.is_empty() && route.scheme != Scheme::Http && service.ports.contains(&80) {
+        addresses.push(host.address);
+    }
+
     let own = addresses.iter().find(|address| **address == host.address);
     let address = own
         .or(addresses.first())
@@ -232,9 +190,19 @@ async fn connect(address: IpAddr, route: &LabelRoute) -> io::Result<BoxedStream>
     })
 }
 
+/// The status of the site's answer. An error if the proxy has no route for it yet.
 async fn get(stream: BoxedStream, route: &LabelRoute) -> io::Result<StatusCode> {
     let request =
         Request::get(&route.path).header(HOST, &route.host).header(USER_AGENT, "pontoon-deploy");
     let sent = client::send(stream, request.body(full("")).map_err(io::Error::other)?).await;
-    Ok(sent.map_err(io::Error::other)?.0.status())
+    let (response, _connection) = sent.map_err(io::Error::other)?;
+
+    let status = response.status();
+    if status == StatusCode::NOT_FOUND {
+        let body = client::read_body_within(response.into_body(), NO_ROUTE.len(), PAUSE).await;
+        if body.is_ok_and(|body| body == NO_ROUTE) {
+            return Err(io::Error::other("its proxy has no route for the site"));
+        }
+    }
+    Ok(status)
 }

@@ -8,9 +8,9 @@ use std::path::{Component, Path, PathBuf};
 use futures::future::BoxFuture;
 use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
 use pontoon_compose::{
-    BuildSource, ComposeError, ImageBuild, LocalFiles, ProjectFiles, ProjectOptions,
+    BuildSource, ComposeError, FileListing, ImageBuild, LocalFiles, ProjectFiles, ProjectOptions,
 };
-use pontoon_model::stack::{ServiceImage, StackName, StackVersion, build_prefix};
+use pontoon_model::stack::{ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix};
 
 use crate::reader::off_runtime;
 
@@ -44,6 +44,14 @@ impl SourceTree {
         place.starts_with(root).then_some(place).ok_or_else(|| io::Error::from_raw_os_error(2))
     }
 
+    /// A path for messages. Users name those of a repository without a leading slash.
+    fn shown<'p>(&self, path: &'p Path) -> std::path::Display<'p> {
+        match self {
+            Self::Local => path.display(),
+            Self::Confined(_) => path.strip_prefix("/").unwrap_or(path).display(),
+        }
+    }
+
     fn read_text(&self, path: &Path) -> io::Result<String> {
         let mut bytes = Vec::new();
         std::fs::File::open(self.locate(path)?)?
@@ -55,10 +63,13 @@ impl SourceTree {
     /// The directory of a build's context, whose `.dockerignore` the builder's client reads itself.
     fn context(&self, path: &Path) -> Result<PathBuf, String> {
         let place =
-            self.locate(path).map_err(|error| format!("open {}: {error}", path.display()))?;
+            self.locate(path).map_err(|error| format!("open {}: {error}", self.shown(path)))?;
         let ignored = path.join(".dockerignore");
         if place.join(".dockerignore").is_symlink() && self.locate(&ignored).is_err() {
-            return Err(format!("{} is a symlink to no file of the repository", ignored.display()));
+            return Err(format!(
+                "{} is a symlink to no file of the repository",
+                self.shown(&ignored)
+            ));
         }
         Ok(place)
     }
@@ -67,6 +78,10 @@ impl SourceTree {
 impl ProjectFiles for SourceTree {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         LocalFiles.read(&self.locate(path)?)
+    }
+
+    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+        LocalFiles.list(&self.locate(directory)?, skipped)
     }
 }
 
@@ -85,7 +100,7 @@ pub fn read_dockerfile(
         }
         _ => Err(error),
     });
-    build.order.dockerfile = text.map_err(|error| format!("read {}: {error}", path.display()))?;
+    build.order.dockerfile = text.map_err(|error| format!("read {}: {error}", tree.shown(path)))?;
     build.ignored = tree.read_text(&path.with_added_extension("dockerignore")).ok();
     Ok(())
 }
@@ -144,6 +159,8 @@ pub struct Source<'s> {
     pub options: &'s ProjectOptions,
     /// The version whose variables and settings the new one gets.
     pub earlier: &'s StackVersion,
+    /// Empty outside of a repository.
+    pub commit: &'s str,
 }
 
 impl Source<'_> {
@@ -156,6 +173,7 @@ impl Source<'_> {
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<StackVersion, String> {
         let (builds, mut version) = self.read().await?;
+        self.commit.clone_into(&mut version.commit);
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
 
@@ -176,6 +194,7 @@ impl Source<'_> {
             let failed = |why: String| format!("build {service}: {why}");
             let mut build = build_of(self.tree, &wanted).map_err(failed)?;
             build.order.repository = Some(repository(self.stack, service));
+            self.add_arguments(&mut build.order);
             let mut aliases = built.clone();
             for (name, image) in std::mem::take(&mut build.order.aliases) {
                 aliases.insert(name, built.get(&image).cloned().unwrap_or(image));
@@ -187,12 +206,25 @@ impl Source<'_> {
                 builder.build(build).await.map_err(failed)?;
             let image = names.last().map(ToString::to_string).unwrap_or_default();
             built.insert(wanted.image, image.clone());
-            version.builds.insert(wanted.service, ServiceImage { image, architecture, ports });
+            // The commit alone must not replace the tasks of a service that it has not changed.
+            let same = self.earlier.builds.get(service).filter(|earlier| earlier.image == image);
+            let commit = same.map_or(self.commit, |same| &same.commit).to_owned();
+            version
+                .builds
+                .insert(wanted.service, ServiceImage { image, architecture, ports, commit });
         }
 
         let stack = self.stack.clone();
         let check = move || pontoon_compose::load_kept(&stack, &version).map(|_| version);
         off_runtime(move || check().map_err(|why| why.to_string())).await
+    }
+
+    fn add_arguments(&self, order: &mut BuildOrder) {
+        order.arguments.extend(self.earlier.build_args.clone());
+        if !self.commit.is_empty() {
+            let argument = order.arguments.entry(VARIABLE_COMMIT.to_owned());
+            argument.or_insert_with(|| self.commit.to_owned());
+        }
     }
 
     /// The images to build, and the version without them.
@@ -242,6 +274,7 @@ mod tests {
         for path in [Path::new("/../secret"), Path::new("/up/secret"), &outside.join("secret")] {
             assert_eq!(tree.read(path).unwrap_err().kind(), ErrorKind::NotFound);
         }
+        assert_eq!(tree.list(Path::new("/up"), &[]).unwrap_err().kind(), ErrorKind::NotFound);
         assert!(tree.context(Path::new("/up")).is_err());
         assert!(tree.context(Path::new("/")).unwrap_err().contains(".dockerignore"));
     }

@@ -21,6 +21,7 @@ mod membership;
 mod network;
 mod networking;
 mod networks;
+mod open_requests;
 mod pod_network;
 mod policies;
 mod pool_holder;
@@ -42,5 +43,6 @@ pub use membership::{
     DockerNetworking, InterfaceNames, NetworkPod, has_embedded_name_server, name_servers,
 };
 pub use networking::{NetworkRun, Networking, NetworkingError};
+pub use open_requests::OpenRequests;
 pub use pod_network::{PodMembership, PodNetwork, PodNetworkError, PortConflict};
 pub use pontoon_tunnel::TunnelState;

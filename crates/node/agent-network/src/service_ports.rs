@@ -172,6 +172,7 @@ impl ServicePorts {
                 local_backends: backends(Some(&self.node_name)),
                 external_local: is_external_local(endpoints.service),
                 internal_local: endpoints.is_internal_local(),
+                awaits_backend: endpoints.awaits_successor(),
                 affinity: endpoints.affinity(),
                 // Only IPv4 has return paths.
                 keep_client_address: ip.is_ipv4()

@@ -553,7 +553,7 @@ pub(crate) fn lost_ranges(assignments: &Assignments, name: &str) -> BTreeSet<Ipv
 
 /// Whether the managers have found that the whole machine does not respond. If only its daemon is
 /// down, `Ready` is `False`, and the pods keep running.
-fn is_lost(node: &Node) -> bool {
+pub(crate) fn is_lost(node: &Node) -> bool {
     node.ready_condition().is_some_and(ConditionExt::is_unknown)
 }
 

@@ -47,6 +47,10 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     /// The path of a container's root filesystem, without what is mounted in the container. It is
     /// valid until the container is deleted.
     fn rootfs_path(&self, container: &str) -> PathBuf;
+    /// See [`Sandbox::image_volume_path`].
+    fn image_volume_path(&self, _container: &str, _number: usize) -> Option<PathBuf> {
+        None
+    }
     /// Whether a container's processes are frozen, so that nothing can run in it.
     fn is_frozen(&self, container: &str) -> bool;
     /// Whether all of its processes are stopped for a copy or a backup.
@@ -134,6 +138,10 @@ impl SandboxHandle for Sandbox {
 
     fn rootfs_path(&self, container: &str) -> PathBuf {
         Self::rootfs_path(self, container)
+    }
+
+    fn image_volume_path(&self, container: &str, number: usize) -> Option<PathBuf> {
+        Self::image_volume_path(self, container, number)
     }
 
     fn is_frozen(&self, container: &str) -> bool {

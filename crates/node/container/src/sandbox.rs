@@ -80,6 +80,13 @@ impl Sandbox {
         shim_root.join(run_dir).join("c").join(container).join("rootfs")
     }
 
+    /// The directory of one of a container's [`ContainerSpec::volumes`], by its position in their
+    /// sorted order; `None` if its files are in the root filesystem.
+    pub fn image_volume_path(&self, container: &str, number: usize) -> Option<PathBuf> {
+        let volumes = self.inner.runtime.state_dir(&self.inner.id).join(container).join("volumes");
+        Some(volumes.join(number.to_string())).filter(|directory| directory.is_dir())
+    }
+
     /// Whether the processes of a container are frozen.
     pub fn is_frozen(&self, container: &str) -> bool {
         self.inner.runtime.is_frozen(&self.inner.id, container)

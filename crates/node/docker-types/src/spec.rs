@@ -8,6 +8,7 @@ mod container;
 mod defaults;
 mod devices;
 mod difference;
+mod directories;
 mod draft;
 mod endpoint;
 mod files;
@@ -38,9 +39,9 @@ use pontoon_model::autoscale_label::LABEL_AUTOSCALE;
 use pontoon_model::docker;
 use pontoon_model::ingress_label::LABEL_ROUTES;
 use pontoon_model::names::{
-    ANNOTATION_DOCKER_DEFAULTS, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART_ON_CHANGE,
-    ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE, ANNOTATION_WAIT_FOR_NODE,
-    LABEL_DOCKER_SERVICE,
+    ANNOTATION_DOCKER_DEFAULTS, ANNOTATION_DOCKER_NAME, ANNOTATION_DRAIN_TIMEOUT,
+    ANNOTATION_RESTART_ON_CHANGE, ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE,
+    ANNOTATION_WAIT_FOR_NODE, LABEL_DOCKER_SERVICE,
 };
 use serde_json::{Value, json};
 
@@ -54,14 +55,15 @@ pub use container::{
 pub use defaults::{forget_returned_defaults, insert_defaults};
 pub use devices::{DeviceRequest, GenericResource};
 pub use difference::apply_difference;
+pub use directories::SecretDirectory;
 use draft::{TemplateDraft, TemplateSource};
 use endpoint::ServiceOwner;
 pub use endpoint::{INGRESS, published_ports, task_host_ports};
 pub(crate) use files::CONTENT_KEY;
 use own_labels::OwnLabels;
 pub use own_labels::{
-    LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_READY_PORT, LABEL_RESTART_ON_CHANGE, LABEL_SCHEDULE,
-    LABEL_SIDECARS, LABEL_VARIABLES,
+    LABEL_DEVICES, LABEL_DIRECTORIES, LABEL_EXPECTED_PORT, LABEL_PRIVILEGED, LABEL_READY_PORT,
+    LABEL_RESTART_ON_CHANGE, LABEL_SCHEDULE, LABEL_SIDECARS, LABEL_VARIABLES,
 };
 pub use placement::placement_warnings;
 use references::NoReferences;
@@ -180,9 +182,7 @@ pub fn build(
     mounts::write(&container.mounts, &mut draft)?;
     files::write(container, references, &mut draft)?;
     task.log_driver.iter().try_for_each(|driver| logs::write(driver, &mut draft))?;
-    program::write_ready_port(own.ready_port, &mut draft);
-    program::write_secret_variables(own.variables.as_deref(), &mut draft);
-    own.sidecars.iter().try_for_each(|label| sidecars::write(label, references, &mut draft))?;
+    write_own_labels(&own, references, &mut draft)?;
     let networks = if task.networks.is_empty() { &spec.networks } else { &task.networks };
     let networks = attachments::write(networks, references, &mut draft)?;
     let endpoint = spec.endpoint_spec.clone().unwrap_or_default();
@@ -223,10 +223,25 @@ pub fn build(
         (LABEL_READY_PORT, own.ready_port.map(|port| port.to_string())),
         (LABEL_SIDECARS, own.sidecars),
         (LABEL_VARIABLES, own.variables),
+        (LABEL_DIRECTORIES, own.directories),
     ] {
         names::set_annotation(&mut workload, name, value);
     }
     Ok(ServiceObjects { kind, workload, service, labels })
+}
+
+/// Writes those of Pontoon's labels that add to the containers.
+fn write_own_labels(
+    own: &OwnLabels,
+    references: &dyn References,
+    draft: &mut TemplateDraft,
+) -> DockerResult<()> {
+    draft.settings.expected_port = own.expected_port;
+    program::write_ready_port(own.ready_port, draft);
+    pod::write_drain_timeout(own.drain_timeout.as_deref(), draft);
+    program::write_secret_variables(own.variables.as_deref(), draft);
+    own.directories.iter().try_for_each(|label| directories::write(label, draft))?;
+    own.sidecars.iter().try_for_each(|label| sidecars::write(label, references, draft))
 }
 
 /// The template of a workload's pods.
@@ -286,8 +301,11 @@ pub fn read(
         routes: own_labels::read_routes(&meta.annotations, &mode),
         autoscale: meta.annotations.get(LABEL_AUTOSCALE).cloned(),
         ready_port: meta.annotations.get(LABEL_READY_PORT).and_then(|port| port.parse().ok()),
+        drain_timeout: annotations.get(ANNOTATION_DRAIN_TIMEOUT).cloned(),
         sidecars: meta.annotations.get(LABEL_SIDECARS).cloned(),
         variables: meta.annotations.get(LABEL_VARIABLES).cloned(),
+        directories: meta.annotations.get(LABEL_DIRECTORIES).cloned(),
+        expected_port: source.settings.expected_port,
     };
     let mut labels = names::shown_labels(meta);
     own.add_to(&mut labels);

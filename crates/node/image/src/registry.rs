@@ -32,7 +32,7 @@ use crate::store::{ImageStore, NameAssignment, ResolvedManifest};
 
 pub use connection::web_client;
 pub use description::RemoteImage;
-pub(crate) use description::describe;
+pub(crate) use description::{defaults, describe};
 pub use login::{LoginError, check_login};
 pub use push::PushedImage;
 pub(crate) use push::push;

@@ -211,6 +211,15 @@ impl ImageStore {
         Box::pin(registry::describe(self, reference, config))
     }
 
+    /// Asks the registry of an image for the defaults of its containers, without pulling it.
+    pub fn remote_defaults<'a>(
+        &'a self,
+        reference: &'a ImageReference,
+        config: &'a RegistryConfig,
+    ) -> BoxFuture<'a, Result<crate::ImageConfig>> {
+        Box::pin(registry::defaults(self, reference, config))
+    }
+
     /// Pushes an image to the registry in its name. What the registry has is not sent again.
     pub fn push<'a>(
         &'a self,

@@ -52,7 +52,9 @@ pub(crate) fn write(
     let current = fs::read_link(root.join(DATA)).ok().filter(|name| is_version(name));
     let version = match current {
         // A version that cannot be read is replaced.
-        Some(current) if has_files(&root.join(&current), files, fs_group).unwrap_or(false) => {
+        Some(current)
+            if has_files(&root.join(&current), files, fs_group, mount_points).unwrap_or(false) =>
+        {
             current
         }
         current => {
@@ -235,8 +237,14 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether a version has these files and nothing else.
-fn has_files(version: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::Result<bool> {
+/// Whether a version has these files, and nothing else but mount points. A container that mounts
+/// one of its directories makes those, and would lose its files with a new version.
+fn has_files(
+    version: &Path,
+    files: &VolumeFiles,
+    fs_group: Option<u32>,
+    mount_points: &BTreeSet<PathBuf>,
+) -> io::Result<bool> {
     let expected: BTreeMap<&Path, &VolumeFile> =
         files.iter().map(|(path, file)| (Path::new(path), file)).collect();
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -247,7 +255,8 @@ fn has_files(version: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::
     while let Some(directory) = directories.pop() {
         let opened = open_below(&version, &Path::new(".").join(&directory))?;
         for entry in fs::read_dir(path_of(&opened))? {
-            let path = directory.join(entry?.file_name());
+            let entry = entry?;
+            let path = directory.join(entry.file_name());
             // The first expected file whose path is this one or follows it in the sorted map, as
             // the files in a directory follow the directory.
             match expected.range(path.as_path()..).next() {
@@ -260,7 +269,9 @@ fn has_files(version: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::
                 Some((expected_path, _)) if expected_path.starts_with(&path) => {
                     directories.push(path);
                 }
-                // An unexpected file or directory.
+                // The pod does not name the mount points of an image's volumes.
+                _ if entry.file_type()?.is_dir() => directories.push(path),
+                _ if mount_points.contains(&Path::new(DATA).join(&path)) => {}
                 _ => return Ok(false),
             }
         }
@@ -368,6 +379,24 @@ mod tests {
         let before = fs::read_link(dir.path().join(DATA)).unwrap();
         write(dir.path(), &files(&[("a", "1")]), NO_FS_GROUP).unwrap();
         assert_eq!(fs::read_link(dir.path().join(DATA)).unwrap(), before);
+    }
+
+    #[test]
+    fn mount_points_in_a_version_are_no_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, mount_points) = (dir.path(), ["..data/sub/key".into()].into());
+        let version = || {
+            super::write(root, &files(&[("sub/a", "1")]), NO_FS_GROUP, &mount_points).unwrap();
+            fs::read_link(root.join(DATA)).unwrap()
+        };
+        let before = version();
+
+        fs::create_dir(root.join("sub/modules")).unwrap();
+        fs::write(root.join("sub/key"), "").unwrap();
+        assert_eq!(version(), before);
+
+        fs::write(root.join("sub/modules/other"), "").unwrap();
+        assert_ne!(version(), before);
     }
 
     #[test]

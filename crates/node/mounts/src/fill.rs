@@ -56,18 +56,7 @@ impl NewVolume {
             Err(Errno::NOTDIR) => return Ok(None),
             root => root?,
         };
-        if open_below(&root, FILLING)?.is_none() {
-            if names(&root)?.next().transpose()?.is_some() {
-                return Ok(None);
-            }
-            match mkdirat(&root, FILLING, Mode::RWXU) {
-                Ok(()) | Err(Errno::EXIST) => {}
-                // The server of a network file system may deny this node access.
-                Err(Errno::ROFS | Errno::ACCESS | Errno::PERM) => return Ok(None),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(Some(Self { root, target: target.to_owned() }))
+        Ok(open_filling(&root)?.map(|_| Self { root, target: target.to_owned() }))
     }
 
     /// Copies the files. `proceed` is called from time to time; its error ends the copy.
@@ -77,8 +66,8 @@ impl NewVolume {
         proceed: &mut dyn FnMut(u64) -> io::Result<()>,
     ) -> io::Result<()> {
         let _turn = FillLock::wait(&self.root, proceed)?;
-        // Another container may have filled the volume meanwhile.
-        let Some(filling) = open_below(&self.root, FILLING)? else { return Ok(()) };
+        // Another container may have filled the volume meanwhile, or have had nothing for it.
+        let Some(filling) = open_filling(&self.root)? else { return Ok(()) };
         let complete = match open_below(&filling, COMPLETE)? {
             Some(complete) => Some(complete),
             None => self.copy(image, &filling, proceed)?,
@@ -101,6 +90,13 @@ impl NewVolume {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
             source => source?,
         };
+        // An empty directory of root may be only the mount point that the runtime has made. It must
+        // not take the volume from the user of another container.
+        let is_bare = fstat(&source)?.st_uid == 0 && names(&source)?.next().is_none();
+        if is_bare && fstat(&self.root)?.st_uid != 0 {
+            return Ok(None);
+        }
+
         match mkdirat(filling, COPY, Mode::RWXU) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
@@ -113,6 +109,19 @@ impl NewVolume {
         renameat(filling, COPY, filling, COMPLETE)?;
         open_below(filling, COMPLETE)
     }
+}
+
+/// Opens the directory for the copy, which an empty volume gets; `None` if the volume is not new.
+fn open_filling(root: &OwnedFd) -> io::Result<Option<OwnedFd>> {
+    if names(root)?.next().transpose()?.is_none() {
+        match mkdirat(root, FILLING, Mode::RWXU) {
+            Ok(()) | Err(Errno::EXIST) => {}
+            // The server of a network file system may deny this node access.
+            Err(Errno::ROFS | Errno::ACCESS | Errno::PERM) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    open_below(root, FILLING)
 }
 
 /// Moves the files of a directory in the complete copy to their place, which gets the owner and the
@@ -244,7 +253,7 @@ fn names(directory: &OwnedFd) -> io::Result<impl Iterator<Item = io::Result<CStr
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
     use super::*;
 
@@ -299,6 +308,24 @@ mod tests {
             assert_eq!(entries(&volume), [""; 0], "{target}");
         }
         assert!(NewVolume::find(&image.join("data/a/b"), "/data").unwrap().is_none(), "a file");
+    }
+
+    #[tokio::test]
+    async fn a_shared_volume_gets_its_owner_whichever_container_is_first() {
+        if !pontoon_test_support::is_root() {
+            return;
+        }
+        for targets in [["/owned", "/bare"], ["/bare", "/owned"]] {
+            let dir = tempfile::tempdir().unwrap();
+            let (image, volume) = image_and_volume(&dir);
+            fs::create_dir(image.join("bare")).unwrap();
+            fs::create_dir(image.join("owned")).unwrap();
+            chown(image.join("owned"), Some(70), None).unwrap();
+
+            let both = targets.map(|target| NewVolume::find(&volume, target).unwrap().unwrap());
+            fill(both.into(), image).await.unwrap();
+            assert_eq!(fs::metadata(&volume).unwrap().uid(), 70, "{targets:?}");
+        }
     }
 
     #[tokio::test]

@@ -15,6 +15,7 @@ mod driver;
 mod ephemeral;
 mod error;
 pub mod fill;
+mod handover;
 pub mod hidden_files;
 pub mod host_mounts;
 mod host_path;
@@ -40,6 +41,7 @@ pub use driver::csi::{
 };
 pub use driver::nfs::HostResolver;
 pub use error::{Cause, VolumeError};
+pub use handover::LeftFiles;
 pub use links::users;
 pub use manager::VolumeManager;
 pub use named::{NamedVolume, NamedVolumes, is_name as is_volume_name};

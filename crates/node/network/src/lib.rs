@@ -7,6 +7,7 @@
 
 mod attachment;
 pub mod bridges;
+mod connections;
 mod conntrack;
 mod error;
 mod firewall;
@@ -28,6 +29,7 @@ mod watch;
 pub mod wireguard;
 
 pub use attachment::{Attached, Attachment, MachineLink, PodNamespaces};
+pub use connections::{InboundConnection, inbound_connections};
 pub use error::NetworkError;
 pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
 pub use links::is_link_down;

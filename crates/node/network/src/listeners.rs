@@ -5,14 +5,14 @@ use crate::nft::TransportProtocol;
 use crate::{Netns, Result};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const TCP_LISTEN: u32 = 10;
+pub(crate) const SOCK_DIAG_BY_FAMILY: u16 = 20;
+pub(crate) const TCP_LISTEN: u32 = 10;
 /// The state of unconnected UDP sockets, both servers and clients: the kernel does not distinguish
 /// them.
 const TCP_CLOSE: u32 = 7;
 /// Sizes of `inet_diag_req_v2` and `inet_diag_msg`, and offsets in the latter.
-const REQUEST_SIZE: usize = 56;
-const INFO_SIZE: usize = 72;
+pub(crate) const REQUEST_SIZE: usize = 56;
+pub(crate) const INFO_SIZE: usize = 72;
 const INFO_UID: usize = 64;
 const INFO_INODE: usize = 68;
 /// Set if the socket accepts only IPv6.

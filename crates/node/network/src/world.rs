@@ -390,6 +390,7 @@ pub(crate) fn service(ip: [u8; 4], backends: &[&WorldPod]) -> VirtualService {
         local_backends: Vec::new(),
         external_local: false,
         internal_local: false,
+        awaits_backend: false,
         keep_client_address: false,
         affinity: None,
         external: crate::ExternalAccess::default(),

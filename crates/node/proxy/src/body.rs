@@ -8,6 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -240,6 +242,15 @@ pub(crate) struct Download {
     pub timeout: Duration,
     /// When all of it must have arrived.
     pub end: Option<Instant>,
+    /// Ends a body that would not end by itself.
+    pub interruption: Option<LocalBoxFuture<'static, ()>>,
+}
+
+impl Download {
+    /// Ends an event stream when its endpoint drains. The client then connects to another.
+    pub(crate) fn end_at_drain(&mut self) {
+        self.interruption = Some(Box::pin(self.lease.endpoint.clone().until_draining()));
+    }
 }
 
 pub(crate) enum Content {
@@ -300,6 +311,10 @@ impl ResponseBody {
             self.stall.is_running = false;
             self.exchange.set_sending(true);
             return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
+        }
+        if download.interruption.as_mut().is_some_and(|future| future.poll_unpin(cx).is_ready()) {
+            self.content = Content::Own(Bytes::new());
+            return Poll::Ready(None);
         }
         self.exchange.set_sending(false);
         let mut deadline = None;

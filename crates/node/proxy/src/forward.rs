@@ -51,6 +51,7 @@ pub(crate) struct Attempts<'a> {
     /// When the first connection was begun.
     began: Option<Instant>,
     failure: Option<Refusal>,
+    may_hold: bool,
 }
 
 impl<'a> Attempts<'a> {
@@ -60,7 +61,21 @@ impl<'a> Attempts<'a> {
         options: &'a Forwarding,
         cookie: Option<&'a str>,
     ) -> Self {
-        Self { worker, destination, options, cookie, tried: Vec::new(), began: None, failure: None }
+        Self {
+            worker,
+            destination,
+            options,
+            cookie,
+            tried: Vec::new(),
+            began: None,
+            failure: None,
+            may_hold: false,
+        }
+    }
+
+    /// Lets the request wait, once, while the backend's only endpoint is being replaced.
+    pub(crate) fn holding(self) -> Self {
+        Self { may_hold: true, ..self }
     }
 
     /// The next endpoint to try, by the newest table, and the backend's protocol.
@@ -73,6 +88,15 @@ impl<'a> Attempts<'a> {
             let is_late = self.began.is_some() && elapsed >= seconds(self.options.connect_timeout);
             if let Some(endpoint) = upstream.choose(self.cookie, &self.tried).filter(|_| !is_late) {
                 return Ok((upstream, endpoint, protocol));
+            }
+            if let Destination::Backend(name) = self.destination
+                && upstream.backend.holds_requests
+                && std::mem::take(&mut self.may_hold)
+            {
+                Box::pin(self.worker.wait_for_endpoint(name)).await?;
+                self.began = None;
+                self.tried.clear();
+                continue;
             }
             let is_new = |endpoint: &Rc<Endpoint>| endpoint.failing_for() < STARTING;
             if is_late || elapsed >= STARTING || !upstream.endpoints.iter().any(is_new) {
@@ -186,6 +210,7 @@ pub(crate) async fn send(
                     upload,
                     timeout,
                     end: None,
+                    interruption: None,
                 }));
             }
             Err(error) => error,

@@ -18,6 +18,7 @@ mod filters;
 mod forward;
 mod handle;
 mod headers;
+mod hold;
 mod hop_by_hop;
 mod http2;
 mod interim;

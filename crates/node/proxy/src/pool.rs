@@ -2,7 +2,7 @@
 //! and not to a route, so they outlive changes of the table.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::rc::Rc;
@@ -16,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
+use imbl::ordmap::DiffItem;
 use pontoon_routes::table::{Backend, Protocol, ProxySettings, RouteTable};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -80,6 +81,9 @@ pub(crate) struct Endpoint {
     is_local: OnceCell<bool>,
     /// Notified when its node is lost.
     pub lost: Rc<Notify>,
+    /// Whether it stops as soon as its connections are closed, so that none is kept idle.
+    is_draining: Cell<bool>,
+    drain_began: Notify,
 }
 
 enum Sender {
@@ -116,7 +120,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         if let Some(sender @ Sender::Http1(..)) = self.sender.take() {
-            self.endpoint.idle.borrow_mut().push((sender, self.protocol, 0));
+            self.endpoint.keep(sender, self.protocol);
         }
     }
 }
@@ -135,6 +139,27 @@ impl Pool {
             {
                 endpoint.lost.notify_waiters();
             }
+        }
+    }
+
+    /// Closes the connections without a request to the endpoints that have begun to drain.
+    pub(crate) fn drain(&self, old: &RouteTable, new: &RouteTable) {
+        let mut draining = HashSet::new();
+        for change in old.backends.diff(&new.backends) {
+            if let DiffItem::Update { old: (_, old), new: (_, new) } = change {
+                let former = old.endpoints.iter().copied();
+                draining.extend(former.filter(|address| new.draining.contains(&address.ip())));
+            }
+        }
+
+        for address in draining {
+            // Another pod may get the address later.
+            let Some(endpoint) = self.endpoints.borrow_mut().remove(&(address, None)) else {
+                continue;
+            };
+            endpoint.is_draining.set(true);
+            endpoint.idle.borrow_mut().clear();
+            endpoint.drain_began.notify_waiters();
         }
     }
 
@@ -264,8 +289,33 @@ impl Endpoint {
         let text = address.to_string();
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
         let cookie = HEXLOWER.encode(&digest.as_ref()[..8]);
-        let (idle, failing, is_local, lost) = Default::default();
-        Rc::new(Self { address, name, text, cookie, idle, failing, is_local, lost })
+        let (idle, failing, is_local, lost, is_draining, drain_began) = Default::default();
+        Rc::new(Self {
+            address,
+            name,
+            text,
+            cookie,
+            idle,
+            failing,
+            is_local,
+            lost,
+            is_draining,
+            drain_began,
+        })
+    }
+
+    /// Keeps a connection for further requests.
+    fn keep(&self, sender: Sender, protocol: Protocol) {
+        if !self.is_draining.get() {
+            self.idle.borrow_mut().push((sender, protocol, 0));
+        }
+    }
+
+    /// Returns when the endpoint drains.
+    pub(crate) async fn until_draining(self: Rc<Self>) {
+        if !self.is_draining.get() {
+            self.drain_began.notified().await;
+        }
     }
 
     /// Whether a tenant's DNS name may lead here.
@@ -360,7 +410,7 @@ impl Endpoint {
             self.handshake(stream, is_http2).await?
         };
         if let Sender::Http2(shared) = &sender {
-            self.idle.borrow_mut().push((Sender::Http2(shared.clone()), protocol, 0));
+            self.keep(Sender::Http2(shared.clone()), protocol);
         }
         Ok(Lease { endpoint: self.clone(), protocol, sender: Some(sender) })
     }

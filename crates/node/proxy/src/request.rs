@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, EXPECT, SERVER, SET_COOKIE, UPGRADE};
+use http::header::{CONNECTION, CONTENT_TYPE, EXPECT, SERVER, SET_COOKIE, UPGRADE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use hyper::body::Body;
 use hyper::upgrade::OnUpgrade;
 use pontoon_routes::path::RequestPath;
 use pontoon_routes::table::{
@@ -260,6 +261,7 @@ async fn pass_on(
     counted: &mut CountedRequest,
 ) -> Result<Response<Download>, Refusal> {
     let Choice { route, backend, cookie, is_grpc } = choice;
+    let is_get = head.method == Method::GET;
     let request = Request::from_parts(head, RequestBody::read(body, &route.forwarding).await?);
     mirror::send(&client.worker, choice.filters(), &request);
     let sticky = route.forwarding.sticky_cookie.as_deref();
@@ -269,7 +271,11 @@ async fn pass_on(
     let destination = Destination::Backend(backend);
     let attempts = Attempts::new(&client.worker, destination, &route.forwarding, cookie.as_deref());
     let protocol = if *is_grpc { Protocol::H2c } else { Protocol::Http };
-    let mut response = forward::send(attempts, request, protocol).await?;
+    let mut response = forward::send(attempts.holding(), request, protocol).await?;
+    // Events in response to a POST are a result, which ends, and which no client asks for again.
+    if is_get && is_event_stream(&response) {
+        response.body_mut().end_at_drain();
+    }
     let value = &response.body().lease.endpoint.cookie;
     if let Some(StickyCookie { name, attributes }) =
         sticky.filter(|_| cookie.as_ref() != Some(value))
@@ -278,6 +284,12 @@ async fn pass_on(
         response.headers_mut().append(SET_COOKIE, cookie);
     }
     Ok(response)
+}
+
+fn is_event_stream(response: &Response<Download>) -> bool {
+    let is_of_events = |kind: &HeaderValue| kind.as_bytes().starts_with(b"text/event-stream");
+    response.body().incoming.size_hint().exact().is_none()
+        && response.headers().get(CONTENT_TYPE).is_some_and(is_of_events)
 }
 
 /// The backend that has the endpoint of a sticky cookie, so that a session stays with a canary.

@@ -22,6 +22,7 @@ use crate::Listeners;
 use crate::access_log::LogWriter;
 use crate::counts::SharedCounts;
 use crate::filters::{PasswordChecker, RateLimiter};
+use crate::hold::HeldRequests;
 use crate::worker::Accepted;
 
 /// Where a connection has arrived: a Gateway's own address, or else any other, and the port.
@@ -85,6 +86,7 @@ pub(crate) struct Shared {
     pub passwords: PasswordChecker,
     /// The beginnings of the TLS hellos that are being passed through.
     pub hellos: Mutex<HashSet<Vec<u8>>>,
+    pub held: HeldRequests,
     pub log: LogWriter,
     pub counts: SharedCounts,
 }
@@ -115,6 +117,7 @@ impl Shared {
             rate_limiter: RateLimiter::default(),
             passwords: PasswordChecker::default(),
             hellos: Mutex::default(),
+            held: HeldRequests::default(),
             log,
             counts: SharedCounts::new(),
         })

@@ -7,6 +7,7 @@ mod edges;
 mod filters;
 mod forwarding;
 mod gateways;
+mod handover;
 mod nginx;
 mod protocols;
 mod sites;

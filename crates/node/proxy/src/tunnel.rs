@@ -55,7 +55,13 @@ impl Upgrade {
         let (near, far) = tokio::try_join!(self.client, self.backend).map_err(io::Error::other)?;
         // It counts as a request, so that a draining or crowded proxy does not take it for idle.
         client.activity.begin_request();
-        relay(client, TokioIo::new(near), TokioIo::new(far), &self.endpoint, self.timeout).await
+        let (near, far) = (TokioIo::new(near), TokioIo::new(far));
+        tokio::select! {
+            biased;
+            result = relay(client, near, far, &self.endpoint, self.timeout) => result,
+            // A WebSocket would keep the endpoint from stopping. The client connects to another.
+            () = self.endpoint.clone().until_draining() => Ok(()),
+        }
     }
 }
 
@@ -80,7 +86,8 @@ pub(crate) async fn pass_through(
         filters::check_client(route, client.address, &client.worker.shared)?;
         let backend = route.backends.first().map_or("", |backend| &backend.name);
         let mut attempts =
-            Attempts::new(&client.worker, Destination::Backend(backend), &route.forwarding, None);
+            Attempts::new(&client.worker, Destination::Backend(backend), &route.forwarding, None)
+                .holding();
         loop {
             let (upstream, endpoint, _) = attempts.next().await?;
             if let Some(far) =

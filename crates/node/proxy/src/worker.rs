@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, LocalSet, spawn_local};
 
 use crate::access_log::{AccessLog, LogWriter};
@@ -23,7 +23,9 @@ use crate::client::{Activity, subscriber};
 use crate::connection;
 use crate::counts::WorkerCounts;
 use crate::headers::is_trusted;
+use crate::hold;
 use crate::pool::Pool;
+use crate::refusal::Refusal;
 use crate::served::{Served, Shared, WorkerSlot};
 
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +43,7 @@ pub(crate) struct Worker {
     pub shared: Arc<Shared>,
     index: usize,
     served: RefCell<Rc<Served>>,
+    table_changed: Notify,
     pub pool: Pool,
     pub log: AccessLog,
     pub counts: WorkerCounts,
@@ -91,6 +94,7 @@ pub(crate) fn start(count: usize, logs: &Path) -> io::Result<Arc<Shared>> {
                 shared,
                 index,
                 served: RefCell::default(),
+                table_changed: Notify::new(),
                 pool: Pool::default(),
                 clients: RefCell::default(),
                 next_id: Cell::new(0),
@@ -112,6 +116,13 @@ impl Worker {
         self.served.borrow().clone()
     }
 
+    /// Holds a request while the table says so of its backend.
+    pub(crate) async fn wait_for_endpoint(&self, name: &str) -> Result<(), Refusal> {
+        let is_held =
+            || self.served().table.backends.get(name).is_some_and(|backend| backend.holds_requests);
+        hold::wait_for_endpoint(&self.shared.held, name, &self.table_changed, is_held).await
+    }
+
     fn slot(&self) -> &WorkerSlot {
         &self.shared.workers[self.index]
     }
@@ -129,7 +140,9 @@ impl Worker {
                     // A long request holds its table, and must not hold a port with it.
                     let listeners = std::mem::take(&mut served.listeners);
                     self.pool.follow(&served.table);
+                    self.pool.drain(&self.served().table, &served.table);
                     self.served.replace(Rc::new(served));
+                    self.table_changed.notify_waiters();
                     acceptors.retain(|port, (socket, task)| {
                         let is_kept = listeners.get(port).is_some_and(|new| Arc::ptr_eq(new, socket));
                         if !is_kept {

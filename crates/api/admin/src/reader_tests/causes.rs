@@ -132,6 +132,7 @@ fn of_claims() -> impl Iterator<Item = ClaimCause> {
         ClaimCause::NodeLost { node: text() },
         ClaimCause::Unusable(text()),
         ClaimCause::Unreplicated(text()),
+        ClaimCause::Split(vec![text()]),
     ])
 }
 

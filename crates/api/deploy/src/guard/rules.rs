@@ -26,6 +26,18 @@ pub(super) fn not_held(grants: &Grants, writer: &dyn Writer) -> Grants {
     grants.iter().filter(|grant| !writer.holds(grant)).cloned().collect()
 }
 
+/// What a version inherits that can choose among the files and services of its author.
+fn kept_choices(version: &StackVersion) -> StackVersion {
+    StackVersion {
+        variables: version.variables.clone(),
+        environment: version.environment.clone(),
+        compose_files: version.compose_files.clone(),
+        env_files: version.env_files.clone(),
+        profiles: version.profiles.clone(),
+        ..StackVersion::default()
+    }
+}
+
 /// A write by somebody who holds the grants that the stack has had.
 pub(super) struct Change<'c> {
     pub name: &'c StackName,
@@ -59,8 +71,8 @@ impl Change<'_> {
         let other_setter = setter.as_deref().filter(|setter| *setter != writer.name());
         let is_author = author == writer.name() && other_setter.is_none();
         self.check_approval(&missing, &before, is_author, writer).map_err(|why| {
-            let hint =
-                other_setter.map(|setter| format!("; check the variables, which {setter} set"));
+            let hint = other_setter
+                .map(|setter| format!("; check the options and variables, which {setter} set"));
             why + &hint.unwrap_or_default()
         })?;
         new.spec.grants.get_or_insert_default().extend(grant::texts(&missing));
@@ -124,6 +136,7 @@ impl Change<'_> {
         let source = |version: &StackVersion| StackVersion {
             variables: [].into(),
             domains: [].into(),
+            stopped: false,
             ..version.clone()
         };
         let is_same =
@@ -133,15 +146,16 @@ impl Change<'_> {
         earlier.filter(|_| is_same).unwrap_or(writer.name()).to_owned()
     }
 
-    /// Who has set variables of the new stack without holding all grants.
+    /// Who has set variables of the new stack without holding all grants. That includes all
+    /// choices that later versions keep.
     fn setter(&self, new: &Stack, writer: &dyn Writer) -> Option<String> {
-        let variables = &new.spec.version.variables;
+        let choices = kept_choices(&new.spec.version);
         let earlier = self.annotation(ANNOTATION_VARIABLES_SET_BY);
-        let is_same = self.old.is_some_and(|old| old.spec.version.variables == *variables);
+        let is_same = self.old.is_some_and(|old| kept_choices(&old.spec.version) == choices);
         let holds_all = || GrantKind::ALL.iter().all(|kind| writer.holds(&kind.of(ANY)));
 
         let setter = match earlier {
-            _ if variables.is_empty() => None,
+            _ if choices == StackVersion::default() => None,
             _ if is_same || holds_all() => earlier,
             Some(earlier) if earlier != writer.name() => Some(SEVERAL_USERS),
             _ => Some(writer.name()),
@@ -267,7 +281,7 @@ mod tests {
         };
         let old = write("ci", None, &[], set).unwrap();
         let refusal = write("root", Some(&old), &["host-path=/"], files("b")).unwrap_err();
-        assert!(refusal.ends_with("check the variables, which ci set"), "{refusal}");
+        assert!(refusal.ends_with("variables, which ci set"), "{refusal}");
         let following = write("root", Some(&old), &[], follow).unwrap();
         assert_eq!(first_commit(&following), Some("domain,port"));
 

@@ -6,30 +6,38 @@ import { hasStatus, requestJson } from './http.js';
 import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 
 /** @import { Loaded } from '../core/frame.js' */
-/** @import { Ref, StackPlan } from './types.js' */
+/** @import { Ref, StackOutline } from './types.js' */
 /** @typedef {{namespace: string, name: string}} StackName */
-/** @typedef {{hosts?: string[], port?: number}} AppSettings */
+/** @typedef {{hosts?: string[], port?: number, image?: string}} AppSettings */
 /**
  * What `kubectl explain stack.spec.version` describes. With `app`, there is no Compose file.
  * @typedef {{files?: Record<string, string>, binaryFiles?: object, directory?: string, composeFiles?: string[],
  *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
- *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string}} Version
+ *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, stopped?: boolean}} Version
+ */
+/** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
+/** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} Harm */
+/** @typedef {{files: string[], changes: PlannedChange[], harms: Harm[]}} DeploymentPlan */
+/**
+ * `accepted` has the IDs of harms. An exact rollback also takes back variables and domains.
+ * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[]}} WriteOptions
  */
 /** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string}} GitSource */
 /** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[]}} StackSpec */
 /**
  * @typedef {{request: string, commit: string, isBuilding: boolean, buildError: string, fetchError: string,
- *   needs?: string[], log: {text: string}}} GitStatus
+ *   needs?: string[], harms?: Harm[], log: {text: string}}} GitStatus
  */
 /**
- * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string}, spec: StackSpec,
+ * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string, annotations?: Record<string, string | undefined>}, spec: StackSpec,
  *   status?: {latest: number, current: number, phase?: string, git?: GitStatus, drift?: string[],
  *   hasPlainVariables?: boolean}}} Stack
  */
 /**
  * @typedef {{metadata: {creationTimestamp: string},
  *   spec: {number: number, user: string, rollbackTo?: number, version: Version},
- *   status?: {phase: string, progress: string, cause: string, finishedAt?: string, log: {text: string}}}} StackDeployment
+ *   status?: {phase: string, progress: string, cause: string, finishedAt?: string, plan?: DeploymentPlan,
+ *   log: {text: string}}}} StackDeployment
  */
 
 /** The leader writes the status meanwhile. */
@@ -50,7 +58,7 @@ export const randomText = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
 /** A stack that follows a branch begins without. @param {Version} version */
-export const hasSource = ({ files, binaryFiles, builds }) => Object.keys({ ...files, ...binaryFiles, ...builds }).length > 0;
+export const hasSource = ({ files, binaryFiles, builds, app }) => Boolean(app?.image) || Object.keys({ ...files, ...binaryFiles, ...builds }).length > 0;
 
 /** @param {string | undefined} phase */
 export const isUnderWay = (phase = 'Preparing') => ['Preparing', 'RollingOut', 'RollingBack'].includes(phase);
@@ -62,9 +70,23 @@ export const isBuilding = ({ spec, status }) =>
 /** The grants for which the newest commit waits. @param {Stack} stack */
 export const needsOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.needs) || [];
 
+/** What has stopped the newest commit. @param {Stack} stack */
+export const harmsOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.harms) || [];
+
+/** The plan in the answer to a dry run. @param {Stack} stack @returns {DeploymentPlan | null} */
+export const plannedBy = ({ metadata }) => JSON.parse(metadata.annotations?.['pontoon.io/plan'] ?? 'null');
+
 /** `null` if there is no such stack. @param {StackName} name @param {AbortSignal} [signal] @returns {Promise<Stack | null>} */
 export const findStack = (name, signal) =>
   requestJson(pathOf(stackRef(name)), { signal }).catch((error) => (hasStatus(error, 404) ? null : Promise.reject(error)));
+
+/** The version and number of the last deployment that has succeeded, if any. @param {StackName} name */
+export async function lastGood({ namespace, name }) {
+  const number = (await findStack({ namespace, name }))?.status?.current;
+  /** @type {StackDeployment | undefined} */
+  const deployment = number ? await requestJson(pathOf(deploymentRef(namespace, `${name}-${number}`))) : undefined;
+  return deployment?.spec;
+}
 
 /** It needs no quorum, and a name without a stack is no error. @param {StackName} name @returns {Loaded<Stack | null>} */
 export const stackOf = (name) => load(`stack ${idOf(name)}`, async (signal) => {
@@ -82,31 +104,35 @@ export const deploymentsOf = ({ namespace, name }, number) => load(`deployments 
   return items.sort((a, b) => b.spec.number - a.spec.number);
 }, (all) => (all?.length && !isUnderWay(all[0].status?.phase) ? IDLE_MS : BUSY_MS));
 
-/** @param {StackName} stack @param {Version} version @returns {Promise<StackPlan>} */
+/** @param {StackName} stack @param {Version} version @returns {Promise<StackOutline>} */
 export const checkVersion = ({ namespace, name }, version) =>
   requestJson(`/ui/stack?${new URLSearchParams({ namespace })}`, { method: 'POST', json: { name, version } });
 
-/** The services of a stack's version. @param {Stack} stack @returns {Loaded<StackPlan>} */
-export const planOf = ({ metadata, spec: { version, request } }) => load(`plan ${idOf(metadata)} ${request}`,
+/** The services of a stack's version. @param {Stack} stack @returns {Loaded<StackOutline>} */
+export const outlineOf = ({ metadata, spec: { version, request } }) => load(`outline ${idOf(metadata)} ${request}`,
   async () => (hasSource(version) ? checkVersion(metadata, version) : { services: [], notices: [] }), 60_000);
 
 /**
  * Changes the newest state of a stack.
  * @param {StackName} stack @param {(spec: StackSpec) => unknown} change
- * @param {'existing' | 'new' | 'any'} [which] @returns {Promise<Stack>}
+ * @param {WriteOptions} [options] @returns {Promise<Stack>}
  */
-export async function changeStack({ namespace, name }, change, which = 'existing') {
+export async function changeStack({ namespace, name }, change, { isNew, isDryRun, isExact, accepted = [] } = {}) {
   for (let tries = 1; ; tries += 1) {
     const found = await findStack({ namespace, name });
     if (found?.metadata.deletionTimestamp) throw new Error(`${name} is being removed.`);
-    if (found && which === 'new') throw new Error(`The stack ${name} exists already. Choose another name.`);
-    if (!found && which === 'existing') throw new Error(`Somebody has removed ${name}.`);
+    if (found && isNew) throw new Error(`The stack ${name} exists already. Choose another name.`);
+    if (!found && !isNew) throw new Error(`Somebody has removed ${name}.`);
 
+    /** @type {Stack & {apiVersion?: string, kind?: string}} */
     const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { namespace, name }, spec: { version: {} } };
     await change(json.spec);
+    json.metadata.annotations = {
+      ...json.metadata.annotations, 'pontoon.io/accept': accepted.join(',') || undefined, 'pontoon.io/exact-rollback': isExact ? 'true' : undefined,
+    };
     const path = pathOf(stackRef({ namespace, name: found ? name : '' }));
     try {
-      return await requestJson(`${path}?fieldManager=pontoon-ui`, { method: found ? 'PUT' : 'POST', json });
+      return await requestJson(`${path}?fieldManager=pontoon-ui${isDryRun ? '&dryRun=All' : ''}`, { method: found ? 'PUT' : 'POST', json });
     } catch (error) {
       if (!hasStatus(error, 409) || tries === TRIES) throw error;
     }
@@ -115,14 +141,14 @@ export async function changeStack({ namespace, name }, change, which = 'existing
 
 /**
  * Changes a stack's version, checks it, and has it deployed.
- * @param {StackName} name @param {(spec: StackSpec) => unknown} change @param {'existing' | 'new' | 'any'} [which]
+ * @param {StackName} name @param {(spec: StackSpec) => unknown} change @param {WriteOptions} [options]
  */
-export const deployChange = (name, change, which) => changeStack(name, async (spec) => {
+export const deployChange = (name, change, options) => changeStack(name, async (spec) => {
   Object.assign(spec, { request: randomText(), rollbackTo: undefined });
   change(spec);
   if (hasSource(spec.version)) await checkVersion(name, spec.version);
   else if (spec.git) spec.git.request = spec.request;
-}, which);
+}, options);
 
 /** The paths of a version's text files, its Compose file first. @param {Version} version */
 export function filesOf({ files = {}, directory, composeFiles }) {

@@ -300,7 +300,7 @@
 /**
  * POST /ui/stack?namespace=NS with `{"name": NAME, "version": VERSION}` checks a version of a stack,
  * and changes nothing. A service's `ports` are those of its containers.
- * @typedef {object} StackPlan
+ * @typedef {object} StackOutline
  * @property {{name: string, fullName: string, image: string, ports: number[],
  *   sites: {host: string, port: number}[], volumes: string[]}[]} services
  * @property {string[]} notices

@@ -7,16 +7,16 @@ import { argumentOf, checkVersion, deployChange, findStack } from '../api/stacks
 import { count, quote } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
-import { drafts, editor } from '../parts/editor.js';
+import { difference, drafts, editor } from '../parts/editor.js';
 import { beside, pick } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
 import { envFlags, parseVariables, variableNames } from '../parts/variables.js';
-import { versionDifference } from '../stack/change.js';
+import { propose } from '../stack/plan.js';
 import { checkObjects } from './objects.js';
 import { FILE, nameField, showStack } from './stacks.js';
 
 /** @import { View } from '../core/html.js' */
-/** @import { Version } from '../api/stacks.js' */
+/** @import { Version, WriteOptions } from '../api/stacks.js' */
 /** @import { Values } from '../parts/form.js' */
 /** @import { Source } from './deploy.js' */
 /** @typedef {{text: string, namespace: string, project?: string, variables: string}} Input */
@@ -79,15 +79,16 @@ async function checkStack(name, { text, namespace, variables }) {
   const { services, notices } = await checkVersion(stack, after(present?.version));
   const warnings = [
     ...(present ? [`This replaces the version of ${name}${present.git ? ', until its branch has a new commit' : ''}.`] : []), ...notices];
+  const write = (/** @type {WriteOptions} */ options) => deployChange(stack, (spec) => (spec.version = after(spec.version)), { ...options, isNew: !present });
+  const before = present?.version.files?.[FILE];
+  /** @type {ReturnType<typeof propose> | undefined} */
+  let proposal;
   return {
     label: `Deploy ${count(services.length, 'service')}`,
-    view: () => html`<ul class="names">${services.map(({ fullName, image, sites, volumes }) => html`<li><b>${fullName}</b>
-        <small>${[image, ...sites.map(({ host }) => host), ...volumes.map((volume) => `volume ${volume}`)].join(' · ')}</small></li>`)}
-      ${warnings.map((warning) => html`<li>${mark('warning', warning)}</li>`)}</ul>
-      ${present && versionDifference(present.version, after(present.version))}`,
-    async apply() {
-      await deployChange(stack, (spec) => (spec.version = after(spec.version)), present ? 'existing' : 'new');
-      showStack(stack);
+    view() {
+      proposal = propose(write, [stack, text, variables]);
+      return html`${warnings.map((warning) => html`<p>${mark('warning', warning)}</p>`)}${before && difference(before, text)}${proposal.view}`;
     },
+    apply: () => (proposal?.run() ?? write({})).then(() => showStack(stack)),
   };
 }

@@ -16,6 +16,7 @@ import { awaited, prose, tell } from '../parts/pieces.js';
 import { envFlags, parseVariables, variableNames } from '../parts/variables.js';
 import { scalar } from '../stack/compose-text.js';
 import { follow, gitCommand, gitFields } from '../stack/git.js';
+import { propose } from '../stack/plan.js';
 
 /** @import { KubeObject } from '../api/kube.js' */
 /** @import { StackName, Version } from '../api/stacks.js' */
@@ -62,8 +63,11 @@ const siteFields = (values, portHint, needsPort) => beside(
 /** @param {Values} values */
 const variablesField = (values) => field('Variables', values, 'variables', { type: 'lines', example: 'NAME=VALUE, one in each line' });
 
-/** @param {StackName} stack @param {Version} version */
-const create = (stack, version) => deployChange(stack, (spec) => (spec.version = version), 'new').then(() => showStack(stack));
+/** Proposes a new stack. @param {() => StackName} stack @param {() => Version} version @param {unknown} inputs */
+function create(stack, version, inputs) {
+  const { view, run } = propose((options) => deployChange(stack(), (spec) => (spec.version = version()), { ...options, isNew: true }), inputs);
+  return { view, run: () => run().then(() => showStack(stack())) };
+}
 
 /** A volume that a removed stack of this name has left behind, as far as the user may see. @param {StackName} stack */
 async function oldVolume({ namespace, name }) {
@@ -90,6 +94,9 @@ export function fromTemplate(values) {
   const keyOf = (/** @type {string} */ variable) => `${template.name}-${variable}`;
   const [generated, asked] = [true, false].map((isPassword) => template.variables.filter(({ kind }) => (kind === 'password') === isPassword));
   const given = template.variables.filter((its) => values[keyOf(its.name)]);
+  const variables = () => template.variables.map((its) => [its.name, values[keyOf(its.name)] || (its.kind === 'password' ? randomText() : (its.default ?? ''))]);
+  const isComplete = asked.every((variable) => variable.default !== undefined || given.includes(variable));
+  const creation = create(stack, () => ({ files: { [FILE]: template.text }, variables: Object.fromEntries(variables()) }), isComplete && values);
   return {
     fields: html`<fieldset class="options"><legend class="unseen">Template</legend>${all.map((its) => html`<label>
         <input type="radio" name="template" .checked=${current(its === template)} @input=${() => (values.template = idOf(its))}>
@@ -103,7 +110,7 @@ export function fromTemplate(values) {
         ${generated.length ? 'Passwords are generated, and show in the stack’s Variables.' : ''}</p>` : ''}
       ${generated.length ? more('Passwords of your own', generated.map((its) =>
         field(its.name, values, keyOf(its.name), { type: 'password', hint: its.description }))) : ''}
-      ${more('The Compose file', difference('', template.text.trimEnd()))}`,
+      ${more('The Compose file', difference('', template.text.trimEnd()))}${creation.view}`,
     command: `pontoon deploy${flags({ template: template.name, name: values.name, host: values[keyOf(given.find(({ kind }) => kind === 'host')?.name ?? '')] })}`
       + inNamespace(values.namespace) + envFlags(given.filter(({ kind }) => kind !== 'host').map((its) => its.name)),
     async run() {
@@ -111,8 +118,7 @@ export function fromTemplate(values) {
       if (volume) {
         throw new Error(`The volume ${volume} exists, and a new password would not open its data. Give the old one under “Passwords of your own”, or choose another name.`);
       }
-      const variables = template.variables.map((its) => [its.name, values[keyOf(its.name)] || (its.kind === 'password' ? randomText() : (its.default ?? ''))]);
-      await create(stack(), { files: { [FILE]: template.text }, variables: Object.fromEntries(variables) });
+      await creation.run();
     },
   };
 }
@@ -132,6 +138,11 @@ function imageFile({ image, port, publish, data, variables }) {
 export function fromImage(values) {
   const stack = () => placeOf(values, nameAfter(values.image));
   const shown = argumentOf(placeOf(values, nameAfter(values.image) || 'NAME'));
+  const creation = create(stack, () => ({
+    files: { [FILE]: imageFile(values) },
+    variables: parseVariables(values.variables),
+    domains: values.host ? { [values.host.toLowerCase()]: { service: SERVICE, port: Number(values.port) } } : undefined,
+  }), Boolean(values.image && (values.port || !values.host)) && values);
   return {
     fields: html`${field('Image', values, 'image', { isRequired: true, pattern: '\\S+', example: 'nginx:1.27' })}
       ${placeFields(values, nameAfter(values.image))}
@@ -139,14 +150,10 @@ export function fromImage(values) {
       ${tick('Open this port on all nodes, to everybody', values, 'publish')}
       ${variablesField(values)}
       ${field('Directory to keep', values, 'data', { pattern: '/[^:]*', example: '/data', hint: 'Optional. It gets a volume; other files end with each task.' })}
-      ${more(`The stack’s ${FILE}`, difference('', imageFile(values).trimEnd()))}`,
+      ${more(`The stack’s ${FILE}`, difference('', imageFile(values).trimEnd()))}${creation.view}`,
     command: `pontoon deploy --name ${shown}${envFlags(variableNames(values.variables))}  # beside that ${FILE}`
       + (values.host ? `\npontoon stack domain ${shown} ${quote(values.host)} ${SERVICE}:${values.port || 'PORT'}` : ''),
-    run: async () => create(stack(), {
-      files: { [FILE]: imageFile(values) },
-      variables: parseVariables(values.variables),
-      domains: values.host ? { [values.host.toLowerCase()]: { service: SERVICE, port: Number(values.port) } } : undefined,
-    }),
+    run: creation.run,
   };
 }
 

@@ -4,7 +4,7 @@
 import { requestJson } from '../api/http.js';
 import { kubectl, may, objectOf, patch, pathOf, stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
-import { argumentOf } from '../api/stacks.js';
+import { argumentOf, deployChange } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { loading } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -15,7 +15,7 @@ import { field } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
 import { awaited, nameOf, refLink } from '../parts/pieces.js';
 import { variableDifference, variableFields, variableTable, variableValues } from '../parts/variables.js';
-import { deploy, openStack, ownFile, replaceFile } from '../stack/change.js';
+import { openStack, ownFile, replaceFile, withPlan } from '../stack/change.js';
 import { withImage } from '../stack/compose-text.js';
 import { stackDomains } from '../stack/domains.js';
 import { setVariable, stackVariables } from '../stack/variables.js';
@@ -220,20 +220,34 @@ export function changeImage(app) {
 
 /** A service that is built, or comes from Git, has no image to change. @param {App} app @param {OpenStack} open @returns {Action | undefined} */
 function imageOfStack(app, open) {
+  if (open.stack.spec.version.app?.image) return onlyImage(open);
   const file = ownFile(open.stack);
   if (!file || Object.hasOwn(open.stack.spec.version.builds ?? {}, open.service ?? '')) return undefined;
   const values = { image: app.images[0].replace(/@.*/, '') };
   const newText = () => withImage(file.text, open.service ?? '', values.image);
   const advice = `The form cannot change this service in ${file.path}. Edit the file of the stack ${open.name}.`;
-  return {
+  return withPlan(open, {
     label: 'Image', verb: 'Save and deploy', title: `Change the image of ${nameOf(app)}`,
     body: () => html`${field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' })}
       ${newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : html`<p>${mark('warning', advice)}</p>`}`,
     command: () => `pontoon deploy --name ${argumentOf(open)}`,
-    run: () => deploy(open, ({ version }) => {
+    inputs: () => Boolean(values.image) && values,
+    write: (options) => deployChange(open, ({ version }) => {
       const text = newText();
       if (!text) throw new Error(advice);
       replaceFile(version, file, text);
-    }, 'Saved the image'),
-  };
+    }, options),
+  });
+}
+
+/** For a stack of `pontoon deploy --image`, which has no file. @param {OpenStack} open */
+function onlyImage(open) {
+  const values = { image: open.stack.spec.version.app?.image ?? '' };
+  return withPlan(open, {
+    label: 'Image', verb: 'Save and deploy', title: `Change the image of ${open.name}`,
+    body: () => field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' }),
+    command: () => `pontoon deploy --image ${quote(values.image || 'IMAGE')} --name ${argumentOf(open)}`,
+    inputs: () => Boolean(values.image) && values,
+    write: (options) => deployChange(open, ({ version }) => (version.app = { ...version.app, image: values.image }), options),
+  });
 }

@@ -1,6 +1,6 @@
 // The deployments of a stack: the one under way, the history, their logs, and the way back.
 
-import { argumentOf, deploymentsOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
+import { argumentOf, deployChange, deploymentsOf, harmsOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
 import { minute, seconds } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -10,8 +10,9 @@ import { withoutColours } from '../detail/log-buffer.js';
 import { actionButton } from '../parts/dialog.js';
 import { mark } from '../parts/icons.js';
 import { awaited, failure, prose } from '../parts/pieces.js';
-import { deploy, versionDifference } from './change.js';
+import { withPlan } from './change.js';
 import { approval } from './grants.js';
+import { planView, summaryOf } from './plan.js';
 
 /** @import { Stack, StackDeployment } from '../api/stacks.js' */
 /** @import { State } from '../api/types.js' */
@@ -52,17 +53,18 @@ function build(stack, withCause) {
   const error = isCurrent ? git.fetchError || git.buildError : '';
   const waits = needsOf(stack).length > 0 && !git?.fetchError;
   const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching')
-    : waits ? mark('warning', 'Waits for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
+    : waits || harmsOf(stack).length ? mark('warning', 'Waits for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
   return section(isCurrent && git.commit ? `Build of commit ${git.commit.slice(0, 12)}` : 'Build',
     html`<p role="status">${state}</p>${withCause && !waits ? failure(error) : ''}${isCurrent ? output('build-log', 'Log of the build', git.log.text) : ''}`);
 }
 
 /** @param {StackDeployment} deployment @param {boolean} withCause */
 function rollout(deployment, withCause) {
-  const { spec: { number }, status } = deployment;
+  const { spec: { number, version }, status } = deployment;
   return section(`Deployment ${number}`, html`<p role="status" class="message phase">${phaseOf(deployment)}
       ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">waiting for ${status.progress}</span>` : ''}</p>
     ${withCause && status?.cause ? html`<p class="message">${prose(status.cause)}</p>` : ''}
+    ${version.message ? html`<p class="long">${version.message}</p>` : ''}${status?.plan && planView(status.plan)}
     ${output('deployment-log', `Log of deployment ${number}`, status?.log.text)}`);
 }
 
@@ -88,11 +90,13 @@ export function stackDeployments(open) {
   const cells = all.map((deployment) => {
     const { number, user, rollbackTo, version } = deployment.spec;
     const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
-    const what = [rollbackTo && `back to ${rollbackTo}`, version.commit && `commit ${version.commit.slice(0, 12)}`].filter(Boolean).join(', ');
+    const remarks = [
+      version.stopped ? 'stopped' : rollbackTo && `back to ${rollbackTo}`, version.commit && `${version.commit.slice(0, 7)} ${version.message ?? ''}`,
+      deployment.status?.plan && summaryOf(deployment.status.plan)].filter(Boolean);
     return [
       html`<a class="number" href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>
-        ${number === status?.current ? html`<span class="tag">running</span>` : ''}`,
-      html`${phaseOf(deployment)}${what && html`<small>${what}</small>`}`,
+        ${number === status?.current ? html`<span class="tag">${version.stopped ? 'current' : 'running'}</span>` : ''}`,
+      html`${phaseOf(deployment)}${remarks.map((remark) => html`<small class="long">${remark}</small>`)}`,
       minute(seconds(deployment.metadata.creationTimestamp)), html`<span class="long">${user}</span>`,
       rowButtons(mayReturn ? actionButton(rollBack(open, deployment), '', `to ${number}`) : '')];
   });
@@ -101,10 +105,11 @@ export function stackDeployments(open) {
 }
 
 /** @param {OpenStack} open @param {StackDeployment} target @returns {Action} */
-const rollBack = (open, { spec: { number, version } }) => ({
+const rollBack = (open, { spec: { number, version } }) => withPlan(open, {
   label: 'Roll back', title: `Return ${open.name} to deployment ${number}`, isWide: true,
-  body: () => html`<p>It gets the files, variables, domains and images of that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
-    The data in its volumes stays as it is.</p>${versionDifference(open.stack.spec.version, version)}`,
+  body: () => html`<p>It gets the files and images of that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
+    Its domains and the data in its volumes stay as they are.</p>`,
   command: () => `pontoon rollback ${argumentOf(open)} --to ${number}`,
-  run: () => deploy(open, (spec) => Object.assign(spec, { version, rollbackTo: number }), `Going back to deployment ${number}`),
+  write: (options) => deployChange(open, (spec) => Object.assign(spec, { version, rollbackTo: number }), options),
+  done: () => `Going back to deployment ${number}`,
 });

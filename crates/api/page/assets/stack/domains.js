@@ -1,31 +1,27 @@
 // The domains of a stack, which it keeps beside its Compose file.
 
 import { stackRef } from '../api/kube.js';
-import { argumentOf, planOf } from '../api/stacks.js';
+import { argumentOf, deployChange, outlineOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { domainTable, hostField } from '../parts/domains.js';
-import { difference } from '../parts/editor.js';
 import { beside, field, pick } from '../parts/form.js';
-import { deploy } from './change.js';
+import { withPlan } from './change.js';
 
 /** @import { Ref } from '../api/types.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { Values } from '../parts/form.js' */
 /** @import { OpenStack } from './change.js' */
 
-/** @param {string} host @param {{service?: string, port?: number | string} | undefined} target */
-const line = (host, target) => (target ? `${host} → ${target.service}:${target.port || 'PORT'}` : '');
-
 /** @param {OpenStack} open @param {Ref} [app] Only this app's. */
 export function stackDomains(open, app) {
   const own = Object.entries(open.stack.spec.version.domains ?? {})
     .filter(([, { service }]) => !open.service || service === open.service)
     .map(([host, target]) => ({
-      host, target: `${open.name}_${target.service}:${target.port}`, remove: open.mayEdit ? remove(open, host, line(host, target)) : undefined,
+      host, target: `${open.name}_${target.service}:${target.port}`, remove: open.mayEdit ? remove(open, host) : undefined,
     }));
   // The form starts with what this has found.
-  planOf(open.stack);
+  outlineOf(open.stack);
   return domainTable(app ?? stackRef(open), own, open.stack.spec.version.app ? 'From the option --host' : 'From the Compose file',
     open.mayEdit ? add(open) : undefined);
 }
@@ -36,31 +32,29 @@ function add(open) {
   const values = { host: '' };
   const host = () => values.host.toLowerCase();
   const body = () => {
-    const services = planOf(open.stack).value?.services ?? [];
+    const services = outlineOf(open.stack).value?.services ?? [];
     values.service ||= open.service ?? (services.find((its) => its.ports.length || its.sites.length) ?? services[0])?.name;
     const chosen = services.find((its) => its.name === values.service);
     if (chosen && values.portOf !== chosen.name) {
       Object.assign(values, { portOf: chosen.name, port: String(chosen.sites[0]?.port ?? chosen.ports[0] ?? values.port ?? '') });
     }
-    const before = new Map(Object.entries(open.stack.spec.version.domains ?? {})).get(host());
     return html`${hostField(values)}
       ${beside(services.length ? pick('Service', values, 'service', services.map(({ name }) => [name])) : field('Service', values, 'service', { isRequired: true }),
-        field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'Where the program listens.' }))}
-      ${host() && difference(line(host(), before), line(host(), values))}`;
+        field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'Where the program listens.' }))}`;
   };
-  return {
+  return withPlan(open, {
     label: 'Add a domain', verb: 'Add and deploy', title: `Add a domain to ${open.name}`, body,
     command: () => `pontoon stack domain ${argumentOf(open)} ${quote(host() || 'HOST')} ${quote(`${values.service || 'SERVICE'}:${values.port || 'PORT'}`)}`,
-    run: () => deploy(open, ({ version }) => {
+    inputs: () => Boolean(host() && values.service && values.port) && values,
+    write: (options) => deployChange(open, ({ version }) => {
       version.domains = { ...version.domains, [host()]: { service: values.service, port: Number(values.port) } };
-    }, `Added ${host()}`),
-  };
+    }, options),
+  });
 }
 
-/** @param {OpenStack} open @param {string} host @param {string} before @returns {Action} */
-const remove = (open, host, before) => ({
+/** @param {OpenStack} open @param {string} host @returns {Action} */
+const remove = (open, host) => withPlan(open, {
   label: 'Remove', verb: 'Remove and deploy', title: `Remove ${host}?`, isDangerous: true,
-  body: () => difference(before, ''),
   command: () => `pontoon stack domain ${argumentOf(open)} ${quote(host)} --remove`,
-  run: () => deploy(open, ({ version }) => delete version.domains?.[host], `Removed ${host}`),
+  write: (options) => deployChange(open, ({ version }) => delete version.domains?.[host], options),
 });

@@ -1,14 +1,12 @@
 // How a stack's services differ from its deployment, and the button that puts them back.
 
-import { requestJson } from '../api/http.js';
-import { pathOf } from '../api/kube.js';
-import { argumentOf, changeStack, deploymentRef, isUnderWay, randomText } from '../api/stacks.js';
+import { argumentOf, changeStack, isUnderWay, lastGood, randomText } from '../api/stacks.js';
 import { html } from '../core/html.js';
 import { note, section } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
 import { mark } from '../parts/icons.js';
+import { withPlan } from './change.js';
 
-/** @import { StackDeployment } from '../api/stacks.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { OpenStack } from './change.js' */
 
@@ -30,18 +28,16 @@ function deployAgain(open, clauses) {
   const { latest, current } = open.stack.status ?? {};
   // The version of a deployment that has failed would put nothing back.
   const goesBack = Boolean(clauses.length && current && current !== latest);
-  return {
+  return withPlan(open, {
     label: 'Deploy again', title: `Deploy ${open.name} again`,
     body: () => (clauses.length ? html`<p>This undoes these changes. To keep one, write it in the Compose file instead.</p>${listOf(clauses)}
       ${goesBack ? html`<p>${mark('warning', `It returns to deployment ${current}, and gives up the version of ${latest}.`)}</p>` : ''}`
       : html`<p>The tasks that have variables are replaced, as in an update.</p>`),
     command: () => `pontoon stack ${clauses.length ? 'restore' : 'redeploy'} ${argumentOf(open)}`,
-    async run() {
-      /** @type {StackDeployment | undefined} */
-      const good = goesBack ? await requestJson(pathOf(deploymentRef(open.namespace, `${open.name}-${current}`))) : undefined;
-      await changeStack(open, (spec) => Object.assign(spec, { request: randomText() }, good && { version: good.spec.version, rollbackTo: current }));
-      open.reload();
-      return `${open.name} is being deployed`;
+    async write(options) {
+      const good = clauses.length ? await lastGood(open) : undefined;
+      const back = good && { version: good.version, rollbackTo: good.number };
+      return changeStack(open, (spec) => Object.assign(spec, { request: randomText() }, back), { ...options, isExact: true });
     },
-  };
+  });
 }

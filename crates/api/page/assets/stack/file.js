@@ -1,6 +1,6 @@
 // The files of a stack. An edit is merged with what others have changed, checked, and shown before it is deployed.
 
-import { argumentOf, checkVersion, filesOf, idOf } from '../api/stacks.js';
+import { argumentOf, checkVersion, deployChange, filesOf, idOf } from '../api/stacks.js';
 import { merge } from '../core/diff.js';
 import { asError, keep, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -11,7 +11,7 @@ import { ask, isWritable } from '../parts/dialog.js';
 import { difference, discard, drafts, editor, savedText } from '../parts/editor.js';
 import { mark } from '../parts/icons.js';
 import { choice, copy, empty, failure, iconButton } from '../parts/pieces.js';
-import { deploy, replaceFile } from './change.js';
+import { replaceFile, withPlan } from './change.js';
 
 /** @import { Draft } from '../parts/editor.js' */
 /** @import { OpenStack } from './change.js' */
@@ -25,7 +25,7 @@ export function stackFile(open) {
   const paths = filesOf(version);
   if (!paths.length) {
     return scrolling(empty('It has no Compose file',
-      version.app ? 'It is built from a Dockerfile, and has one service.' : 'No commit has been built yet.'));
+      version.app ? `It has one service, from ${version.app.image ? `the image ${version.app.image}` : 'a Dockerfile'}.` : 'No commit has been built yet.'));
   }
   const chosen = keep(`file of ${idOf(open)}`, () => ({ path: paths.find((its) => drafts.has(draftKey(open, its))) }));
   const path = paths.find((its) => its === chosen.path) ?? paths[0];
@@ -61,17 +61,17 @@ async function review(open, path, draft) {
       ...(hasConflict ? ['Somebody has changed the same lines. Saving replaces their version with yours.'] : []),
       ...(git ? ['The next commit replaces this change.'] : []), ...notices];
     draft.error = undefined;
-    ask({
+    ask(withPlan(open, {
       label: 'Save and deploy', title: `Deploy ${open.name} with this change?`, isWide: true, isDangerous: hasConflict,
       body: () => html`${warnings.map((warning) => html`<p>${mark('warning', warning)}</p>`)}${difference(seen.text, text)}`,
       command: () => `pontoon deploy --name ${argumentOf(open)}`,
-      async run() {
-        const outcome = await deploy(open, (spec) => replaceFile(spec.version, seen, text), `Saved ${path}`);
+      write: (options) => deployChange(open, (spec) => replaceFile(spec.version, seen, text), options),
+      done() {
         discard(draftKey(open, path));
         go(linkWith({ tab: '' }));
-        return outcome;
+        return `Saved ${path}`;
       },
-    });
+    }));
   } catch (error) {
     draft.error = asError(error);
     redraw();

@@ -74,7 +74,7 @@ export async function follow(stack, values, which, change) {
   const { metadata: { uid } } = await changeStack(stack, (spec) => {
     spec.git = { app: present?.app, ...same, url, branch, directory, secretName: created || same?.secretName, request: randomText() };
     change?.(spec);
-  }, which).catch(async (error) => {
+  }, { isNew: which === 'new' }).catch(async (error) => {
     if (created) await request(pathOf(secretRef(namespace, created)), { method: 'DELETE' }).catch(() => undefined);
     throw error;
   });
@@ -96,7 +96,8 @@ export function changeRepository(open) {
   return {
     label: 'Repository', verb: 'Save and build', title: `Change the repository of ${name}`,
     body: () => html`${gitFields(namespace, values, true)}
-      ${difference(lines({ url, branch, directory }), lines(values))}`,
+      ${difference(lines({ url, branch, directory }), lines(values))}
+      ${note('The plan follows the build. If it finds harm, the commit waits until you press Redeploy and confirm that.')}`,
     command: () => gitCommand(open, values),
     async run() {
       await follow(open, values, 'existing');

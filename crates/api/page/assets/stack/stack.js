@@ -3,7 +3,7 @@
 import { request } from '../api/http.js';
 import { may, pathOf } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
-import { argumentOf, changeStack, deployChange, deploymentRef, randomText } from '../api/stacks.js';
+import { argumentOf, changeStack, deployChange, deploymentRef, harmsOf, hasSource, lastGood, randomText } from '../api/stacks.js';
 import { age, bytes, date } from '../core/format.js';
 import { lazy } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -17,13 +17,14 @@ import { grid } from '../parts/grid.js';
 import { awaited, nameOf, nodeLink, none, refLink } from '../parts/pieces.js';
 import { changesOf, timeline } from '../views/changes.js';
 import { COLUMNS, name as nameColumn } from '../views/columns.js';
-import { openStack } from './change.js';
+import { openStack, withPlan } from './change.js';
 import { progress, stackDeployments } from './deployments.js';
 import { stackDomains } from './domains.js';
 import { drift } from './drift.js';
 import { stackFile } from './file.js';
 import { changeRepository } from './git.js';
 import { approval, stackGrants } from './grants.js';
+import { harmFields } from './plan.js';
 import { stackVariables } from './variables.js';
 
 /** @import { View } from '../core/html.js' */
@@ -42,10 +43,9 @@ export function stackParts(row) {
   const { open, isMissing, error } = openStack(row);
   const waits = () => scrolling(isMissing ? note('It has been deleted.') : awaited(error));
   const body = (/** @type {(open: OpenStack) => View} */ view) => () => (open ? scrolling(view(open)) : waits());
-  const actions = [
-    open?.mayEdit && redeploy(open), open?.mayEdit && open.stack.spec.git && changeRepository(open), may('delete', row) && remove(row)];
   return {
-    buttons: actions.map((action) => (action ? actionButton(action) : '')),
+    // Delete has a place of its own, so that it keeps the focus when the others appear.
+    buttons: [open?.mayEdit ? editButtons(open) : '', may('delete', row) ? actionButton(remove(row)) : ''],
     views: {
       Overview: () => scrolling(overview(row, open)),
       File: () => (open ? stackFile(open) : waits()),
@@ -80,10 +80,11 @@ function overview(row, open) {
     ${row.urls.length ? section('Addresses', html`<ul class="long">${row.urls.map((url) => html`<li class="address">${urlLink(url)}</li>`)}</ul>`) : ''}
     ${section('Services', services)}
     ${section('Details', facts([
-      ['Running', row.current ? html`<a href=${linkWith({ tab: 'deployments', number: String(row.current) })}>Deployment ${row.current}</a>` : undefined],
+      [version?.stopped ? 'Stopped by' : 'Running', row.current ? html`<a href=${linkWith({ tab: 'deployments', number: String(row.current) })}>Deployment ${row.current}</a>` : undefined],
       ['Repository', mono(git?.url ?? row.repository)],
       ['Branch', git && (mono(git.branch) || 'the default')],
       ['Commit', mono(version?.commit?.slice(0, 12))],
+      ['Message', version?.message],
       ['Created', row.created && `${date(row.created)}, ${age(row.created)} ago`],
     ]))}
     ${changes.total ? section('Changed in the last hour', timeline(changes, true)) : ''}`;
@@ -101,18 +102,57 @@ function volumes(row) {
       volume.backup?.at ? html`<a class="button" href=${linkOpen(volume)} aria-label="Backups of ${nameOf(volume)}">Backups</a>` : '')])));
 }
 
-/** @param {OpenStack} open @returns {Action} */
-const redeploy = (open) => ({
+/** @param {OpenStack} open */
+function editButtons(open) {
+  const { git, version } = open.stack.spec;
+  const actions = [git ? rebuild(open) : redeploy(open), git && changeRepository(open), hasSource(version) && (version.stopped ? start(open) : stop(open))];
+  return actions.map((action) => (action ? actionButton(action) : ''));
+}
+
+/** @param {OpenStack} open */
+const redeploy = (open) => withPlan(open, {
   label: 'Redeploy', title: `Deploy ${open.name} again`,
-  body: () => html`<p>${open.stack.spec.git ? 'The newest commit is built again.' : 'The tags of its images are looked up again.'}
-    Only services whose image or settings differ are replaced.</p>`,
+  body: () => html`<p>The tags of its images are looked up again.</p>`,
   command: () => `pontoon stack redeploy ${argumentOf(open)}`,
-  async run() {
-    if (open.stack.spec.git) await changeStack(open, ({ git }) => git && (git.request = randomText()));
-    else await deployChange(open, () => undefined);
-    open.reload();
-    return `${open.name} is being deployed`;
+  write: (options) => deployChange(open, () => undefined, options),
+});
+
+/** A commit has a plan only after its build, so this asks about the harms that the last build has found. @param {OpenStack} open @returns {Action} */
+function rebuild(open) {
+  const [harms, accepted] = [harmsOf(open.stack), /** @type {Set<string>} */ (new Set())];
+  return {
+    label: 'Redeploy', title: `Deploy ${open.name} again`, isDangerous: harms.length > 0,
+    body: () => html`<p>The newest commit is built again. Only services whose image or settings differ are replaced.</p>${harmFields(harms, accepted)}`,
+    command: () => `pontoon stack redeploy ${argumentOf(open)}${accepted.size ? ' --yes' : ''}`,
+    async run() {
+      await changeStack(open, ({ git }) => git && (git.request = randomText()), { accepted: [...accepted] });
+      open.reload();
+      return `Building ${open.name}`;
+    },
+  };
+}
+
+/** It stops the version that runs, and not a newer one that has failed. @param {OpenStack} open */
+const stop = (open) => withPlan(open, {
+  label: 'Stop', title: `Stop ${open.name}?`, isDangerous: true,
+  body: () => html`<p>Its tasks end, and its sites stop answering. It keeps its volumes, variables, domains and history.</p>`,
+  command: () => `pontoon stack stop ${argumentOf(open)}`,
+  async write(options) {
+    const good = await lastGood(open);
+    return deployChange(open, (spec) => {
+      const { variables, domains } = spec.version;
+      Object.assign(spec, { version: { ...(good ?? spec).version, variables, domains, stopped: true }, rollbackTo: good?.number });
+    }, options);
   },
+  done: () => `Stopping ${open.name}`,
+});
+
+/** @param {OpenStack} open */
+const start = (open) => withPlan(open, {
+  label: 'Start', title: `Start ${open.name}`,
+  command: () => `pontoon stack start ${argumentOf(open)}`,
+  write: (options) => deployChange(open, ({ version }) => delete version.stopped, options),
+  done: () => `Starting ${open.name}`,
 });
 
 /** @param {StackRow} row @returns {Action} */

@@ -1,6 +1,6 @@
 // The variables of a stack. A Compose file that does not use one yet gets a line for it.
 
-import { argumentOf, idOf, planOf } from '../api/stacks.js';
+import { argumentOf, deployChange, idOf, outlineOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { note, section } from '../detail/frame.js';
@@ -8,8 +8,8 @@ import { actionButton } from '../parts/dialog.js';
 import { difference } from '../parts/editor.js';
 import { pick } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
-import { variableDifference, variableFields, variableTable, variableValues } from '../parts/variables.js';
-import { deploy, ownFile, replaceFile } from './change.js';
+import { variableFields, variableTable, variableValues } from '../parts/variables.js';
+import { ownFile, replaceFile, withPlan } from './change.js';
 import { usesVariable, withoutVariable, withVariable } from './compose-text.js';
 
 /** @import { Version } from '../api/stacks.js' */
@@ -40,7 +40,7 @@ export function setVariable(open, name, value) {
   const isUnused = () => /^\w+$/.test(values.name) && !isUsed(version, values.name);
   const newText = () => (file && isUnused() && values.service ? withVariable(file.text, values.service, values.name) : undefined);
   const use = () => {
-    const services = planOf(open.stack).value?.services.map((service) => [service.name]) ?? [];
+    const services = outlineOf(open.stack).value?.services.map((service) => [service.name]) ?? [];
     values.service ||= open.service ?? services[0]?.[0];
     if (!isUnused()) return '';
     const text = newText();
@@ -48,33 +48,32 @@ export function setVariable(open, name, value) {
       ${file && text ? html`<div><p class="label">${file.path}</p>${difference(file.text, text)}</div>`
       : html`<p>${mark('warning', `It has no effect until the Compose file uses \${${values.name}}.`)}</p>`}`;
   };
-  return {
+  return withPlan(open, {
     label: name ? 'Change' : 'Add a variable', verb: 'Save and deploy', title: name ? `Change ${name}` : `Add a variable to ${open.name}`,
-    body: () => html`${variableFields(values, !name, '[A-Za-z_]\\w*')}
-      ${variableDifference(values, new Map(Object.entries(version.variables ?? {})).get(values.name) ?? value)}${use()}`,
+    body: () => html`${variableFields(values, !name, '[A-Za-z_]\\w*')}${use()}`,
     command: () => (newText() ? `pontoon deploy --name ${argumentOf(open)} --env ${values.name}=VALUE`
       : `pontoon stack set ${argumentOf(open)} ${quote(values.name || 'NAME')}=VALUE`),
-    run: () => deploy(open, (spec) => {
+    inputs: () => Boolean(values.name) && values,
+    write: (options) => deployChange(open, (spec) => {
       const text = newText();
       if (file && text) replaceFile(spec.version, file, text);
       spec.version.variables = { ...spec.version.variables, [values.name]: values.value };
-    }, `Saved ${values.name}`),
-  };
+    }, options),
+  });
 }
 
 /** @param {OpenStack} open @param {string} name @returns {Action} */
 function unset(open, name) {
   const file = ownFile(open.stack);
   const newText = () => (file && withoutVariable(file.text, name) !== file.text ? withoutVariable(file.text, name) : undefined);
-  return {
+  return withPlan(open, {
     label: 'Remove', verb: 'Remove and deploy', title: `Remove ${name}?`, isDangerous: true,
-    body: () => html`${difference(`${name}=••••••••`, '')}
-      ${file && newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : ''}`,
+    body: () => (file && newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : ''),
     command: () => `${newText() ? `pontoon deploy --name ${argumentOf(open)}\n` : ''}pontoon stack unset ${argumentOf(open)} ${quote(name)}`,
-    run: () => deploy(open, ({ version }) => {
+    write: (options) => deployChange(open, ({ version }) => {
       const text = newText();
       if (file && text) replaceFile(version, file, text);
       delete version.variables?.[name];
-    }, `Removed ${name}`),
-  };
+    }, options),
+  });
 }

@@ -11,7 +11,7 @@ import { openDeploy } from './overlays.js';
 
 const LESSONS = {
   hosts: ['No hosts yet', 'Every node serves the hosts of Ingresses over HTTPS. Give an app a host:',
-    'pontoon run web --port 8080 --host web.example.com'],
+    'pontoon deploy --image nginx --name blog --port 80 --host blog.example.com'],
   services: ['No services yet', 'A service gives the pods of an app one name and address:',
     'kubectl expose deployment hello --port 80 --target-port 8080'],
   volumes: ['No volumes yet', 'The named volumes of Docker and Compose appear here, and so do PersistentVolumeClaims. With this annotation, other nodes keep copies of one:',

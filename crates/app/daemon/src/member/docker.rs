@@ -64,24 +64,20 @@ impl ClusterMember {
             Arc::clone(&images),
             context.membership.cluster_ports.kube,
         ));
-        self.spawn_until_stop(pontoon_deploy::serve(
-            &manager,
-            &own.stack_guard,
-            server.builder().clone(),
-            Arc::clone(&images.images().registries),
-            context.stop.clone(),
-        ));
+
         let access = ClusterAccess { objects: manager.objects.clone(), view: manager.view.clone() };
-        self.start_leader_jobs(Arc::new(StackHost {
+        let host = Arc::new(StackHost {
             reader: stacks::reader(&self.inner.config, &manager.view),
-            objects: manager.objects,
-            view: manager.view,
+            objects: manager.objects.clone(),
+            view: manager.view.clone(),
             address: context.membership.addresses().public,
             builder: server.builder().clone(),
             images,
             services: Box::new(StackServices { server: server.clone(), access }),
             stop: context.stop.clone(),
-        }));
+        });
+        self.spawn_until_stop(pontoon_deploy::serve(&manager, &own.stack_guard, Arc::clone(&host)));
+        self.start_leader_jobs(host);
     }
 
     /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand, ValueEnum};
 use pontoon_model::grant::Grant;
 use pontoon_model::ingress_label::port_number;
 use pontoon_model::stack::DomainTarget;
@@ -35,32 +36,67 @@ fn namespace(text: &str) -> Result<String, String> {
     dns_label(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
 }
 
+/// What a command does with the plan of its deployment.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct PlanOptions {
+    /// Print the plan, and deploy nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Go on if the plan finds harm to this stack, such as data that would be left behind
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// What a deployment takes from the last one, unless it is given.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum KeptOption {
+    File,
+    EnvFile,
+    Profile,
+    Shell,
+    BuildArg,
+    Host,
+    Port,
+    Publish,
+    Replicas,
+    PreDeploy,
+    Dockerfile,
+    Target,
+    Volume,
+}
+
 /// Options of `deploy`.
 #[derive(Args)]
 pub(crate) struct DeployOptions {
     /// Directory with a Compose file or a Dockerfile; with --git, in the repository [default: .]
     #[arg(value_name = "DIR")]
     pub directory: Option<PathBuf>,
-    /// Name of the stack [default: that in the Compose file, or of the directory or repository]
+    /// Name of the stack [default: that in the Compose file, or of the directory, repository or image]
     #[arg(long, short = 'p', visible_alias = "project-name", value_name = "NAME")]
     pub name: Option<String>,
     #[command(flatten)]
     pub namespace: NamespaceChoice,
     /// Deploy a template of `pontoon template ls` in place of a directory; --host fills in its site
-    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy"])]
+    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy", "image", "dockerfile", "target", "volume", "build_arg", "reset"])]
     pub template: Option<String>,
-    /// Compose file, relative to DIR; repeatable [default: compose.yaml]
+    /// Compose file, relative to DIR; repeatable, and kept [default: compose.yaml]
     #[arg(long, short, value_name = "FILE")]
     pub file: Vec<PathBuf>,
-    /// Also run the services of a profile; repeatable
+    /// Also run the services of a profile; repeatable, and kept
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
     /// Set a variable of the stack, which later deployments keep; repeatable
     #[arg(long, short, value_name = "NAME[=VALUE]", value_parser = variable)]
     pub env: Vec<(String, String)>,
-    /// File with variables, relative to DIR; repeatable [default: .env, for a Compose file]
+    /// File with variables, relative to DIR; repeatable, and kept [default: .env, for a Compose file]
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
+    /// Set an argument of all builds; repeatable, and kept
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
+    pub build_arg: Vec<(String, String)>,
+    /// Forget a kept option, or with `shell` the variables of earlier shells; repeatable
+    #[arg(long, value_name = "OPTION", value_delimiter = ',')]
+    pub reset: Vec<KeptOption>,
     /// Also grant the stack this, such as 'domain=*.example.com' for later commits; repeatable
     #[arg(long, value_name = "KIND=VALUE")]
     pub grant: Vec<Grant>,
@@ -80,6 +116,8 @@ pub(crate) struct DeployOptions {
     #[arg(long, short)]
     pub detach: bool,
     #[command(flatten)]
+    pub plan: PlanOptions,
+    #[command(flatten)]
     pub app: AppOptions,
     #[command(flatten)]
     pub repository: GitOptions,
@@ -90,6 +128,18 @@ pub(crate) struct DeployOptions {
 #[derive(Args, Default, PartialEq)]
 #[command(next_help_heading = "Without a Compose file (later deployments keep these)")]
 pub(crate) struct AppOptions {
+    /// Run this image, and build nothing
+    #[arg(long, value_name = "IMAGE", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["directory", "file", "profile", "no_cache", "pull", "git", "dockerfile", "target", "build_arg"])]
+    pub image: Option<String>,
+    /// Dockerfile, relative to DIR; with it, no Compose file is read [default: Dockerfile]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "profile"])]
+    pub dockerfile: Option<String>,
+    /// Stage of the Dockerfile to build [default: the last]
+    #[arg(long, value_name = "STAGE")]
+    pub target: Option<String>,
+    /// Keep this path of the containers in a volume of the stack; repeatable
+    #[arg(long, value_name = "NAME:PATH", value_parser = volume)]
+    pub volume: Vec<(String, String)>,
     /// Serve the application at this name, with HTTPS; repeatable
     #[arg(long, value_name = "HOST", value_parser = host_name)]
     pub host: Vec<String>,
@@ -154,6 +204,20 @@ fn variable(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.map_err(|_| format!("write {name}=VALUE, or export {name}"))?))
 }
 
+/// The path and the name in `NAME:PATH`.
+fn volume(text: &str) -> Result<(String, String), String> {
+    let (name, path) = text.split_once(':').unwrap_or_default();
+    let path = path.trim_end_matches('/');
+    let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    match is_name && path.starts_with('/') && !path.contains(':') {
+        true => Ok((path.to_owned(), name.to_owned())),
+        false => {
+            Err("write NAME:PATH, such as data:/data; other mounts need a Compose file".into())
+        }
+    }
+}
+
 /// Options of `rollback`.
 #[derive(Args)]
 pub(crate) struct RollbackOptions {
@@ -162,6 +226,11 @@ pub(crate) struct RollbackOptions {
     /// Number of the deployment [default: the last good one with another version]
     #[arg(long, value_name = "NUMBER", value_parser = number::<u32>)]
     pub to: Option<u32>,
+    /// Also go back to that deployment's variables and domains
+    #[arg(long)]
+    pub exact: bool,
+    #[command(flatten)]
+    pub plan: PlanOptions,
     #[command(flatten)]
     pub namespace: NamespaceChoice,
     #[command(flatten)]
@@ -202,7 +271,7 @@ pub(crate) enum StackCommand {
         /// The stack
         stack: String,
     },
-    /// Print the log of a deployment, and of the newest commit's build
+    /// Print the plan and the log of a deployment, and the log of the newest commit's build
     #[command(after_help = "Examples:\n  pontoon stack logs shop\n  pontoon stack logs shop 7")]
     Logs {
         /// The stack
@@ -221,6 +290,8 @@ pub(crate) enum StackCommand {
         /// The variables; one without a value has that of the shell
         #[arg(required = true, value_name = "NAME[=VALUE]", value_parser = variable)]
         variables: Vec<(String, String)>,
+        #[command(flatten)]
+        plan: PlanOptions,
     },
     /// Remove variables, and deploy the stack without them
     #[command(after_help = "Examples:\n  pontoon stack unset shop MODE")]
@@ -230,6 +301,8 @@ pub(crate) enum StackCommand {
         /// The variables
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        #[command(flatten)]
+        plan: PlanOptions,
     },
     /// Serve a service at a host name, with HTTPS; later deployments keep the domain
     #[command(
@@ -247,18 +320,40 @@ pub(crate) enum StackCommand {
         /// Remove the domain
         #[arg(long, conflicts_with = "target")]
         remove: bool,
+        #[command(flatten)]
+        plan: PlanOptions,
     },
     /// Deploy a stack again; one that follows a branch builds the newest commit first
     #[command(after_help = "Examples:\n  pontoon stack redeploy shop")]
     Redeploy {
         /// The stack
         stack: String,
+        #[command(flatten)]
+        plan: PlanOptions,
     },
     /// Put back the services that were removed or changed by hand, as the last good deployment had them
     #[command(after_help = "Examples:\n  pontoon stack restore shop")]
     Restore {
         /// The stack
         stack: String,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+    /// Stop all tasks of a stack; its volumes, variables and domains stay
+    #[command(after_help = "Examples:\n  pontoon stack stop shop")]
+    Stop {
+        /// The stack
+        stack: String,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+    /// Start a stopped stack
+    #[command(after_help = "Examples:\n  pontoon stack start shop")]
+    Start {
+        /// The stack
+        stack: String,
+        #[command(flatten)]
+        plan: PlanOptions,
     },
     /// Let a stack use something besides its own objects, which approves a commit that waits for it
     #[command(

@@ -7,13 +7,21 @@ use clap::error::{ContextKind, ContextValue};
 /// A command, its unknown subcommand or option, and the hint. The empty command is `pontoon`
 /// itself.
 const HINTS: &[(&str, &str, &str)] = &[
-    ("service", "create", "`pontoon run web --image nginx --port 80` runs an application"),
-    ("service", "ps", "`pontoon ps` lists the pods"),
+    ("service", "create", "`pontoon deploy --image nginx --name blog` runs an application"),
+    ("service", "ps", "`pontoon ps SERVICE` lists its pods"),
     ("service", "logs", "`pontoon logs SERVICE` prints the logs of all its pods"),
     ("service", "scale", SCALE),
     ("service", "inspect", "`kubectl describe deployment NAME` shows an application"),
-    ("service", "update", "`kubectl edit deployment NAME` changes an application"),
-    ("service", "rollback", "`kubectl rollout undo deployment NAME` undoes the last change"),
+    (
+        "service",
+        "update",
+        "`pontoon deploy` changes a stack, and `kubectl edit` other applications",
+    ),
+    (
+        "service",
+        "rollback",
+        "`pontoon rollback STACK` or `kubectl rollout undo` undoes the last change",
+    ),
     (
         "node",
         "update",
@@ -24,7 +32,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("compose", "build", BUILD),
     ("compose", "--build", BUILD),
     ("compose", "pull", "`pontoon compose up` uses the newest image that the registry has"),
-    ("compose", "exec", "`pontoon exec -it POD -- sh` runs a command; `pontoon ps` lists the pods"),
+    ("compose", "exec", "`pontoon exec -it PROJECT_SERVICE -- sh` runs a command"),
     ("compose", "run", "`kubectl run once -it --rm --image IMAGE` runs a container once"),
     ("compose", "scale", SCALE),
     ("compose", "start", "`pontoon compose up` starts the services"),
@@ -53,14 +61,17 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("", "load", "`pontoon image load FILE` loads an archive"),
     ("", "save", "`pontoon image save NAME` writes an archive"),
     ("", "tag", "`pontoon image tag SOURCE TARGET` gives an image another name"),
-    ("", "rm", "`pontoon service rm NAME` removes an application"),
+    ("", "rm", "`pontoon stack rm NAME` removes a stack, and `pontoon service rm NAME` a service"),
+    ("", "stop", "`pontoon stack stop NAME` stops a stack"),
+    ("", "start", "`pontoon stack start NAME` starts a stopped stack"),
 ];
 
 /// The hint for `docker service scale`.
-const SCALE: &str = "`kubectl scale deployment NAME --replicas 3` changes the number of pods";
+const SCALE: &str = "`pontoon deploy --replicas 3`, or `deploy.replicas` in its Compose file, scales a stack; `kubectl scale` scales other applications";
 
 /// The hint for options of `docker run`.
-const RUN: &str = "`pontoon run web --image nginx --publish 80:80` runs an application; `docker service create` has more options";
+const RUN: &str =
+    "`pontoon deploy --image nginx --name blog --volume data:/data` runs an application";
 
 /// The hint for `docker compose build`.
 const BUILD: &str = "`docker build` makes an image, and `pontoon image load FILE` loads it";

@@ -16,7 +16,7 @@ pub(crate) enum PolicyCommand {
 /// Options of `policy explain`.
 #[derive(Args)]
 pub(crate) struct PolicyQuestion {
-    /// The client: [NAMESPACE/]POD, or an IPv4 address
+    /// The client: [NAMESPACE/]NAME of a pod, service or application, or an IPv4 address
     pub client: String,
     /// The server: the same, or `dns` for the cluster's DNS
     pub server: String,

@@ -94,9 +94,9 @@ fn describe(command: &Command, parent: &Command, daemon: &Command, blocks: &mut 
     }
 }
 
-/// The subcommands that help shows.
+/// The subcommands, also those that help does not list.
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|c| c.get_name() != "help" && !c.is_hide_set())
+    command.get_subcommands().filter(|command| command.get_name() != "help")
 }
 
 /// The name with those of the parents, as in `pontoon node ls`.

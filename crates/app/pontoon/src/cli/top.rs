@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::NamespaceOptions;
+use super::{ClusterChoice, NamespaceOptions};
 
 /// Options of `top`.
 #[derive(Args)]
@@ -15,6 +15,8 @@ pub(crate) struct Top {
     /// Show the largest first, instead of sorting by name
     #[arg(long, global = true, value_enum, value_name = "RESOURCE")]
     pub sort_by: Option<TopOrder>,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
 }
 
 /// What `top` shows.
@@ -26,9 +28,12 @@ pub(crate) enum TopSubject {
     /// Show what each pod uses
     #[command(
         visible_alias = "pod",
-        after_help = "Examples:\n  pontoon top pods -A --sort-by memory\n  pontoon top pods -l app=web --containers"
+        after_help = "Examples:\n  pontoon top pods shop_web\n  pontoon top pods -A --sort-by memory\n  pontoon top pods -l app=web --containers"
     )]
     Pods {
+        /// Only the pods of this stack, service or application
+        #[arg(conflicts_with = "all_namespaces")]
+        name: Option<String>,
         #[command(flatten)]
         scope: NamespaceOptions,
         /// Show each container

@@ -94,10 +94,10 @@ pub(crate) enum ServiceCommand {
     /// List the services
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon service ls")]
     Ls(NamespaceOptions),
-    /// Remove applications: the Deployment and Service of each name, and the Ingress of `run --host`
-    #[command(after_help = "Examples:\n  pontoon service rm hello web")]
+    /// Remove services of stacks, or the Deployment, Service and own Ingress of other applications
+    #[command(after_help = "Examples:\n  pontoon service rm shop_worker hello")]
     Rm {
-        /// Names of the applications
+        /// Names of the services or applications
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         /// Namespace
@@ -115,6 +115,18 @@ pub(crate) struct NamespaceOptions {
     /// All namespaces
     #[arg(long, short = 'A')]
     pub all_namespaces: bool,
+}
+
+/// Options of `ps`.
+#[derive(Args)]
+pub(crate) struct Ps {
+    /// Only the pods of this stack, service or application
+    #[arg(conflicts_with = "all_namespaces")]
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub scope: NamespaceOptions,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
 }
 
 /// Options of `logs`.
@@ -160,7 +172,9 @@ pub(crate) struct Logs {
 /// Options of `exec`.
 #[derive(Args)]
 pub(crate) struct Exec {
-    /// The pod
+    /// A pod, or a service or application for one of its running pods; also a stack that has one
+    /// service
+    #[arg(value_name = "NAME")]
     pub pod: String,
     /// Namespace
     #[arg(long, short, default_value = "default")]
@@ -177,4 +191,6 @@ pub(crate) struct Exec {
     /// The command
     #[arg(last = true, required = true)]
     pub command: Vec<String>,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
 }

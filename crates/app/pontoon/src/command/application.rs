@@ -8,11 +8,13 @@ use anyhow::{anyhow, bail, ensure};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_http::percent::encode;
-use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_CLIENT_ADDRESS};
+use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_CLIENT_ADDRESS, LABEL_DOCKER_STACK};
+use pontoon_model::stack::StackName;
 use pontoon_model::validate::name::{LABEL_MAX, dns_label, dns_label_1035};
 use serde_json::{Value, json};
 
 use super::application_wait::{self, Failure};
+use super::resolver::Application;
 use super::{application_ingress, pod_problem};
 use crate::cli::{OutputFormat, PortMapping, RunOptions};
 use crate::client::{DaemonClient, already_exists, is_not_found};
@@ -281,20 +283,58 @@ pub(super) async fn remove(
         if application_ingress::remove(client, namespace, name).await? {
             removed.push("ingress");
         }
-        for (kind, path) in object_paths(namespace, name) {
-            match client.call(Method::DELETE, &path, None).await {
-                Ok(_) => removed.push(kind),
-                Err(error) if is_not_found(&error) => {}
-                Err(error) => return Err(error.context(format!("remove the {kind} {name}"))),
-            }
-        }
+        removed.extend(delete(client, name, object_paths(namespace, name)).await?);
         if removed.is_empty() {
-            bail!("service {name:?} not found; see `pontoon service ls`");
+            removed = remove_service(client, namespace, name).await?;
         }
+
         let result = json!({ "name": name, "removed": removed });
         output::print_result(output, &result, &format!("removed {name} ({})", removed.join(", ")))?;
     }
     Ok(())
+}
+
+/// Removes a service by its name in Docker, such as `shop_web`. Returns the kinds of its objects.
+async fn remove_service(
+    client: &DaemonClient,
+    namespace: &str,
+    name: &str,
+) -> anyhow::Result<Vec<&'static str>> {
+    let found = Application::find(client, namespace, name).await?;
+    if found.as_ref().is_some_and(|found| found.is_stack) {
+        let stack = StackName::new(namespace, name).argument();
+        bail!("{name} is a stack; `pontoon stack rm {stack}` removes it with all of its services");
+    }
+    let workload = found.and_then(|mut found| found.workloads.pop());
+    let Some(workload) = workload.filter(|workload| workload.docker_name() == Some(name)) else {
+        bail!("service {name:?} not found; see `pontoon service ls`");
+    };
+
+    let [service, _] = object_paths(namespace, workload.name());
+    // By default, the pods of a Job outlive it.
+    let path = format!("{}?propagationPolicy=Background", workload.path());
+    let removed = delete(client, name, [service, (workload.resource.singular, path)]).await?;
+    if workload.label(LABEL_DOCKER_STACK).is_some() {
+        output::note(&format!("the next deployment brings {name} back if its stack still has it"));
+    }
+    Ok(removed)
+}
+
+/// Deletes objects by their kinds and paths. Returns the kinds of those that existed.
+async fn delete(
+    client: &DaemonClient,
+    name: &str,
+    objects: [(&'static str, String); 2],
+) -> anyhow::Result<Vec<&'static str>> {
+    let mut removed = Vec::new();
+    for (kind, path) in objects {
+        match client.call(Method::DELETE, &path, None).await {
+            Ok(_) => removed.push(kind),
+            Err(error) if is_not_found(&error) => {}
+            Err(error) => return Err(error.context(format!("remove the {kind} {name}"))),
+        }
+    }
+    Ok(removed)
 }
 
 /// The manifest of the Deployment. Its containers get variables with the pod's name, IP and node.

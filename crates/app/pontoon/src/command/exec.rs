@@ -5,18 +5,19 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use futures::{FutureExt, SinkExt, StreamExt};
+use pontoon_http::BoxedStream;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
-use tokio_tungstenite::tungstenite::http::{HeaderValue, StatusCode};
+use tokio_tungstenite::tungstenite::http::HeaderValue;
 
-use crate::cli::Exec;
+use super::resolver;
+use crate::cli::{ClusterChoice, Exec, Global};
 use crate::client::DaemonClient;
 use crate::{output, terminal};
 
@@ -34,12 +35,15 @@ const CLOSE: u8 = 255;
 /// Runs the command and returns its exit code.
 ///
 /// # Errors
-/// When there is no such pod, or its node does not answer.
-pub(super) async fn run(client: &DaemonClient, options: Exec) -> anyhow::Result<ExitCode> {
+/// When there is no such pod or application, or its node does not answer.
+pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<ExitCode> {
     if options.tty && options.stdin && !std::io::stdin().is_terminal() {
         bail!("-it requires a terminal as standard input; use -i alone for a pipe or file");
     }
-    let socket = open(client, &options).await?;
+
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    choose_pod(&client, &mut options).await?;
+    let socket = open(&client, &options).await?;
     let (mut sink, mut stream) = socket.split();
     // Without standard input, keep the terminal's normal mode, so that Ctrl-C works.
     let raw_mode = if options.tty && options.stdin { terminal::RawMode::enter() } else { None };
@@ -69,23 +73,35 @@ pub(super) async fn run(client: &DaemonClient, options: Exec) -> anyhow::Result<
     exit_code
 }
 
+/// Replaces the name of an application by that of one of its pods.
+async fn choose_pod(client: &DaemonClient, options: &mut Exec) -> anyhow::Result<()> {
+    let Some(pod) = resolver::pod(client, &options.namespace, &options.pod).await? else {
+        bail!("pod or application {:?} not found; see `pontoon ps -A`", options.pod);
+    };
+
+    if let Some(name) = pod.metadata.name.filter(|name| *name != options.pod) {
+        // Sidecars come after a service's own container.
+        let own = pod.spec.and_then(|spec| spec.containers.into_iter().next());
+        options.container = options.container.take().or(own.map(|container| container.name));
+        options.pod = name;
+    }
+    Ok(())
+}
+
 /// Opens the WebSocket, which starts the command.
 async fn open(
     client: &DaemonClient,
     options: &Exec,
-) -> anyhow::Result<WebSocketStream<UnixStream>> {
+) -> anyhow::Result<WebSocketStream<BoxedStream>> {
     let mut request = format!("ws://pontoon{}", path(options)).into_client_request()?;
     let protocol = HeaderValue::from_static("v5.channel.k8s.io");
     request.headers_mut().insert("Sec-WebSocket-Protocol", protocol);
-    let stream = client.connect().await?;
+    let stream = client.open(request.headers_mut()).await?;
     match tokio_tungstenite::client_async(request, stream).await {
         Ok((socket, _)) => Ok(socket),
         Err(tokio_tungstenite::tungstenite::Error::Http(response)) => {
             let body = response.body().as_deref().unwrap_or_default();
             let status: Value = serde_json::from_slice(body).unwrap_or_default();
-            if response.status() == StatusCode::NOT_FOUND {
-                bail!("pod {:?} not found; see `pontoon ps -A`", options.pod);
-            }
             bail!("{}", status["message"].as_str().unwrap_or("the daemon rejected the request"));
         }
         Err(error) => Err(error).context("start the command"),
@@ -109,6 +125,7 @@ pub(super) async fn capture(
         stdin: false,
         tty: false,
         command: command.to_vec(),
+        cluster: ClusterChoice { kubeconfig: None, context: None },
     };
     let (_sink, mut stream) = open(client, &options).await?.split();
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());

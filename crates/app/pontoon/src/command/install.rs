@@ -168,8 +168,8 @@ fn next_steps(cluster: &Value) -> String {
     format!(
         "Pontoon runs as a service; this node ({node}) is the first manager of a new cluster.\n\n\
          Next:\n    \
-         pontoon run hello --replicas 2 --port 80:8080      an application to try\n    \
-         pontoon kubeconfig --file ~/.kube/config           for kubectl\n\n\
+         pontoon deploy --image nginx --name blog --port 80     an application to try\n    \
+         pontoon kubeconfig --file ~/.kube/config               for kubectl\n\n\
          To add another server as a worker, copy this binary there and run as root\n\n    \
          ./pontoon install --join {token}@{address}\n\n\
          To add it as a manager, use the token that `pontoon join-token manager` prints."

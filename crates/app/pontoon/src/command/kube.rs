@@ -12,9 +12,9 @@ use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::logs::Application;
 use super::pod_problem;
-use crate::cli::{Logs, NamespaceOptions, OutputFormat};
+use super::resolver::{self, Application};
+use crate::cli::{Global, Logs, NamespaceOptions, OutputFormat, Ps};
 use crate::client::{DaemonClient, error_for_status, explain_not_found, is_not_found, request};
 use crate::output::{self, Stdout};
 
@@ -27,6 +27,17 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
 /// The Accept header for a table, with which kubectl prints lists, too.
 const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 
+/// `pontoon ps`.
+///
+/// # Errors
+/// When there is no such application.
+pub(super) async fn ps(global: &Global, options: &Ps) -> anyhow::Result<()> {
+    let Ps { name, scope, cluster } = options;
+    let client = DaemonClient::choose(global, cluster).await?;
+    let selector = resolver::selector(&client, &scope.namespace, name.as_deref()).await?;
+    print_list(&client, global.output, scope, "pods", selector.as_deref()).await
+}
+
 /// Prints a list of objects: as the table that the server renders, or as JSON or YAML.
 ///
 /// # Errors
@@ -36,12 +47,15 @@ pub(super) async fn print_list(
     output: OutputFormat,
     scope: &NamespaceOptions,
     resource: &str,
+    selector: Option<&str>,
 ) -> anyhow::Result<()> {
-    let path = if scope.all_namespaces {
+    let mut path = if scope.all_namespaces {
         format!("/api/v1/{resource}")
     } else {
         format!("/api/v1/namespaces/{}/{resource}", encode(&scope.namespace))
     };
+    path.extend(selector.map(|labels| format!("?labelSelector={}", encode(labels))));
+
     if output == OutputFormat::Json || output == OutputFormat::Yaml {
         return output::print_objects(output, client.get(&path).await?);
     }

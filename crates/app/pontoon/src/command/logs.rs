@@ -1,7 +1,7 @@
 //! `pontoon logs` for an application: the logs of all its pods, with a prefix for each.
 
-mod application;
 mod search;
+mod sources;
 mod stream;
 
 use std::cmp::Reverse;
@@ -17,11 +17,11 @@ use pontoon_backoff::{Backoff, Schedule};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::resolver::Application;
 use crate::cli::{Global, Logs, OutputFormat};
 use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, Stdout};
-pub(super) use application::Application;
-use application::LogSource;
+use sources::LogSource;
 use stream::{LogLine, LogStream};
 
 /// The most logs that are read at the same time.
@@ -33,10 +33,7 @@ const BACKOFF: Schedule = Schedule::new(LIST_INTERVAL, Duration::from_secs(16));
 
 /// `pontoon logs`.
 pub(super) async fn run(global: &Global, options: &Logs) -> anyhow::Result<()> {
-    let client = match options.cluster.kubeconfig.is_some() || options.cluster.context.is_some() {
-        true => DaemonClient::choose(global, &options.cluster).await?,
-        false => DaemonClient::new(&global.run_dir),
-    };
+    let client = DaemonClient::choose(global, &options.cluster).await?;
     match options.since.is_some() || options.until.is_some() || options.grep.is_some() {
         true => search::print(&client, global.output, options).await,
         false => super::kube::logs(&client, global.output, options).await,
@@ -137,7 +134,7 @@ impl ApplicationLogs<'_> {
 
     /// Prints what the logs have now, in the order of time. It holds one line of each.
     async fn merge(&self) -> anyhow::Result<()> {
-        let mut sources = self.application.sources(self.client, self.options).await?;
+        let mut sources = sources::list(self.application, self.client, self.options).await?;
         if sources.is_empty() {
             let name = &self.application.name;
             bail!("{name} has no such log yet; `pontoon ps` shows the state of its pods");
@@ -235,7 +232,7 @@ impl ApplicationLogs<'_> {
 
     /// The logs that there are; `None` if there will be no more.
     async fn list(&self) -> anyhow::Result<Option<Vec<LogSource>>> {
-        let sources = self.application.sources(self.client, self.options).await?;
+        let sources = sources::list(self.application, self.client, self.options).await?;
         let is_over = sources.is_empty() && !self.application.exists(self.client).await?;
         Ok((!is_over).then_some(sources))
     }

@@ -12,6 +12,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::Typed;
 use serde_json::{Value, json};
 
+use super::resolver;
 use crate::cli::{OutputFormat, PolicyCommand, PolicyQuestion};
 use crate::client::DaemonClient;
 use crate::output::{self, text};
@@ -23,8 +24,13 @@ use crate::output::{self, text};
 pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
-    PolicyCommand::Explain(question): PolicyCommand,
+    PolicyCommand::Explain(mut question): PolicyCommand,
 ) -> anyhow::Result<()> {
+    question.client = resolve(client, &question.client, &question.namespace).await?;
+    if question.server != "dns" {
+        question.server = resolve(client, &question.server, &question.namespace).await?;
+    }
+
     let listed = client.get("/pontoon/v1/ingress").await?;
     let mut objects = Objects {
         policies: list(client).await?,
@@ -56,6 +62,17 @@ pub(super) async fn run(
         ));
     }
     output::print_result(output, &answer, &message)
+}
+
+/// Replaces the name of an application by that of one of its pods.
+async fn resolve(client: &DaemonClient, given: &str, namespace: &str) -> anyhow::Result<String> {
+    if given.parse::<Ipv4Addr>().is_ok() {
+        return Ok(given.to_owned());
+    }
+
+    let (namespace, name) = given.split_once('/').unwrap_or((namespace, given));
+    let pod = resolver::pod(client, namespace, name).await?.and_then(|pod| pod.metadata.name);
+    Ok(format!("{namespace}/{}", pod.as_deref().unwrap_or(name)))
 }
 
 /// The Ingresses with routes in the nodes' proxies, as `NAMESPACE/NAME`.

@@ -2,6 +2,7 @@
 
 pub(super) mod client;
 pub(super) mod grants;
+pub(super) mod plan;
 mod show;
 pub(super) mod wait;
 
@@ -11,11 +12,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use pontoon_compose::LocalFiles;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec};
+use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec, StackVersion};
+use pontoon_model::stack_plan::ANNOTATION_EXACT;
 use serde_json::json;
 
 use self::client::{StackClient, new_request};
-use crate::cli::{Global, OutputFormat, RollbackOptions, StackCommand, StackOptions};
+use self::plan::{Deployer, accept};
+use super::deploy::git::NextCommit;
+use crate::cli::{Global, OutputFormat, PlanOptions, RollbackOptions, StackCommand, StackOptions};
 use crate::client::{DaemonClient, explain_not_found};
 use crate::output;
 
@@ -26,6 +30,7 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
     let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
     let namespace = &options.namespace.namespace;
     let of = |name| StackClient { cluster, namespace, name };
+    let deployer = |name, plan: &PlanOptions| Deployer { client: of(name), options: *plan, output };
     match &options.command {
         StackCommand::Ls { all_namespaces } => {
             show::list(cluster, (!all_namespaces).then_some(namespace), output).await
@@ -33,16 +38,16 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         StackCommand::Show { stack } => show::stack(of(stack), output).await,
         StackCommand::History { stack } => show::history(of(stack), output).await,
         StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
-        StackCommand::Set { stack, variables } => {
+        StackCommand::Set { stack, variables, plan } => {
             note_unused(of(stack), variables.iter().map(|(name, _)| name)).await?;
-            let set = |spec: &mut StackSpec| {
+            let set = |Stack { spec, .. }: &mut Stack| {
                 spec.version.variables.extend(variables.clone());
                 Ok(())
             };
-            deploy_change(of(stack), output, set).await
+            deploy_change(deployer(stack, plan), set).await
         }
-        StackCommand::Unset { stack, names } => {
-            let unset = |spec: &mut StackSpec| {
+        StackCommand::Unset { stack, names, plan } => {
+            let unset = |Stack { spec, .. }: &mut Stack| {
                 names.iter().try_for_each(|name| {
                     let removed = spec.version.variables.remove(name).map(drop);
                     removed.with_context(|| {
@@ -53,10 +58,10 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
                     })
                 })
             };
-            deploy_change(of(stack), output, unset).await
+            deploy_change(deployer(stack, plan), unset).await
         }
-        StackCommand::Domain { stack, host, target, .. } => {
-            let set = |spec: &mut StackSpec| {
+        StackCommand::Domain { stack, host, target, plan, .. } => {
+            let set = |Stack { spec, .. }: &mut Stack| {
                 let before = spec.version.domains.remove(host);
                 ensure!(
                     before.is_some() || target.is_some(),
@@ -66,10 +71,12 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
                 spec.version.domains.extend(target.clone().map(|target| (host.clone(), target)));
                 Ok(())
             };
-            deploy_change(of(stack), output, set).await
+            deploy_change(deployer(stack, plan), set).await
         }
-        StackCommand::Redeploy { stack } => redeploy(of(stack), output).await,
-        StackCommand::Restore { stack } => restore(of(stack), output).await,
+        StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
+        StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
+        StackCommand::Stop { stack, plan } => set_stopped(deployer(stack, plan), true).await,
+        StackCommand::Start { stack, plan } => set_stopped(deployer(stack, plan), false).await,
         StackCommand::Grant { stack, grants } => grants::give(of(stack), grants, output).await,
         StackCommand::Revoke { stack, grants } => grants::revoke(of(stack), grants, output).await,
         StackCommand::Unfollow { stack } => unfollow(of(stack), output).await,
@@ -95,26 +102,55 @@ async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Resu
 }
 
 /// Deploys the last good deployment again, with its images, and without its steps and jobs.
-async fn restore(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+async fn restore(deployer: Deployer<'_>) -> anyhow::Result<()> {
+    let client = deployer.client;
     let (stack, name) = (client.get().await?, client.name);
     let current = client.deployment(stack.status.current).await?;
     let current = current.with_context(|| format!("no deployment of {name} has succeeded"))?;
     if current.spec.version != stack.spec.version {
         output::note(&format!("giving up the version of deployment {}", stack.status.latest));
     }
-    go_back(client, &current, output).await
+    go_back(deployer, &current, true).await
 }
 
+/// Unless the rollback is exact, the manager adds the stack's domains and variables.
 async fn go_back(
-    client: StackClient<'_>,
+    deployer: Deployer<'_>,
     target: &StackDeployment,
-    output: OutputFormat,
+    is_exact: bool,
 ) -> anyhow::Result<()> {
-    let restore = |spec: &mut StackSpec| {
+    let restore = |Stack { metadata, spec, .. }: &mut Stack| {
         (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(target.spec.number));
+        let exact = is_exact.then(|| (ANNOTATION_EXACT.to_owned(), "true".to_owned()));
+        metadata.annotations.get_or_insert_default().extend(exact);
         Ok(())
     };
-    deploy_change(client, output, restore).await
+    deploy_change(deployer, restore).await
+}
+
+/// Stops or starts the version that has last succeeded. A start is like any deployment, since a
+/// commit may have brought a migration meanwhile.
+async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result<()> {
+    let (client, name) = (deployer.client, deployer.client.name);
+    let stack = client.get().await?;
+    ensure!(stack.spec.version.has_source(), "{name} has never been built");
+    let current = client.deployment(stack.status.current).await?.map(|current| current.spec);
+
+    let is_running = current.as_ref().is_some_and(|current| !current.version.stopped);
+    if is_running && !is_stopped && !stack.spec.version.stopped {
+        let result = json!({"namespace": client.namespace, "stack": name});
+        return output::print_result(deployer.output, &result, &format!("{name} is not stopped"));
+    }
+
+    let set = |Stack { spec, .. }: &mut Stack| {
+        if let Some(current) = current.as_ref().filter(|_| is_stopped) {
+            spec.version = current.version.inheriting(&spec.version);
+            spec.rollback_to = Some(current.number);
+        }
+        spec.version.stopped = is_stopped;
+        Ok(())
+    };
+    deploy_change(deployer, set).await
 }
 
 /// Warns of variables that the stack's files do not use.
@@ -158,14 +194,16 @@ async fn change(
 
 /// Changes a stack's version, and waits for its deployment.
 async fn deploy_change(
-    client: StackClient<'_>,
-    output: OutputFormat,
-    edit: impl Fn(&mut StackSpec) -> anyhow::Result<()>,
+    deployer: Deployer<'_>,
+    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let request = new_request();
-    let requested = |spec: &mut StackSpec| {
-        (spec.request, spec.rollback_to) = (request.clone(), None);
-        edit(spec)?;
+    let (Deployer { client, output, .. }, request) = (deployer, new_request());
+    let requested = |stack: &mut Stack| {
+        ensure!(stack.metadata.uid.is_some(), client.not_found());
+        (stack.spec.request, stack.spec.rollback_to) = (request.clone(), None);
+        edit(stack)?;
+
+        let spec = &mut stack.spec;
         if spec.version.has_source() {
             pontoon_compose::load_kept(&client.id(), &spec.version)?;
         } else if let Some(git) = &mut spec.git {
@@ -174,7 +212,7 @@ async fn deploy_change(
         Ok(())
     };
 
-    let stack = change(client, requested).await?;
+    let Some(stack) = deployer.submit(requested).await? else { return Ok(()) };
     let result = match stack.spec.version.has_source() {
         true => wait::for_version(client, &stack, output).await,
         false => wait::for_commit(client, &stack, output).await,
@@ -194,15 +232,19 @@ async fn deploy_change(
     })
 }
 
-async fn redeploy(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
-    if client.get().await?.spec.git.is_none() {
-        return deploy_change(client, output, |_| Ok(())).await;
-    }
-    let again = |spec: &mut StackSpec| {
-        spec.git.iter_mut().for_each(|git| git.request = new_request());
+async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
+    let (client, present) = (deployer.client, &deployer.client.get().await?);
+    let Some(git) = &present.spec.git else { return deploy_change(deployer, |_| Ok(())).await };
+
+    let commit = NextCommit { deployer, present, git, credentials: &[].into() };
+    let Some(accepted) = commit.review(|_| {}).await? else { return Ok(()) };
+    let again = |stack: &mut Stack| {
+        let git = stack.spec.git.as_mut().context("the stack follows no branch now")?;
+        git.request = new_request();
+        accept(stack, &accepted);
         Ok(())
     };
-    wait::for_commit(client, &change(client, again).await?, output).await
+    wait::for_commit(client, &client.change(again).await?, deployer.output).await
 }
 
 pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
@@ -221,7 +263,11 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
             .iter()
             .find(|one| one.spec.number == number)
             .with_context(|| format!("deployment {number} not found; {advice}"))?,
-        None => pontoon_stacks::rollback_target(&history)
+        None if !options.exact && pontoon_stacks::has_only_lasting_changes(&history) => bail!(
+            "the last deployment has changed only domains or options that a rollback keeps; add \
+             --exact to undo that, or --to NUMBER for an earlier version"
+        ),
+        None => pontoon_stacks::rollback_target(&history, options.exact)
             .with_context(|| format!("{name} has no other version that has worked; {advice}"))?,
     };
     let number = target.spec.number;
@@ -232,7 +278,33 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
 
     let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
     output::note(&format!("going back to deployment {number}{until}"));
-    go_back(client, target, global.output).await
+    note_reverted(&stack.spec.version, &target.spec.version);
+
+    let deployer = Deployer { client, options: options.plan, output: global.output };
+    go_back(deployer, target, options.exact).await
+}
+
+/// Warns of what later deployments would have kept, and what goes back because it chooses the
+/// version, as a variable `TAG` does.
+fn note_reverted(present: &StackVersion, target: &StackVersion) {
+    for (name, value) in &present.environment {
+        if target.environment.get(name) != Some(value) && !present.variables.contains_key(name) {
+            output::note(&format!(
+                "warning: {name} came from a shell, and goes back, too; `pontoon stack set` gives \
+                 it a value that stays"
+            ));
+        }
+    }
+
+    for (option, present, target) in [
+        ("--file", &present.compose_files, &target.compose_files),
+        ("--env-file", &present.env_files, &target.env_files),
+        ("--profile", &present.profiles, &target.profiles),
+    ] {
+        if present != target {
+            output::note(&format!("warning: {option} goes back, too, also for later deployments"));
+        }
+    }
 }
 
 async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {

@@ -17,6 +17,7 @@ use pontoon_model::validate::name::dns_label;
 use serde_json::json;
 
 use super::stack::client::{StackClient, new_request};
+use super::stack::plan::Deployer;
 use crate::cli::{DeployOptions, Global, OutputFormat, TemplateCommand, TemplateOptions};
 use crate::client::{DaemonClient, already_exists, explain_not_found, is_refusal};
 use crate::output::{self, Stdout, TextTable};
@@ -79,10 +80,11 @@ async fn find(client: &DaemonClient, name: &str) -> anyhow::Result<Template> {
 
 /// Makes a template the stack's version. Variables that the stack has stay as they are.
 pub(super) async fn deploy(
-    client: StackClient<'_>,
+    deployer: Deployer<'_>,
     options: &DeployOptions,
     name: &str,
-) -> anyhow::Result<Stack> {
+) -> anyhow::Result<Option<Stack>> {
+    let client = deployer.client;
     let (template, request, hosts) =
         (find(client.cluster, name).await?, new_request(), &options.app.host);
     let sites =
@@ -126,7 +128,7 @@ pub(super) async fn deploy(
         super::deploy::apply_options(spec, options);
         Ok(())
     };
-    let stack = client.change(replace).await?;
+    let Some(stack) = deployer.submit(replace).await? else { return Ok(None) };
 
     if !template.note.is_empty() {
         output::note(&output::one_line(&template.note.replace("STACK", client.name)));
@@ -135,7 +137,7 @@ pub(super) async fn deploy(
         "`pontoon stack show {} -o yaml` prints the variables",
         client.id().argument()
     ));
-    Ok(stack)
+    Ok(Some(stack))
 }
 
 /// A volume that a stack of this name has left behind, as far as the user may see.

@@ -7,7 +7,8 @@ use pontoon_http::percent::encode;
 use pontoon_model::quantity;
 use serde_json::{Value, json};
 
-use crate::cli::{NamespaceOptions, OutputFormat, Top, TopOrder, TopSubject};
+use super::resolver;
+use crate::cli::{Global, NamespaceOptions, OutputFormat, Top, TopOrder, TopSubject};
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable};
 
@@ -19,14 +20,15 @@ const MEMORY: &str = "memoryBytes";
 ///
 /// # Errors
 /// When this node is no manager, or the selector is invalid.
-pub(super) async fn run(
-    client: &DaemonClient,
-    output: OutputFormat,
-    top: Top,
-) -> anyhow::Result<()> {
-    let query = top.selector.map(|labels| format!("?labelSelector={}", encode(&labels)));
-    let query = query.unwrap_or_default();
-    let Some(TopSubject::Pods { scope, containers }) = top.subject else {
+pub(super) async fn run(global: &Global, top: Top) -> anyhow::Result<()> {
+    let (client, output) = (DaemonClient::choose(global, &top.cluster).await?, global.output);
+    let mut selectors = Vec::from_iter(top.selector.filter(|labels| !labels.is_empty()));
+    if let Some(TopSubject::Pods { name, scope, .. }) = &top.subject {
+        selectors.extend(resolver::selector(&client, &scope.namespace, name.as_deref()).await?);
+    }
+    let query = format!("?labelSelector={}", encode(&selectors.join(",")));
+
+    let Some(TopSubject::Pods { scope, containers, .. }) = top.subject else {
         let nodes = client.get(&format!("/api/v1/nodes{query}")).await?;
         let metrics = client.get(&format!("{METRICS}/nodes{query}")).await?;
         let rows = sorted(node_rows(&nodes, &metrics), top.sort_by);

@@ -192,7 +192,7 @@ fn a_node_is_installed_upgraded_and_uninstalled(server: &SshServer) {
     let current = binary().display();
     let install = format!("{current} install --node-name far --advertise-addr 192.0.2.7");
     let installed = server.run(&install).expect_ok().out;
-    for text in ["(far) is the first manager", "pontoon run hello", "install --join PNTN-1-"] {
+    for text in ["(far) is the first manager", "pontoon deploy", "install --join PNTN-1-"] {
         assert!(installed.contains(text), "{installed}");
     }
     let json = |command: &str| -> Value {

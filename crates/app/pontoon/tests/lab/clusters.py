@@ -17,7 +17,6 @@ from workloads import (
     container_ids,
     fetch,
     load_nginx,
-    ready,
     repeated,
     run_database,
     run_site,
@@ -82,7 +81,7 @@ def readme(lab: Lab) -> None:
     with certificate_authority(lab, first) as root:
         authority = f"--server https://{HOST}:14000/dir --ca-file /lab/pebble.pem"
         first.sh(f"pontoon acme enable --accept-terms {authority}")
-        first.sh(f"pontoon run blog --image nginx --replicas 3 --port 80 --host {BLOG}")
+        first.sh(f"pontoon deploy --image nginx --name blog --replicas 3 --port 80 --host {BLOG}")
 
         def serves(server: Server) -> None:
             at = ["--cacert", str(root), "--resolve", f"{BLOG}:443:{server.address}"]
@@ -98,15 +97,18 @@ def readme(lab: Lab) -> None:
     wait_for_nodes(first)
     for server in servers:
         serves(server)
-    until(
-        "the pods have spread",
-        lambda: len({pod["spec"]["nodeName"] for pod in ready(first, "blog", 3)}) == 3,
-    )
+
+    def has_spread() -> bool:
+        tasks = json.loads(first.sh("pontoon ps blog -o json"))["items"]
+        running = [task for task in tasks if task["status"]["phase"] == "Running"]
+        return len({task["spec"]["nodeName"] for task in running}) == 3
+
+    until("the pods have spread", has_spread)
     say("3. each server serves the site, and has one of its pods")
 
     check(f"https://{first.address}:6444" in first.sh("pontoon ui"), "no link to the page")
     check("<html" in run(*CURL, "--insecure", f"https://{first.address}:6444/ui/"), "no page")
-    until("`ps` has the pods", lambda: first.sh("pontoon ps").count("blog") == 3)
+    until("`ps` has the pods", lambda: first.sh("pontoon ps").count("Running") == 3)
     until("`top` has the servers", lambda: first.sh("pontoon top").count("server") == 3)
     until("`logs` has nginx's", lambda: "start worker" in first.sh("pontoon logs blog"))
     say("4. the page, `ps`, `top` and `logs` answer")

@@ -71,11 +71,16 @@ export const button = (where, name) => where.getByRole('button', { name, exact: 
 export const details = (page) => page.getByRole('region', { name: 'Details' });
 /** @param {Page} page @param {string} name */
 export const tab = (page, name) => details(page).getByRole('navigation').getByRole('link', { name });
+/** @param {Locator} where */
+export const plan = (where) => where.getByRole('list', { name: 'Plan' });
 /** The rows of the view's list. @param {Page} page */
 export const rows = (page) => page.locator('#view [role=rowgroup] > [role=row]');
 
 /** Presses a button of the dialog, and waits until that has closed. @param {Page} page @param {string | RegExp} name */
 export async function confirm(page, name) {
+  // A plan that arrives may move the button.
+  await page.evaluate(() => new Promise(requestAnimationFrame));
+  await page.locator('.proposal > .loading').waitFor({ state: 'detached' });
   await button(page.getByRole('dialog'), name).click();
   await page.getByRole('dialog').waitFor({ state: 'detached' });
 }

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync } from 'node:fs';
 
-import { audit, button, details, freshPage, sees, statusOf, visit } from './browser.js';
+import { audit, button, details, freshPage, plan, sees, statusOf, visit } from './browser.js';
 import { get, kubectl, pontoon, SHARED, until } from './cluster.js';
 import { dialog, enter, fill, find, phone, press, reach, showTab, submit } from './keyboard.js';
 import { shop } from './shop.js';
@@ -37,7 +37,7 @@ async function deployAComposeFile(page) {
   await fill(page, { 'Compose file or manifest': NOTES });
   await enter(page.getByRole('textbox', { name: 'Variables' }), 'GREETING=hello');
   await press(button(page, 'Check'));
-  await sees(dialog(page), 'notes_worker');
+  await sees(plan(dialog(page)), /add\s+service notes_worker/);
   await audit(page, 'the checked file');
   await submit(page, 'Deploy 2 services');
   await sees(details(page), /Deployment 1\s*Succeeded/);
@@ -56,7 +56,7 @@ async function changeAVariable(page) {
   assert.doesNotMatch(await details(page).innerText(), /hello/);
   await press(button(page, 'Change GREETING'));
   await fill(page, { Value: 'good $day' });
-  await sees(dialog(page).locator('.removed'), 'GREETING=hello');
+  await sees(plan(dialog(page)), /change\s+variable GREETING/);
   await sees(dialog(page), 'pontoon stack set notes GREETING=VALUE');
   await audit(page, 'a changed variable');
   await submit(page, 'Save and deploy');
@@ -67,8 +67,9 @@ async function changeAVariable(page) {
 /** @param {Page} page */
 async function rollBack(page) {
   await showTab(page, 'Deployments');
+  await sees(details(page).getByRole('row'), /#2.*change GREETING/s);
   await press(button(page, 'Roll back to 1'));
-  await sees(dialog(page).locator('.added'), 'variable GREETING, with another value');
+  await sees(plan(dialog(page)), /change\s+variable GREETING/);
   await submit(page, 'Roll back');
   await sees(details(page), /Deployment 3\s*Succeeded/);
   assert.deepEqual((await get('stack notes')).spec.version.variables, { GREETING: 'hello' });
@@ -87,7 +88,7 @@ async function addADomain(page) {
   await showTab(page, 'Domains');
   await press(button(page, 'Add a domain'));
   await fill(page, { 'Host name': 'notes.example.com', Service: 'web', Port: '8080' });
-  await sees(dialog(page).locator('.added'), 'notes.example.com → web:8080');
+  await sees(plan(dialog(page)), /add\s+domain notes.example.com/);
   await submit(page, 'Add and deploy');
   await sees(details(page).getByRole('row').filter({ hasText: 'notes.example.com' }), /HTTPS.*notes_web:8080/s);
   await audit(page, 'the domains');

@@ -51,6 +51,7 @@ const JOURNEYS = [
   [jobs.aPhoneAddsANodeAndAUser, MAIN],
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
   [stacks.aTemplateGetsItsPassword, MAIN],
+  [stacks.aHarmNeedsConsent, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],
   [stacks.anImageBecomesAStack, OTHER],
   [stacks.aBuildFromGitIsWatched, OTHER],

@@ -7,7 +7,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 
 import { usesVariable, withImage, withoutVariable, withVariable } from '../../../../api/page/assets/stack/compose-text.js';
-import { audit, button, confirm, details, rows, sees, signedIn, statusOf, tab, visit } from './browser.js';
+import { audit, button, confirm, details, plan, rows, sees, signedIn, statusOf, tab, visit } from './browser.js';
 import { apply, get, kubectl, pontoon, serve, SHARED, until } from './cluster.js';
 
 /** @import { Page } from 'playwright-core' */
@@ -102,6 +102,43 @@ export async function aTemplateGetsItsPassword(page) {
   await kubectl('delete stack cache --wait=false');
 }
 
+/** @param {string} volume */
+const ledger = (volume) => `name: ledger
+services:
+  web: {image: pontoon.local/hello, volumes: ["${volume}:/data"], deploy: {update_config: {monitor: 1ms}}}
+volumes: {${volume}: {}}
+`;
+
+/** @param {Page} page */
+export async function aHarmNeedsConsent(page) {
+  const dialog = page.getByRole('dialog');
+  const check = async (/** @type {string} */ volume) => {
+    await fillDeploy(page, 'File', { 'Compose file or manifest': ledger(volume) });
+    await button(page, 'Check').click();
+    await sees(plan(dialog), `ledger_${volume}`);
+  };
+  await check('rows');
+  await confirm(page, 'Deploy 1 service');
+  await sees(details(page), /Running\s*Deployment 1/);
+
+  await check('typo');
+  await sees(dialog.locator('.harm'), 'ledger_rows');
+  await audit(page, 'a harm');
+  await button(dialog, 'Deploy 1 service').click();
+  assert.equal((await get('stack ledger')).spec.version.files['compose.yaml'], ledger('rows'));
+  await dialog.getByLabel('Deploy it anyway').check();
+  await confirm(page, 'Deploy 1 service');
+  await sees(details(page), /Running\s*Deployment 2/);
+
+  await button(details(page), 'Stop').click();
+  await confirm(page, 'Stop');
+  await sees(rows(page), /ledger.*Stopped/s);
+  await button(details(page), 'Start').click();
+  await confirm(page, 'Start');
+  await sees(details(page), '1/1 running');
+  await kubectl('delete stack ledger --wait=false');
+}
+
 const BOARD = `name: board
 services:
   web:
@@ -162,6 +199,7 @@ async function approveACommit(page) {
   await fillDialog(page, { Repository: url, 'Name of the stack': 'wall', Variables: 'PASSWORD=x' });
   await confirm(page, 'Deploy');
   await sees(details(page), /Running\s*Deployment 1/);
+  await sees(details(page), /Message\s*change/);
   assert.equal((await get('stack wall -n team')).spec.git.secretName, undefined);
 
   commit('board', { 'compose.yaml': `${BOARD}    ports: ["8392:8080"]\n` });

@@ -65,7 +65,7 @@ pub fn why_unbound(cache: &Cache, pod: &Pod) -> Option<String> {
 pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &[Arc<Pod>]) {
     let mut all_needs: FnvMap<String, VolumeNeeds> = FnvMap::default();
     for pod in pods {
-        let Some(needs) = needs_of(cache, pod) else { continue };
+        let Some(needs) = needs_of(cache, snapshot, pod) else { continue };
         let (namespace, name) = name_of(&pod.metadata);
         let chosen = snapshot.node_of(&namespace, &name).and_then(|node| snapshot.node(node));
         let is_still_right = chosen.is_none_or(|node| {
@@ -91,7 +91,8 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
 #[must_use]
 pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
     if pod.node_name().is_none()
-        && let Some(why) = why_task_waits(&tasks::nodes_of_task(cache, pod))
+        && let Some(why) =
+            why_task_waits(&tasks::nodes_of_task(cache, &ClusterSnapshot::new(), pod))
     {
         return Some(format!("- {why}"));
     }
@@ -113,7 +114,7 @@ pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
 pub fn storage_shortage(cache: &Cache, pod: &Pod) -> Option<String> {
     let numbers = provisioning::best_shortage(
         cache,
-        Some(needs_of(cache, pod)?.bytes).filter(|bytes| *bytes > 0)?,
+        Some(needs_of(cache, &ClusterSnapshot::new(), pod)?.bytes).filter(|bytes| *bytes > 0)?,
     )?;
     Some(format!("Each claim reserves its whole size: {numbers}."))
 }
@@ -133,7 +134,7 @@ fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// What the volumes of a pod need; `None` if any node will do.
-fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
+fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<VolumeNeeds> {
     let spec = pod.spec.as_ref()?;
     let namespace = pod.metadata.namespace.as_deref();
     let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
@@ -148,11 +149,12 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
         }
     }
     drivers::add_drivers(cache, pod, &mut needs);
-    add_named_volumes(tasks::nodes_of_task(cache, pod), &mut needs);
+    add_named_volumes(tasks::nodes_of_task(cache, snapshot, pod), &mut needs);
     // Former versions have no lease on the pods of StatefulSets.
     let needs_lease = volumes::runs_once(pod, |_| None);
     if claims.is_empty()
         && needs.affinity.is_empty()
+        && needs.group.is_none()
         && !needs_lease
         && !has_new_mounts(spec)
         && !needs.needs_csi
@@ -171,6 +173,11 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
 }
 
 fn add_named_volumes(nodes: tasks::TaskNodes, needs: &mut VolumeNeeds) {
+    if let Some((name, suitable)) = nodes.new_group {
+        needs.group = Some(name);
+        needs.affinity.extend((!suitable.is_empty()).then(|| any_of(suitable)));
+    }
+
     let required = nodes.required.into_iter().map(|(_, nodes)| RequirementOperator::In(nodes));
     let held = (!nodes.held.is_empty()).then_some(RequirementOperator::NotIn(nodes.held));
     for operator in required.chain(held) {

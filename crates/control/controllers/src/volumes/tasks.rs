@@ -9,12 +9,14 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_model::docker;
 use pontoon_model::docker_volumes::{VolumeUse, has_run, recorded_name, slot_of};
-use pontoon_model::names::ANNOTATION_AWAITS_RESTORE;
+use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, LABEL_UNNAMED_VOLUME};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_record::{TaskEnd, TaskRecord};
-use pontoon_model::volumes::{hold, only_node};
+use pontoon_model::volumes::{claim_names, hold, only_node};
+use pontoon_scheduler::ClusterSnapshot;
 
 use super::annotation;
+use super::groups::{self, GroupPlace};
 use super::named::{names_on, records_volumes};
 use crate::placement::NodeConstraints;
 use crate::task_history::workload_of;
@@ -27,6 +29,8 @@ pub(super) struct TaskNodes {
     pub required: Vec<(String, Vec<String>)>,
     /// The nodes on which a volume of the task is being moved or restored.
     pub held: Vec<String>,
+    /// The fields of [`GroupPlace::New`].
+    pub new_group: Option<(String, Vec<String>)>,
 }
 
 /// The record of a volume that a task would have on the volume's node.
@@ -37,20 +41,53 @@ struct Candidate<'c> {
     /// Whether its data has yet to come back after the restore of the cluster.
     is_awaited: bool,
     is_empty: bool,
+    /// Whether a stack has named it, for this slot alone.
+    is_unnamed: bool,
     /// When the last task of the slot that had this volume was created.
     used_at: Option<i64>,
 }
 
-pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
-    let Some(first_volume) = docker::local_volume(&pod.metadata) else {
+pub(super) fn nodes_of_task(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> TaskNodes {
+    let has_volume = docker::local_volume(&pod.metadata).is_some();
+    if !has_volume && claim_names(pod).next().is_none() {
         return TaskNodes::default();
-    };
-    let candidates = candidates(cache, pod);
+    }
+
+    let candidates = if has_volume { candidates(cache, pod) } else { Vec::new() };
     let held = candidates.iter().filter(|one| one.is_held).map(|one| one.node.to_owned());
-    let mut nodes = TaskNodes { required: until_restored(&candidates), held: held.collect() };
-    let (Some(slot), Some((_, workload))) = (slots::of_pod(pod), workload_of(pod, cache)) else {
-        return nodes;
+    let mut nodes = TaskNodes { held: held.collect(), ..TaskNodes::default() };
+    let (own, found) = match volumes_of_slot(cache, pod, &candidates) {
+        Some(SlotVolumes::Own(own)) => (own, None),
+        Some(SlotVolumes::Found(found)) => (Vec::new(), Some(found)),
+        None => (Vec::new(), None),
     };
+    if !own.is_empty() {
+        return TaskNodes { required: own, ..nodes };
+    }
+
+    let awaited = until_restored(&candidates);
+    match (groups::place_of(cache, snapshot, pod).filter(|_| awaited.is_empty()), found) {
+        (Some(GroupPlace::Beside { volume, nodes: all }), _) => {
+            nodes.required = vec![(volume, all)]
+        }
+        (_, Some(found)) => nodes.required = vec![found],
+        (Some(GroupPlace::New { name, nodes: all }), None) => nodes.new_group = Some((name, all)),
+        (None, None) => nodes.required = awaited,
+    }
+    nodes
+}
+
+/// Volumes as in [`TaskNodes::required`].
+enum SlotVolumes {
+    /// Those that the slot has had, and must keep.
+    Own(Vec<(String, Vec<String>)>),
+    /// The data that the only replica of a service finds by its name.
+    Found((String, Vec<String>)),
+}
+
+fn volumes_of_slot(cache: &Cache, pod: &Pod, candidates: &[Candidate<'_>]) -> Option<SlotVolumes> {
+    let first_volume = docker::local_volume(&pod.metadata)?;
+    let (slot, (_, workload)) = (slots::of_pod(pod)?, workload_of(pod, cache)?);
 
     let stays_on = |node: &str| {
         let is_allowed = |node| NodeConstraints::of_pod(pod).is_none_or(|rules| rules.accept(node));
@@ -63,7 +100,7 @@ pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
 
     let last = last_node(cache, workload, slot);
     let is_unrecorded = |node: &&str| cache.node(node).is_some() && !records_volumes(cache, node);
-    let own = of_slot(&candidates);
+    let own = of_slot(candidates);
     let on_last: Vec<_> = candidates.iter().filter(|one| Some(one.node) == last).collect();
     let required: Vec<_> = if let Some(node) = last.filter(is_unrecorded) {
         stays_on(node).then(|| (first_volume, vec![node.to_owned()])).into_iter().collect()
@@ -71,15 +108,13 @@ pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
         own.into_iter().filter(binds).map(require).collect()
     } else if !on_last.is_empty() {
         on_last.into_iter().filter(binds).map(require).collect()
-    } else if has_one_replica(workload) {
-        with_most_data(candidates.iter().filter(binds)).into_iter().collect()
+    } else if let Some(unnamed) = candidates.iter().filter(binds).find(|volume| volume.is_unnamed) {
+        vec![require(unnamed)]
     } else {
-        Vec::new()
+        let found = with_most_data(candidates.iter().filter(binds));
+        return found.filter(|_| has_one_replica(workload)).map(SlotVolumes::Found);
     };
-    if !required.is_empty() {
-        nodes.required = required;
-    }
-    nodes
+    Some(SlotVolumes::Own(required))
 }
 
 /// While a volume awaits its data, a task must make no new one of that name: it would start empty,
@@ -110,6 +145,7 @@ fn candidates<'c>(cache: &'c Cache, pod: &Pod) -> Vec<Candidate<'c>> {
             is_held: hold(record).is_some(),
             is_awaited: annotation(&record.metadata, ANNOTATION_AWAITS_RESTORE).is_some(),
             is_empty: used.bytes == Some(0),
+            is_unnamed: used.labels.contains_key(LABEL_UNNAMED_VOLUME),
             used_at: slot.as_ref().and_then(|slot| used.slots.get(slot).copied()),
         })
     };

@@ -112,6 +112,7 @@ impl Cause {
             Self::Claim(ClaimCause::NodeLost { .. }) => "Node lost",
             Self::Claim(ClaimCause::Unusable(_)) => "Unusable",
             Self::Claim(ClaimCause::Unreplicated(_)) => "Not replicated",
+            Self::Claim(ClaimCause::Split(_)) => "Split",
             Self::Channel(_, ChannelCause::Refused(_)) => "Recipient refused",
             Self::Channel(..) => "Not delivering",
             Self::Fit(_)

@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_cache::{CachedObject, Key};
+use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_controllers::ingress::{self, HostSummary};
 use pontoon_diagnosis::Cause;
 use pontoon_diagnosis::Finding;
 use pontoon_diagnosis::cause::HostCause;
 use pontoon_diagnosis::host;
 use pontoon_diagnosis::words::cut;
-use pontoon_model::resource::SERVICES;
+use pontoon_model::names::LABEL_DOCKER_STACK;
+use pontoon_model::resource::{SERVICES, STACKS};
+use pontoon_model::stack::{Stack, StackName};
 
 use super::context::{Context, Rows};
 use crate::fields::{Certificate, Fields, HostFields, Ref};
@@ -24,6 +26,7 @@ const HOSTS_MAX: usize = 200;
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let object = entry.get::<Ingress>()?;
     let is_served = ingress::is_served(context.cache, object);
+    let is_stopped = stack_of(context.cache, entry).is_some_and(is_stopped);
     let row = |(summary, secret): (HostSummary, Option<String>)| {
         let fields = Box::new(fields(context, key, &summary));
         let served = || {
@@ -31,10 +34,11 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
         };
         let (status, mut findings) = match (is_served, &secret) {
             (false, _) => ("Not served", vec![host::unserved()]),
+            _ if is_stopped => ("Stopped", Vec::new()),
             (true, None) => ("HTTP", served()),
             (true, Some(_)) => ("HTTPS", served()),
         };
-        findings.extend(of_requests(context, key, &summary.host));
+        findings.extend(of_requests(context, key, &summary.host).filter(|_| !is_stopped));
 
         // The Ingress of a label has a generated name, and so has its Service.
         let title = entry.meta().controller().map(|_| summary.host.clone());
@@ -47,6 +51,19 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let own: Vec<Arc<Row>> =
         ingress::hosts_of(context.cache, object, HOSTS_MAX).into_iter().map(row).collect();
     Some(Rows { own, changes: Vec::new() })
+}
+
+/// The stack of the service whose label has made an Ingress.
+fn stack_of<'c>(cache: &'c Cache, ingress: &CachedObject) -> Option<&'c CachedObject> {
+    let (key, workload) = cache.by_uid(ingress.controller()?)?;
+    let label = workload.meta().labels.get(LABEL_DOCKER_STACK)?;
+    let StackName { namespace, name } = StackName::of_label(key.namespace(), label)?;
+    cache.entry(&Key::new(STACKS, Some(&namespace), &name)).map(|stack| &**stack)
+}
+
+/// The sites of a stopped stack are down on purpose.
+pub(super) fn is_stopped(stack: &CachedObject) -> bool {
+    stack.get::<Stack>().is_some_and(|stack| stack.spec.version.stopped)
 }
 
 fn name_backend(finding: &mut Finding, Ref(key, title): &Ref) {

@@ -1,15 +1,17 @@
 //! The list `volumes`: a row for each claim.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
-use pontoon_controllers::volumes::{volumes_on, would_mount};
+use pontoon_controllers::volumes::{records_named, volumes_on, would_mount};
 use pontoon_diagnosis::backup;
 use pontoon_diagnosis::words::cut;
 use pontoon_model::docker_volumes::{self, VolumeUse, is_record};
 use pontoon_model::replicated::{Replication, is_replicated};
-use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
+use pontoon_model::resource::{DEPLOYMENTS, PERSISTENT_VOLUME_CLAIMS};
 use pontoon_model::volumes;
 
 use super::context::Context;
@@ -43,6 +45,25 @@ pub(super) fn pods_with_named(cache: &Cache, change: &CacheChange) -> Vec<Key> {
         pods.extend(users.map(|pod| Key::of_pod(pod)));
     }
     pods
+}
+
+/// The claims of the named volumes that a change of a record's slots or of a service may split or
+/// unite.
+pub(super) fn possibly_split(cache: &Cache, change: &CacheChange) -> Vec<Key> {
+    let states = [&change.old, &change.new].map(|state| state.as_ref()?.get::<PersistentVolume>());
+    let [old, new] = states.map(|record| {
+        record.map(|record| (VolumeUse::of(record).slots, volumes::only_node(record)))
+    });
+    let mut records = Vec::from_iter(states.into_iter().flatten().filter(|_| old != new));
+    if change.key.is(DEPLOYMENTS) {
+        let first_slot = Relation::UsedInSlot(format!("{}.1", change.key.name));
+        records.extend(cache.related::<PersistentVolume>(&first_slot));
+    }
+
+    let names = records.into_iter().filter_map(|record| docker_volumes::recorded_name(record));
+    let namesakes =
+        BTreeSet::from_iter(names).into_iter().flat_map(|name| records_named(cache, name));
+    namesakes.filter_map(|record| claim_of(&record)).collect()
 }
 
 pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {

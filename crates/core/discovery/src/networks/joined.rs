@@ -174,6 +174,8 @@ pub struct NetworkService {
     pub ports: Vec<NetworkServicePort>,
     /// `internalTrafficPolicy: Local`: only backends on the client's node are used.
     pub internal_local: bool,
+    /// Whether its last ready pod is being replaced.
+    pub awaits_successor: bool,
     /// How long a client keeps its backend, with `sessionAffinity: ClientIP`.
     pub affinity: Option<Duration>,
     /// In lower case. The first one is that of the Service itself.
@@ -243,6 +245,7 @@ pub(super) fn network_service(
         address: attachment.address,
         ports: if attachment.address.is_some() { ports(endpoints, &ready) } else { Vec::new() },
         internal_local: endpoints.is_internal_local(),
+        awaits_successor: endpoints.awaits_successor(),
         affinity: endpoints.affinity(),
         names: attachment.names.clone(),
         addresses: attachment.address.map_or_else(|| tasks.clone(), |address| Arc::from([address])),

@@ -13,6 +13,7 @@ use crate::names::{ANNOTATION_CONTAINER, NAMESPACE_DEFAULT};
 /// be root under `restricted`: the node checks `runAsNonRoot` after it has looked the name up.
 const HARMLESS: &[&str] = &[
     "autoRemove",
+    "expectedPort",
     "fileOwners",
     "groups",
     "healthcheck",

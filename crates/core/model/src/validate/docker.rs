@@ -15,6 +15,7 @@ const RULES_MAX: usize = 64;
 pub(super) fn fault(name: &str, value: &str) -> Option<String> {
     let result = match name {
         names::ANNOTATION_CONTAINER => read::<ContainerSettings>(value).map(drop),
+        names::ANNOTATION_DRAIN_TIMEOUT => crate::drain::parse_timeout(value).map(drop),
         names::ANNOTATION_PLACEMENT => {
             read::<TaskPlacement>(value).and_then(|placement| check_placement(&placement))
         }

@@ -1,4 +1,4 @@
-//! The Compose file of a project that has only a Dockerfile.
+//! The Compose file of a project that has only a Dockerfile, or only an image.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -38,8 +38,10 @@ impl<'a> AppFiles<'a> {
         let path = options.directory.join(FILE);
         (options.files, options.environment) = (vec![path.clone()], [].into());
         let hidden = env_files.is_empty().then(|| options.directory.join(ENV_FILE));
+        let volumes: Value = app.volumes.values().map(|name| (name, json!({}))).collect();
+        let file = json!({"services": {SERVICE: service}, "volumes": volumes});
         // The values are literal.
-        let text = json!({"services": {SERVICE: service}}).to_string().replace('$', "$$");
+        let text = file.to_string().replace('$', "$$");
         Ok(Some(Self { files, path, text, hidden }))
     }
 }
@@ -56,8 +58,23 @@ impl ProjectFiles for AppFiles<'_> {
     }
 }
 
+/// A service with only its image or its build.
+fn source(app: &AppSettings) -> Value {
+    if !app.image.is_empty() {
+        return json!({"image": app.image});
+    }
+
+    let fields = [("context", "."), ("dockerfile", &app.dockerfile), ("target", &app.target)];
+    json!({"build": Value::from_iter(fields.into_iter().filter(|(_, value)| !value.is_empty()))})
+}
+
 fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
-    let mut service = json!({"build": ".", "environment": version.variables});
+    let mut service = source(app);
+    service["environment"] = json!(version.variables);
+    if !app.volumes.is_empty() {
+        let mount = |(path, name)| json!({"type": "volume", "source": name, "target": path});
+        service["volumes"] = app.volumes.iter().map(mount).collect();
+    }
     if let Some(replicas) = app.replicas {
         service["deploy"] = json!({"replicas": replicas});
     }
@@ -69,6 +86,9 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     let plain = exposed.into_iter().flatten().copied().filter(|port| *port != 443).min();
     let Some(port) = app.port.or(plain) else {
         let is_site = !app.hosts.is_empty() || app.published_port.is_some();
+        if is_site && !app.image.is_empty() {
+            return Err(ComposeError::new("the program's port is unknown; name it with --port"));
+        }
         if is_site && exposed.is_some() {
             return Err(ComposeError::new(
                 "the program's port is unknown; name it with --port, or with EXPOSE in the Dockerfile",

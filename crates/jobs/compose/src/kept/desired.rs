@@ -11,8 +11,9 @@ use pontoon_model::stack::{StackName, StackVersion};
 use serde_json::{Value, json};
 
 use super::prepare::{DEPLOYMENT_LABEL, salted_name, step_of};
-use super::{load_ready, notices};
+use super::{directories, load_ready, notices};
 use crate::error::{ComposeError, ComposeResult, plain_message};
+use crate::lifetime::Lifetime;
 use crate::objects::STACK_LABEL;
 use crate::service::{ServiceDependency, StackService};
 use crate::sidecars;
@@ -71,6 +72,7 @@ pub struct DesiredService {
     pub sidecars: Vec<String>,
     pub dependencies: Vec<ServiceDependency>,
     pub is_step: bool,
+    pub lifetime: Lifetime,
     /// Its file, line and path.
     pub place: String,
 }
@@ -106,6 +108,7 @@ impl DesiredStack {
     ) -> Result<Self, ComposeError> {
         let mut stack = load_ready(name, version, inputs.hides_variables)?;
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
+        objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
         stack.name_by_content(&inputs.salt);
         match &inputs.former_images {
             None => stack.mark_jobs(inputs.number),
@@ -237,6 +240,7 @@ fn typed(stack: &Stack, service: &StackService) -> ComposeResult<DesiredService>
             .collect(),
         dependencies: service.dependencies.clone(),
         is_step: false,
+        lifetime: service.lifetime,
         place: stack.place("service", &full_name),
     })
 }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_docker_types::spec::{LABEL_SCHEDULE, LABEL_VARIABLES};
+use pontoon_docker_types::spec::{LABEL_DIRECTORIES, LABEL_SCHEDULE, LABEL_VARIABLES};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, content_name};
 use crate::objects::{JsonMembers, STACK_LABEL, put};
 use crate::service::{DependencyCondition, IMAGE_LABEL, ServiceDependency, StackService};
@@ -19,9 +20,7 @@ pub const STEP_LABEL: &str = "com.docker.stack.step";
 
 /// Whether a service runs to its end once, as a migration does.
 fn runs_once(service: &StackService) -> bool {
-    let (spec, mode) = (&service.spec, &service.spec["Mode"]);
-    let is_job = mode["ReplicatedJob"].is_object() || mode["GlobalJob"].is_object();
-    is_job && spec["Labels"][LABEL_SCHEDULE].is_null()
+    service.is_job() && service.spec["Labels"][LABEL_SCHEDULE].is_null()
 }
 
 impl Stack {
@@ -88,7 +87,7 @@ pub(super) fn step_of(stack: &Stack, service: &StackService, number: u32) -> Opt
     let name = format!("{}-step-{number}", service.name);
 
     let mut labels = JsonMembers::new();
-    for label in [STACK_LABEL, IMAGE_LABEL, LABEL_VARIABLES] {
+    for label in [STACK_LABEL, IMAGE_LABEL, LABEL_VARIABLES, LABEL_DIRECTORIES] {
         put(&mut labels, label, service.spec["Labels"][label].clone());
     }
     put(&mut labels, SERVICE_LABEL, name.as_str());
@@ -119,5 +118,5 @@ pub(super) fn step_of(stack: &Stack, service: &StackService, number: u32) -> Opt
         ..needed.clone()
     };
     let dependencies = service.dependencies.iter().map(awaited).collect();
-    Some(StackService { name, spec, dependencies, ..service.clone() })
+    Some(StackService { name, spec, dependencies, lifetime: Lifetime::Ends, ..service.clone() })
 }

@@ -3,9 +3,10 @@
 use pontoon_model::stack::ServiceImage;
 
 use super::*;
+use crate::Lifetime;
 use crate::files::tests::FilesInMemory;
 
-fn shop() -> StackName {
+pub(super) fn shop() -> StackName {
     StackName::new("default", "shop")
 }
 
@@ -25,6 +26,21 @@ fn kept(files: &[(&str, &str)], environment: &[(&str, &str)]) -> ComposeResult<S
     };
     version.builds.insert("web".to_owned(), built);
     Ok(version)
+}
+
+/// The version of a Compose file with these files beside it.
+pub(super) fn project(
+    text: &str,
+    files: &[(&str, &str)],
+    earlier: &StackVersion,
+) -> Result<StackVersion, String> {
+    let files = [files, &[("compose.yaml", text)]].concat();
+    let paths = Vec::from_iter(files.iter().map(|(name, _)| format!("/srv/shop/{name}")));
+    let files = Vec::from_iter(paths.iter().zip(files).map(|(path, (_, text))| (&**path, text)));
+
+    let options = ProjectOptions { directory: "/srv/shop".into(), ..ProjectOptions::default() };
+    let result = snapshot(&shop(), &options, &FilesInMemory::new(&files), earlier);
+    result.map(|(_, version)| version).map_err(|error| error.to_string())
 }
 
 fn of_text(text: &str) -> Stack {
@@ -127,4 +143,47 @@ fn a_changed_config_has_another_name() {
     };
     assert_eq!(names("one"), names("one"));
     assert_ne!(names("one"), names("two"));
+}
+
+#[test]
+fn only_a_service_that_may_end_goes_on_after_an_early_exit() {
+    let awaits = "depends_on: {a: {condition: service_completed_successfully}}";
+    for (fields, other, lifetime) in [
+        ("", awaits, Lifetime::Ends),
+        ("restart: 'no'", "", Lifetime::MayEnd),
+        ("restart: on-failure", "", Lifetime::MayEnd),
+        ("", "", Lifetime::Lasting),
+        ("restart: 'no', ports: [80]", "", Lifetime::Lasting),
+        ("restart: 'no', healthcheck: {test: a}", "", Lifetime::Lasting),
+    ] {
+        let text = format!("services: {{a: {{image: a, {fields}}}, b: {{image: b, {other}}}}}");
+        let service = &of_text(&text).services[0];
+
+        let goes_on = service.spec["UpdateConfig"]["FailureAction"] == "continue";
+        assert_eq!(
+            (service.lifetime, goes_on),
+            (lifetime, lifetime != Lifetime::Lasting),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_service_behind_a_public_one_waits_for_its_exposed_port() {
+    let nginx = "image: nginx, ports: [80], depends_on: [a]";
+    for (fields, other, port) in [
+        ("expose: [8000, 53/udp]", nginx, Some("8000")),
+        ("expose: [8000]", "image: a, ports: [80], depends_on: [a]", Some("8000")),
+        ("expose: [8000, 8001]", nginx, None),
+        ("expose: [8000], healthcheck: {test: a}", nginx, None),
+        ("expose: [8000], deploy: {labels: {pontoon.ready-port: 0}}", nginx, None),
+        ("expose: [8000]", "image: nginx, ports: [80]", None),
+        ("expose: [8000]", "image: a, ports: [8000], depends_on: [a]", None),
+    ] {
+        let text = format!("services: {{a: {{image: a, {fields}}}, b: {{{other}}}}}");
+        let version = project(&text, &[], &StackVersion::default()).unwrap();
+
+        let service = &load_ready(&shop(), &version, true).unwrap().services[0];
+        assert_eq!(service.spec["Labels"]["pontoon.expected-port"].as_str(), port, "{text}");
+    }
 }

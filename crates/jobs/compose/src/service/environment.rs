@@ -8,6 +8,7 @@ use super::ServiceContext;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
+use crate::files::KeptProject;
 use crate::short::pair;
 use crate::variables::unset_notice;
 
@@ -33,7 +34,9 @@ pub(super) fn read_environment(
         spent.map_err(|why| ComposeError::new(format!("the variable {name}: {why}")))?;
         templates.insert(name.clone(), "");
     }
-    for (name, value) in read_files(fields.take("env_file"), &all, context)? {
+
+    let kept = loader.kept.as_ref().filter(|kept| !kept.is_app);
+    for (name, value) in read_files(fields.take("env_file"), &all, kept, context)? {
         if let Entry::Vacant(entry) = all.entry(name) {
             templates.insert(entry.key().clone(), "");
             entry.insert(Some(value));
@@ -83,24 +86,34 @@ pub(super) fn read_labels(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<BTreeMap<String, String>> {
-    let mut labels = read_files(fields.take("label_file"), &BTreeMap::new(), context)?;
+    let mut labels = read_files(fields.take("label_file"), &BTreeMap::new(), None, context)?;
     labels.extend(fields.read("labels", ComposeField::labels)?.unwrap_or_default());
     Ok(labels)
 }
 
-/// Reads one file or a list of them. Their values can use the service's `own` variables.
+/// Reads one file or a list of them. Their values can use the service's `own` variables. Those of
+/// a `kept` stack stand in for a required file that is missing.
 fn read_files(
     field: Option<ComposeField<'_>>,
     own: &BTreeMap<String, Option<String>>,
+    kept: Option<&KeptProject>,
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<BTreeMap<String, String>> {
     let Some(field) = field else { return Ok(BTreeMap::new()) };
     let (loader, mut read) = (context.scope.loader, VariableFile::default());
     for file in if field.node.text().is_some() { vec![field] } else { field.items()? } {
-        let (path, is_required, format) = read_entry(&file)?;
-        let path = loader.host_path(file.node.place.directory(), &path);
-        if is_required || loader.exists(Path::new(&path)) {
-            let result = loader.variable_file(Path::new(&path), format, own, &mut read);
+        let (written, is_required, format) = read_entry(&file)?;
+        let path = loader.host_path(file.node.place.directory(), &written);
+        let is_missing = || !loader.exists(Path::new(&path));
+        if let Some(kept) = kept.filter(|_| is_required && is_missing()) {
+            read.variables.extend(kept.stand_in(&file, &written, loader, context.notices)?);
+        } else if is_required || !is_missing() {
+            let path = Path::new(&path);
+            let parse = |read: &mut VariableFile| loader.variable_file(path, format, own, read);
+            let result = match kept.filter(|kept| kept.overrides_env_file && kept.is_shared(path)) {
+                Some(kept) => kept.override_file(&mut read, loader, parse),
+                None => parse(&mut read),
+            };
             result.map_err(|error| file.error(error))?;
         }
         let unset = std::mem::take(&mut read.unset);

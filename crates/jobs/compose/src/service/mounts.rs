@@ -2,18 +2,15 @@
 
 use std::path::Path;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use pontoon_go_compat::size;
 use serde_json::{Value, json};
 
-use super::{ServiceContext, ServiceDraft};
-use crate::error::ComposeResult;
+use super::{ServiceContext, ServiceDraft, copies};
+use crate::error::{ComposeError, ComposeResult, collect_all};
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::normal;
 use crate::limits;
 use crate::merge::keep_last;
-use crate::names::content_name;
 use crate::objects::{DeclaredVolume, JsonMembers, own_path, put};
 use crate::short::ShortMount;
 
@@ -22,8 +19,6 @@ const BIND: &str = "bind";
 const TMPFS: &str = "tmpfs";
 const SHARED_MEMORY: &str = "/dev/shm";
 const SHARED_MEMORY_MODE: u32 = 0o1777;
-/// A bound file may be a script.
-const BOUND_FILE_MODE: u32 = 0o555;
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// Options for SELinux and for Docker Desktop, and options that are the default.
 const OPTIONS_WITHOUT_EFFECT: [&str; 6] =
@@ -44,21 +39,8 @@ pub(super) fn read(
     let items = volumes.as_ref().map(ComposeField::items).transpose()?.unwrap_or_default();
     volumes.iter().try_for_each(|field| limited(field, items.len()))?;
 
-    for item in items {
-        if loader.kept.is_some() && bind_own_file(&item, context, draft)? {
-            continue;
-        }
-        let mount = match item.node.text() {
-            Some(text) => read_short(&item, text, context)?,
-            None => read_long(&item, context)?,
-        };
-        if item.node.text().is_some_and(|text| text.starts_with(['.', '~'])) {
-            draft
-                .directories
-                .extend(mount.get("Source").and_then(Value::as_str).map(str::to_owned));
-        }
-        draft.mounts.push(Value::Object(mount));
-    }
+    let results = items.iter().map(|item| read_item(item, &items, context, draft));
+    collect_all(results.map(|result| result.map_err(ComposeError::about_mount)))?;
 
     // Of two mounts at one path, the later one counts.
     keep_last(&mut draft.mounts, |mount| mount["Target"].to_string());
@@ -77,46 +59,25 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Makes a secret of a file of the project that a kept stack binds, because the nodes do not have
-/// it. Returns whether the item is such a bind.
-fn bind_own_file(
+fn read_item(
     item: &ComposeField<'_>,
+    all_items: &[ComposeField<'_>],
     context: &mut ServiceContext<'_>,
     draft: &mut ServiceDraft,
-) -> ComposeResult<bool> {
-    let member = |name| item.node.map()?.get(name)?.text();
-    let (source, target, is_read_only) = match item.node.text().and_then(ShortMount::parse) {
-        Some(mount) if mount.is_path() => {
-            (mount.source, mount.target, mount.options.contains(&"ro"))
-        }
-        _ if member("type") == Some(BIND) => {
-            let [source, target] = ["source", "target"].map(|name| member(name).unwrap_or("/"));
-            (source, target, member("read_only") == Some("true"))
-        }
-        _ => return Ok(false),
+) -> ComposeResult<()> {
+    if context.scope.loader.kept.is_some() && copies::read(item, all_items, context, draft)? {
+        return Ok(());
+    }
+
+    let mount = match item.node.text() {
+        Some(text) => read_short(item, text, context)?,
+        None => read_long(item, context)?,
     };
-    let (scope, target) = (context.scope, clean(target));
-    let path = scope.loader.host_path(item.node.place.directory(), source);
-    if source.starts_with('/') || !scope.loader.exists(Path::new(&path)) {
-        return Ok(false);
+    if item.node.text().is_some_and(|text| text.starts_with(['.', '~'])) {
+        draft.directories.extend(mount.get("Source").and_then(Value::as_str).map(str::to_owned));
     }
-
-    let content = scope.loader.bytes(Path::new(&path)).map_err(|error| item.error(error))?;
-    if content.is_empty() {
-        return Err(item.error(format!("{source} is empty; use a volume for data")));
-    }
-    if !is_read_only {
-        context.notices.push(item.message(format!("the tasks get a read-only copy of {source}")));
-    }
-
-    let name = content_name(&scope.scoped(&format!("{}{target}", context.name)));
-    let (labels, data) = (scope.labels([].into()), STANDARD.encode(content));
-    draft.bound_files.push(json!({"Name": name, "Labels": labels, "Data": data}));
-    let file = json!({"Name": target, "UID": "0", "GID": "0", "Mode": BOUND_FILE_MODE});
-    if let Value::Array(secrets) = draft.container.entry("Secrets").or_insert_with(|| json!([])) {
-        secrets.push(json!({"File": file, "SecretName": name}));
-    }
-    Ok(true)
+    draft.mounts.push(Value::Object(mount));
+    Ok(())
 }
 
 fn read_short(
@@ -225,7 +186,7 @@ fn read_long(
 }
 
 /// A path in the container without `..`, which the API refuses.
-fn clean(target: &str) -> String {
+pub(super) fn clean(target: &str) -> String {
     match target.split('/').any(|part| part == "..") {
         true => normal(Path::new(target)).to_string_lossy().into_owned(),
         false => target.to_owned(),

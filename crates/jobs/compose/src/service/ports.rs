@@ -34,6 +34,14 @@ pub(super) fn read(
     Ok(ports)
 }
 
+/// The TCP port in `expose`, if there is only one.
+pub(super) fn only_exposed(field: &ComposeField<'_>) -> Option<u16> {
+    let mut ports = field.texts().ok()?;
+    ports.retain(|port| !port.ends_with("/udp"));
+    let [port] = ports.as_slice() else { return None };
+    port.trim_end_matches("/tcp").parse().ok()
+}
+
 /// The name of a port, which is free text in Compose, and a DNS label here.
 fn port_name(text: &str) -> String {
     let name = text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");

@@ -73,9 +73,9 @@ impl SourceBuilder for OwnBuilder<'_> {
         let ordering = tokio::task::spawn_blocking(move || {
             let mut lines = BuildLines::default();
             let mut report = |event| {
-                let text = lines.text(&event);
+                let text = lines.log_text(&event);
                 status.send_if_modified(|status| {
-                    status.log.push(&String::from_utf8_lossy(&text));
+                    status.log.push(&text);
                     !text.is_empty()
                 });
             };

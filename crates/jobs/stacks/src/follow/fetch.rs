@@ -1,7 +1,9 @@
 //! Fetches a stack's repository with the credentials in its Secret.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_image::Scratch;
@@ -37,35 +39,49 @@ impl Drop for Checkout {
     }
 }
 
-pub(super) async fn fetch(
-    keeper: &Keeper,
+/// The request for a branch, with the data of its Secret. It lacks a directory.
+#[must_use]
+pub fn git_request(
     git: &GitSource,
-    wants_files: bool,
-) -> Result<(GitCommit, Checkout), Setback> {
-    let mut data = match git.secret_name.as_str() {
-        "" => Default::default(),
-        name => {
-            let secret = keeper.objects().get_as::<Secret>(keeper.namespace(), name).await;
-            secret.map_err(Setback::of_secret)?.data.unwrap_or_default()
-        }
-    };
+    mut data: BTreeMap<String, ByteString>,
+    pinned: Option<HostKey>,
+) -> GitRequest {
     let mut text =
         |key| data.remove(key).map(|value| String::from_utf8_lossy(&value.0).trim().to_owned());
     let username = text(KEY_USERNAME).unwrap_or_else(|| USERNAME_DEFAULT.to_owned());
-    let pinned = keeper.stack.borrow().status.host_key.clone();
     let pinned = pinned.filter(|pinned| pinned.url == git.url).map(|pinned| pinned.key);
 
-    let directory = keeper.host.images.images().store.scratch();
-    let directory = directory.map_err(|why| Setback::own(why.to_string()))?;
-    let request = GitRequest {
+    GitRequest {
         url: git.url.clone(),
         branch: git.branch.clone(),
         login: text(KEY_PASSWORD).map(|password| (username, password)),
         ca: text(KEY_CA).unwrap_or_default().into_bytes(),
         ssh_key: text(KEY_SSH_KEY).unwrap_or_default(),
         known_hosts: text(KEY_KNOWN_HOSTS).or(pinned).unwrap_or_default(),
+        ..GitRequest::default()
+    }
+}
+
+pub(super) async fn fetch(
+    keeper: &Keeper,
+    git: &GitSource,
+    wants_files: bool,
+) -> Result<(GitCommit, Checkout), Setback> {
+    let data = match git.secret_name.as_str() {
+        "" => Default::default(),
+        name => {
+            let secret = keeper.objects().get_as::<Secret>(keeper.namespace(), name).await;
+            secret.map_err(Setback::of_secret)?.data.unwrap_or_default()
+        }
+    };
+    let pinned = keeper.stack.borrow().status.host_key.clone();
+
+    let directory = keeper.host.images.images().store.scratch();
+    let directory = directory.map_err(|why| Setback::own(why.to_string()))?;
+    let request = GitRequest {
         directory: directory.path().canonicalize().map_err(|why| Setback::own(why.to_string()))?,
         wants_files,
+        ..git_request(git, data, pinned)
     };
     let checkout = Checkout { directory: Some(directory), files: request.work_tree() };
     let commit = pontoon_git::run(&request).await.map_err(|error| Setback {

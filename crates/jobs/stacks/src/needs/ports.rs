@@ -6,7 +6,7 @@ use pontoon_docker_types::spec::DockerServiceSpec;
 use pontoon_model::grant::{GrantKind, Grants};
 
 /// Successive ports need one grant. One that the cluster chooses is named after its container's.
-pub(super) fn published(spec: &DockerServiceSpec) -> Grants {
+pub(crate) fn published(spec: &DockerServiceSpec) -> Grants {
     let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
     let ports = ports.filter(|port| port.publish_mode != "host").map(|port| {
         let protocol = if port.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };

@@ -17,7 +17,7 @@ pub(crate) fn desired(namespace: &str, name: &str, file: &str) -> DesiredStack {
 }
 
 /// Returns the object's ID in Docker.
-fn insert(cache: &mut Cache, resource: &'static Resource, mut value: Value) -> String {
+pub(crate) fn insert(cache: &mut Cache, resource: &'static Resource, mut value: Value) -> String {
     let digest =
         pontoon_image::Digest::of(format!("{}{}", resource.kind, value["metadata"]).as_bytes())
             .short();
@@ -44,6 +44,9 @@ pub(crate) fn cache_with(stacks: &[&DesiredStack]) -> Cache {
             let mut objects = spec::build(&service.spec, &target, &AssumedReferences).unwrap();
             set_labels(&mut objects.workload, &objects.labels);
             insert(&mut cache, objects.kind.resource(), objects.workload);
+            if let Some(endpoint) = objects.service {
+                insert(&mut cache, pontoon_model::resource::SERVICES, endpoint);
+            }
         }
     }
     cache
@@ -149,6 +152,14 @@ fn what_others_have_needs_grants() {
         ("secrets: [s]", &by_id, "secret=payment_key"),
         ("configs: [c]", "configs: {c: {external: true, name: shop.page}}", "config=shop.page"),
         (&label("pontoon.variables", &key.object), "", "domain=a.test secret=payment_key"),
+        (
+            &label(
+                "pontoon.directories",
+                &format!(r#"[{{"Target": "/a", "Secret": "{}", "Files": {{}}}}]"#, key.object),
+            ),
+            "",
+            "domain=a.test secret=payment_key",
+        ),
         (&label("ingress.pontoon.io/basic-auth-secret", "users"), "", "domain=a.test secret=users"),
         (
             &label("ingress.pontoon.io/error-service", "http://db:80/"),

@@ -36,7 +36,9 @@ pub(crate) async fn remove_others(
 ) {
     let is_other = |workload: &CachedObject| !desired.declared.contains(own_name(workload));
     let mut failures = remove_services(account, is_other, report).await;
-    let kept = previous_variables(account.stack, &account.access.view.read());
+    let mut kept = previous_variables(account.stack, &account.access.view.read());
+    // A job that a rollback leaves alone has the files and variables of another version.
+    kept.extend(used_contents(account.stack, &account.access.view.read()));
     for kind in [ReferenceKind::Secret, ReferenceKind::Config] {
         let is_other = |entry: &CachedObject| {
             !desired.has_object(kind, &entry.meta().name) && !kept.contains(&entry.meta().name)
@@ -79,7 +81,7 @@ pub(crate) async fn remove_all(account: &Account<'_>) -> Result<(), String> {
 }
 
 /// Returns the failures.
-async fn remove_services(
+pub(super) async fn remove_services(
     account: &Account<'_>,
     is_wanted: impl Fn(&CachedObject) -> bool,
     report: &StackReporter<'_>,
@@ -144,6 +146,13 @@ async fn delete(account: &Account<'_>, kind: &str, entry: &CachedObject) -> Resu
         .await
         .map(drop)
         .map_err(|why| why.message)
+}
+
+/// The secrets and configs that the services of a stack have.
+fn used_contents(stack: &StackName, cache: &Cache) -> Vec<String> {
+    let pods = workloads_of(stack, cache)
+        .filter_map(|workload| spec::pod_template(workload)?.spec.as_ref());
+    pods.flat_map(pod_references::of_content).map(|used| used.name.to_owned()).collect()
 }
 
 /// A service whose tasks get the content of a secret or config.

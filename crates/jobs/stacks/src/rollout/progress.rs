@@ -64,7 +64,7 @@ impl Progress {
             }
         }
         // Nothing replaces its tasks.
-        if restarts == "none" && tasks.iter().any(|task| has_failed(task)) {
+        if restarts == "none" && progress.wanted > 0 && tasks.iter().any(|task| has_failed(task)) {
             progress.failure = Some(progress.detail.clone());
         }
         progress
@@ -74,11 +74,16 @@ impl Progress {
         self.running + if self.can_complete { self.complete } else { 0 }
     }
 
+    /// Whether its tasks are ready or have succeeded, even if its update still monitors them.
+    pub(super) fn is_up(&self) -> bool {
+        self.done() >= self.wanted
+    }
+
     /// Whether a service that depends on this one with this condition can start.
     pub(super) fn meets(&self, condition: DependencyCondition) -> bool {
         match condition {
             DependencyCondition::Started => true,
-            DependencyCondition::Healthy => !self.is_updating && self.done() >= self.wanted,
+            DependencyCondition::Healthy => !self.is_updating && self.is_up(),
             DependencyCondition::Completed => !self.is_updating && self.complete >= self.wanted,
         }
     }

@@ -4,21 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pontoon_cache::{Cache, CacheChange};
-use pontoon_compose::{DependencyCondition, DesiredService, StackEvent};
+use pontoon_cache::CacheChange;
+use pontoon_compose::{DependencyCondition, DesiredService, Lifetime, StackEvent};
+use pontoon_docker_types::spec::LABEL_SCHEDULE;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
-use pontoon_services::tasks::{Task, TaskService, TaskState, of_service};
+use pontoon_services::tasks::{Task, TaskState};
 use pontoon_services::{FoundService, named};
 use tokio::sync::broadcast::Receiver;
 use tokio::time::Instant;
 
+use super::probation::Probation;
 use super::progress::{Progress, has_failed};
+use super::runs::{present_pod, tasks};
 use super::{Rollout, failure};
 use crate::account::Account;
 
 /// The least time between two looks, in which changes gather.
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
+/// How long one rollout waits in all for services that others name in a plain `depends_on`.
+const HEAD_START: Duration = Duration::from_secs(30);
 
 /// The services of one rollout, and their state before it.
 pub(super) struct Watch<'w> {
@@ -26,23 +31,22 @@ pub(super) struct Watch<'w> {
     services: &'w [&'w DesiredService],
     /// From when on a second crash is a failure.
     impatient_at: Instant,
+    head_start_left: Duration,
     earlier_updates: BTreeMap<&'w str, UpdateStatus>,
     earlier_failures: BTreeSet<String>,
-}
-
-fn tasks(cache: &Cache, found: &FoundService) -> Vec<Task> {
-    let service = TaskService::new(cache, &found.workload).map(Arc::new);
-    service.map(|service| of_service(cache, &service)).unwrap_or_default()
+    probations: BTreeMap<&'w str, Probation>,
 }
 
 fn update_of(found: &FoundService) -> Option<UpdateStatus> {
     docker::annotation(Some(&found.workload.meta().annotations), ANNOTATION_UPDATE_STATUS)
 }
 
-/// The tasks of a service that have its present specification.
+/// The tasks of a service that have its present specification. Runs on a schedule say nothing about
+/// a deployment.
 pub(super) fn tasks_of(account: &Account<'_>, service: &DesiredService) -> Vec<Task> {
     let cache = account.access.view.read();
     let found = named(&cache, &account.stack.namespace, &service.spec.name);
+    let found = found.filter(|_| !service.spec.labels.contains_key(LABEL_SCHEDULE));
     let all = found.into_iter().flat_map(|found| tasks(&cache, &found));
     all.filter(|task| task.is_current).collect()
 }
@@ -54,30 +58,71 @@ impl<'w> Watch<'w> {
         patience: Duration,
     ) -> Self {
         let (mut earlier_updates, mut earlier_failures) = (BTreeMap::new(), BTreeSet::new());
+        let (now, mut probations) = (Instant::now(), BTreeMap::new());
         for service in services {
-            let Some(found) = rollout.present(service) else { continue };
-            earlier_updates
-                .extend(update_of(&found).map(|update| (service.spec.name.as_str(), update)));
+            let name = service.spec.name.as_str();
+            let Some(found) = rollout.present(service) else {
+                probations.insert(name, Probation::of_new_service(now));
+                continue;
+            };
+            earlier_updates.extend(update_of(&found).map(|update| (name, update)));
 
-            let all = tasks(&rollout.account.access.view.read(), &found).into_iter();
-            earlier_failures
-                .extend(all.filter(|task| has_failed(&task.status)).map(|task| task.id));
+            let all = tasks(&rollout.account.access.view.read(), &found);
+            let failed = all.iter().filter(|task| has_failed(&task.status));
+            earlier_failures.extend(failed.map(|task| task.id.clone()));
+
+            let monitor = service.spec.update_config.as_ref().map(|update| update.monitor);
+            let monitor = monitor.filter(|nanos| *nanos > 0).map(Duration::from_nanos);
+            let running = all.into_iter().filter(|task| task.status.state == TaskState::Running);
+            probations
+                .insert(name, Probation::of_update(monitor, running.map(|task| task.id), now));
         }
-        let impatient_at = Instant::now() + patience;
-        Self { rollout, services, impatient_at, earlier_updates, earlier_failures }
+
+        let impatient_at = now + patience;
+        Self {
+            rollout,
+            services,
+            impatient_at,
+            head_start_left: HEAD_START,
+            earlier_updates,
+            earlier_failures,
+            probations,
+        }
     }
 
-    /// Waits until these services have met a condition for the `settle_time`.
+    pub(super) fn note_change(&mut self, service: &DesiredService) {
+        if let Some(probation) = self.probations.get_mut(service.spec.name.as_str()) {
+            probation.note_change(Instant::now());
+        }
+    }
+
+    /// Notes the tasks that have started, and returns when those of these services have run for
+    /// long enough.
+    fn settled_at(&mut self, awaited: &[&DesiredService], now: Instant) -> Instant {
+        let mut latest = now;
+        for service in awaited {
+            let Some(probation) = self.probations.get_mut(service.spec.name.as_str()) else {
+                continue;
+            };
+            let tasks = tasks_of(self.rollout.account, service);
+            let states = tasks.iter().map(|task| (task.id.as_str(), task.status.state));
+            latest = latest.max(probation.end(states, now));
+        }
+        latest
+    }
+
+    /// Waits until these services meet a condition, and their new tasks keep running.
     pub(super) async fn until(
-        &self,
+        &mut self,
         awaited: &[&DesiredService],
         condition: DependencyCondition,
-        settle_time: Duration,
     ) -> Result<(), String> {
         let mut changes = self.rollout.account.access.view.subscribe();
-        let (deadline, mut settled_at) = (Instant::now() + self.rollout.timeout, None);
+        let deadline = Instant::now() + self.rollout.timeout;
         loop {
             let now = Instant::now();
+            // Around the look at the progress, since tasks start and end meanwhile.
+            let before = self.settled_at(awaited, now);
             let late = match self.late(awaited, condition) {
                 Ok(late) => late,
                 Err(why) => return Err(self.explain(why).await),
@@ -85,7 +130,11 @@ impl<'w> Watch<'w> {
             let waiting = Vec::from_iter(late.iter().map(|(_, text)| text.as_str())).join(", ");
             (self.rollout.report)(StackEvent::Waiting(waiting.clone()));
 
-            settled_at = late.is_empty().then(|| settled_at.unwrap_or(now + settle_time));
+            let settled_at = match condition {
+                DependencyCondition::Completed => now,
+                _ => before.max(self.settled_at(awaited, now)),
+            };
+            let settled_at = late.is_empty().then_some(settled_at);
             if settled_at.is_some_and(|time| time <= now) {
                 return Ok(());
             }
@@ -100,6 +149,25 @@ impl<'w> Watch<'w> {
             let next = next.filter(|time| *time > now).min().unwrap_or(now);
             drop(tokio::time::timeout_at(next, self.changed(&mut changes)).await);
         }
+    }
+
+    /// Waits for a service before those that depend on it start, since many programs exit without
+    /// their database. It may need those in turn, so a crash or the time limit only ends the wait.
+    pub(super) async fn give_head_start(&mut self, service: &DesiredService) {
+        let (account, name) = (self.rollout.account, &service.spec.name);
+        let mut changes = account.access.view.subscribe();
+        let deadline = Instant::now() + self.head_start_left.min(self.rollout.timeout);
+
+        while let Ok(progress) = self.progress(service) {
+            let has_failed = progress.failure.is_some()
+                || tasks_of(account, service).iter().any(|task| self.is_crash(task));
+            if progress.is_up() || has_failed || Instant::now() >= deadline {
+                break;
+            }
+            (self.rollout.report)(StackEvent::Waiting(format!("{name} {}", progress.describe())));
+            drop(tokio::time::timeout_at(deadline, self.changed(&mut changes)).await);
+        }
+        self.head_start_left = deadline.saturating_duration_since(Instant::now());
     }
 
     async fn changed(&self, changes: &mut Receiver<Arc<CacheChange>>) {
@@ -150,10 +218,22 @@ impl<'w> Watch<'w> {
         // An autoscaler or a webhook may have changed what was written.
         let cache = self.rollout.account.access.view.read();
         let stored = pontoon_docker_types::spec::read(&found.workload, None, &*cache);
-        let tasks = tasks(&cache, &found);
-        let tasks =
-            Vec::from_iter(tasks.iter().filter(|task| task.is_current).map(|task| &task.status));
-        Ok(Progress::new(stored.as_ref().unwrap_or(&service.spec), update.as_ref(), &tasks))
+        let mut tasks = tasks(&cache, &found);
+        tasks.retain(|task| {
+            task.is_current && (self.is_crash(task) || present_pod(task, &cache).is_some())
+        });
+        let states = Vec::from_iter(tasks.iter().map(|task| &task.status));
+        let mut progress =
+            Progress::new(stored.as_ref().unwrap_or(&service.spec), update.as_ref(), &states);
+
+        // The cluster does not pause the update of such a service.
+        if service.lifetime == Lifetime::MayEnd
+            && update.is_some()
+            && let Some(crashed) = tasks.iter().find(|task| self.is_crash(task))
+        {
+            progress.failure = Some(crashed.status.error.clone());
+        }
+        Ok(progress)
     }
 
     fn is_crash(&self, task: &Task) -> bool {

@@ -97,7 +97,7 @@ fn backend(services: &ServiceIndex, wanted: &ServicePort) -> Option<Backend> {
     let spec = found.service.spec.as_ref()?;
     if spec.type_.as_deref() == Some("ExternalName") {
         let external = Some((spec.external_name.clone()?, number?));
-        return Some(Backend { endpoints: Vec::new(), external, protocol });
+        return Some(Backend { external, protocol, ..Backend::default() });
     }
     // All pods have IPv4, but not all programs listen on IPv6.
     let family = ip_families::of_service(found.service).into_iter().min()?;
@@ -107,5 +107,12 @@ fn backend(services: &ServiceIndex, wanted: &ServicePort) -> Option<Backend> {
             Some(address) => vec![SocketAddr::from((address, number?))],
             None => pods,
         };
-    Some(Backend { endpoints, external: None, protocol })
+    let holds_requests = endpoints.is_empty() && found.awaits_successor();
+    Some(Backend {
+        endpoints,
+        external: None,
+        protocol,
+        draining: found.draining(),
+        holds_requests,
+    })
 }

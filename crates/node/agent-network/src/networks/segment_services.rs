@@ -65,6 +65,7 @@ fn virtual_service(service: &NetworkService, port: &NetworkServicePort) -> Optio
         local_backends: port.local_backends.iter().copied().map(Into::into).collect(),
         external_local: false,
         internal_local: service.internal_local,
+        awaits_backend: service.awaits_successor,
         affinity: service.affinity,
         keep_client_address: false,
         external: pontoon_network::ExternalAccess::default(),

@@ -118,6 +118,7 @@ pub(super) fn dns_redirects(server: SocketAddrV4) -> [(ServicePortKey, Arc<Virtu
             local_backends: Vec::new(),
             external_local: false,
             internal_local: false,
+            awaits_backend: false,
             keep_client_address: false,
             affinity: None,
             external: ExternalAccess::default(),

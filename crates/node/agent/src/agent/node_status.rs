@@ -9,7 +9,8 @@ use k8s_openapi::api::core::v1::NodeStatus;
 use pontoon_agent_state::{Assignments, ProblemKind, Report};
 use pontoon_container::apparmor;
 use pontoon_model::names::{
-    ANNOTATION_FOREIGN_IMAGES, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL,
+    ANNOTATION_FOREIGN_IMAGES, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
+    ANNOTATION_SERVES_TUNNEL,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -104,7 +105,9 @@ impl Agent {
 /// The annotations that a node sets on itself.
 fn annotations(config: &AgentConfig, foreign_images: &[String]) -> BTreeMap<String, String> {
     let mut annotations = directories::annotations(config);
-    for feature in [ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL] {
+    for feature in
+        [ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL]
+    {
         annotations.insert(feature.to_owned(), "true".to_owned());
     }
     if !foreign_images.is_empty() {

@@ -77,7 +77,11 @@ fn replace_all<'a>(context: &TaskPlaceholders<'a>) -> Result<Cow<'a, Pod>, Confi
     let spec = pod.spec.get_or_insert_default();
     for container in &mut spec.containers {
         for variable in container.env.iter_mut().flatten() {
-            variable.value.iter_mut().try_for_each(replace)?;
+            let replaced = variable.value.iter_mut().try_for_each(replace);
+            // Nobody has checked the variables of a sidecar, whose braces may mean something else.
+            if !settings.sidecars.contains_key(&container.name) {
+                replaced?;
+            }
         }
         for mount in container.volume_mounts.iter_mut().flatten() {
             replace(&mut mount.mount_path)?;

@@ -12,8 +12,10 @@ mod attach_first;
 mod container_spec;
 mod devices;
 mod docker_files;
+mod drain;
 mod endpoints;
 mod event_recorder;
+mod handover;
 mod health;
 mod hidden_files;
 mod hostname;
@@ -459,7 +461,11 @@ impl PodWorker {
             Some(before) => stop.grace.min(before.grace),
             None => stop.grace,
         };
-        self.state.stop = Some(StopRequest { grace, delete: stop.delete });
+        let before = self.state.stop.replace(StopRequest { grace, delete: stop.delete });
+        // Each update of a deleted pod repeats the request, which must not end a drain.
+        if before.is_some_and(|before| before.grace == grace) {
+            return;
+        }
         for task in self.tasks.values().filter_map(|tasks| tasks.stop.as_ref()) {
             task.shorten(grace);
         }

@@ -4,12 +4,17 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Probe};
+use k8s_openapi::api::core::v1::{Container, Probe, TCPSocketAction};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_probe::ThresholdCounter;
 use tokio::time::{Instant, sleep};
 
 use super::action::{ActionError, ProbeAction, ProbeTarget};
 use super::timing::{ProbeKind, Timing};
+
+/// How long a program gets to open a port that it may never open.
+const EXPECTED_PORT_PATIENCE: Duration = Duration::from_secs(30);
+const EXPECTED_PORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,6 +49,25 @@ pub(crate) async fn run_probes<F: Future<Output = ()>>(
         run(&container.liveness_probe, ProbeKind::Liveness),
         run(&container.readiness_probe, ProbeKind::Readiness),
     );
+}
+
+/// Waits until a container accepts connections at a port, or has had time enough. It is ready then.
+pub(crate) async fn await_port(
+    container: &Container,
+    port: u16,
+    target: &ProbeTarget,
+) -> ProbeResult {
+    let socket = TCPSocketAction { host: None, port: IntOrString::Int(port.into()) };
+    let probe = Probe { tcp_socket: Some(socket), ..Probe::default() };
+    let action = ProbeAction::of_probe(container, &probe, target.addresses);
+
+    let (began, timeout) = (Instant::now(), Timing::of(&probe).timeout);
+    while began.elapsed() < EXPECTED_PORT_PATIENCE && action.run(target, timeout).await.is_err() {
+        sleep(EXPECTED_PORT_PAUSE).await;
+    }
+
+    let duration = began.elapsed();
+    ProbeResult { kind: ProbeKind::Readiness, healthy: Some(true), problem: None, duration }
 }
 
 /// Runs a probe periodically. Returns only for a startup probe, when it has succeeded.

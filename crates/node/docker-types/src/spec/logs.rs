@@ -4,7 +4,7 @@ mod details;
 
 use std::collections::BTreeMap;
 
-use pontoon_go_compat::size::{format_decimal, parse_decimal};
+use pontoon_go_compat::size::{format_decimal, parse_binary, parse_decimal};
 
 use super::bare::without_prefix;
 use super::draft::{TemplateDraft, TemplateSource};
@@ -19,6 +19,7 @@ const FILES: &str = "max-file";
 /// than one line.
 const MODE: &str = "mode";
 const NON_BLOCKING: &str = "non-blocking";
+/// A limit on what waits to be written, which holds for the same reason.
 const BUFFER: &str = "max-buffer-size";
 
 impl LogDriver {
@@ -68,9 +69,8 @@ pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResu
                 settings.log_details.insert(name.clone(), value.clone());
             }
             BUFFER => {
-                return Err(DockerError::unsupported(format!(
-                    "LogDriver: the option {BUFFER} is not supported, because output goes straight to the log's file; leave the option out"
-                )));
+                parse_binary(value).ok_or_else(wrong)?;
+                settings.log_details.insert(name.clone(), value.clone());
             }
             name if details::OPTIONS.contains(&name) => {
                 details::check(name, value)?;
@@ -78,7 +78,7 @@ pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResu
             }
             _ => {
                 return Err(DockerError::unsupported(format!(
-                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {MODE}, {}",
+                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {MODE}, {BUFFER}, {}",
                     details::OPTIONS.join(", ")
                 )));
             }
@@ -125,7 +125,8 @@ mod tests {
             ("json-file", "env-regex", "(", Some("invalid env-regex")),
             ("json-file", "mode", "non-blocking", None),
             ("json-file", "mode", "fast", Some("invalid mode")),
-            ("json-file", "max-buffer-size", "4m", Some("max-buffer-size is not supported")),
+            ("json-file", "max-buffer-size", "4m", None),
+            ("json-file", "max-buffer-size", "much", Some("invalid max-buffer-size")),
             (
                 "json-file",
                 "syslog-address",

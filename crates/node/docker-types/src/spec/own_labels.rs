@@ -4,6 +4,7 @@
 use pontoon_model::autoscale_label::{AutoscaleLabel, LABEL_AUTOSCALE, UsageTarget};
 use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::docker::DeviceMapping;
+use pontoon_model::drain;
 use pontoon_model::ingress_label::{self, LABEL_ROUTES};
 use pontoon_routes::ingress::own::{self as site_options, names as option_names};
 
@@ -17,10 +18,29 @@ const TIME_ZONE: &str = "pontoon.timezone";
 pub const LABEL_PRIVILEGED: &str = "pontoon.privileged";
 pub const LABEL_DEVICES: &str = "pontoon.devices";
 pub const LABEL_READY_PORT: &str = "pontoon.ready-port";
+pub const LABEL_EXPECTED_PORT: &str = "pontoon.expected-port";
+pub const LABEL_DIRECTORIES: &str = "pontoon.directories";
 pub const LABEL_SIDECARS: &str = "pontoon.sidecars";
 pub const LABEL_VARIABLES: &str = "pontoon.variables";
 pub const LABEL_RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
+const DRAIN_TIMEOUT: &str = "pontoon.drain-timeout";
 const WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
+const KNOWN: &[&str] = &[
+    LABEL_SCHEDULE,
+    TIME_ZONE,
+    LABEL_PRIVILEGED,
+    LABEL_DEVICES,
+    LABEL_RESTART_ON_CHANGE,
+    WAIT_FOR_NODE,
+    LABEL_ROUTES,
+    LABEL_AUTOSCALE,
+    LABEL_READY_PORT,
+    LABEL_EXPECTED_PORT,
+    LABEL_DIRECTORIES,
+    DRAIN_TIMEOUT,
+    LABEL_SIDECARS,
+    LABEL_VARIABLES,
+];
 /// The default access to a device: read, write and mknod.
 const ACCESS: &str = "rwm";
 
@@ -43,6 +63,11 @@ pub(super) struct OwnLabels {
     pub(super) autoscale: Option<String>,
     /// The port at which a task must accept connections before it counts as running; 0 for none.
     pub(super) ready_port: Option<u16>,
+    /// How long a task may finish its requests before it gets its stop signal.
+    pub(super) drain_timeout: Option<String>,
+    /// A ready port that a task may never open, and which is awaited only for a while.
+    pub(super) expected_port: Option<u16>,
+    pub(super) directories: Option<String>,
     pub(super) sidecars: Option<String>,
     /// The name in Kubernetes of a Secret whose keys are further variables.
     pub(super) variables: Option<String>,
@@ -82,27 +107,18 @@ impl OwnLabels {
                     own.routes = Some(value);
                 }
                 LABEL_AUTOSCALE => own.autoscale = Some(value),
-                LABEL_READY_PORT => {
-                    let invalid = |_| malformed(LABEL_READY_PORT, &value, "it must be a port");
-                    own.ready_port = Some(value.parse().map_err(invalid)?);
+                LABEL_READY_PORT => own.ready_port = Some(port(LABEL_READY_PORT, &value)?),
+                LABEL_EXPECTED_PORT => own.expected_port = Some(port(LABEL_EXPECTED_PORT, &value)?),
+                LABEL_DIRECTORIES => own.directories = Some(value),
+                DRAIN_TIMEOUT => {
+                    drain::parse_timeout(&value)
+                        .map_err(|why| malformed(DRAIN_TIMEOUT, &value, &format!("it {why}")))?;
+                    own.drain_timeout = Some(value);
                 }
                 LABEL_SIDECARS => own.sidecars = Some(value),
                 LABEL_VARIABLES => own.variables = Some(value),
                 unknown => {
-                    let known = [
-                        LABEL_SCHEDULE,
-                        TIME_ZONE,
-                        LABEL_PRIVILEGED,
-                        LABEL_DEVICES,
-                        LABEL_RESTART_ON_CHANGE,
-                        WAIT_FOR_NODE,
-                        LABEL_ROUTES,
-                        LABEL_AUTOSCALE,
-                        LABEL_READY_PORT,
-                        LABEL_SIDECARS,
-                        LABEL_VARIABLES,
-                    ]
-                    .join(", ");
+                    let known = KNOWN.join(", ");
                     return Err(invalid(format!(
                         "the label {unknown} is unknown; labels that begin with {PREFIX} are {known}"
                     )));
@@ -133,6 +149,9 @@ impl OwnLabels {
             (LABEL_ROUTES, self.routes),
             (LABEL_AUTOSCALE, self.autoscale),
             (LABEL_READY_PORT, self.ready_port.map(|port| port.to_string())),
+            (DRAIN_TIMEOUT, self.drain_timeout),
+            (LABEL_EXPECTED_PORT, self.expected_port.map(|port| port.to_string())),
+            (LABEL_DIRECTORIES, self.directories),
             (LABEL_SIDECARS, self.sidecars),
             (LABEL_VARIABLES, self.variables),
         ];
@@ -256,6 +275,10 @@ fn device_text(device: &DeviceMapping) -> String {
     }
 }
 
+fn port(label: &str, value: &str) -> DockerResult<u16> {
+    value.parse().map_err(|_| malformed(label, value, "it must be a port"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -271,6 +294,7 @@ mod tests {
             (LABEL_SCHEDULE, "*/5 * * * *"),
             (TIME_ZONE, "Europe/Berlin"),
             (LABEL_PRIVILEGED, "true"),
+            (DRAIN_TIMEOUT, "2m"),
             (LABEL_DEVICES, "/dev/fuse,/dev/sda:/dev/xvda:r,nvidia.com/gpu=0:1"),
             (LABEL_RESTART_ON_CHANGE, "false"),
             (LABEL_ROUTES, "Blog.example.com:8080, example.com/blog:8080/http"),
@@ -317,6 +341,7 @@ mod tests {
             (LABEL_SCHEDULE, "often"),
             (TIME_ZONE, "UTC"),
             (LABEL_PRIVILEGED, "yes"),
+            (DRAIN_TIMEOUT, "2h"),
             (LABEL_DEVICES, "fuse"),
             (LABEL_DEVICES, "/dev/../etc"),
             (LABEL_DEVICES, "/dev/a:/dev/b:x"),

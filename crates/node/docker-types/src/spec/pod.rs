@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pontoon_model::names::{ANNOTATION_HOSTS, HOST_GATEWAY};
+use pontoon_model::names::{ANNOTATION_DRAIN_TIMEOUT, ANNOTATION_HOSTS, HOST_GATEWAY};
 use pontoon_model::{docker, validate};
 use serde_json::{Value, json};
 
@@ -48,6 +48,12 @@ fn write_grace_period(period: Option<u64>, draft: &mut TemplateDraft) -> DockerR
     draft.pod.insert("terminationGracePeriodSeconds".to_owned(), json!(seconds));
     draft.settings.stop_grace_period = period.filter(|period| period % SECOND != 0);
     Ok(())
+}
+
+pub(super) fn write_drain_timeout(timeout: Option<&str>, draft: &mut TemplateDraft) {
+    if let Some(timeout) = timeout {
+        draft.annotations.insert(ANNOTATION_DRAIN_TIMEOUT.to_owned(), timeout.to_owned());
+    }
 }
 
 fn read_grace_period(source: &TemplateSource<'_>) -> Option<u64> {

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::container::DockerContainerSpec;
 use super::draft::{TemplateDraft, put};
-use super::own_labels::{LABEL_SIDECARS, OwnLabels};
+use super::own_labels::{LABEL_DIRECTORIES, LABEL_SIDECARS, OwnLabels};
 use super::references::References;
 use super::service::{DockerServiceSpec, LogDriver, TaskResources};
-use super::{files, logs, mounts, program, resources, security};
+use super::{directories, files, logs, mounts, program, resources, security};
 use crate::error::{DockerResult, invalid};
 use crate::names::{Labels, object_name};
 
@@ -46,16 +46,34 @@ impl DockerServiceSpec {
 
     /// Changes the image of the container at this position in [`Self::containers`].
     pub fn set_image(&mut self, position: usize, image: String) {
+        self.change_container(position, |container| container.image = image);
+    }
+
+    /// Changes the container at this position in [`Self::containers`].
+    pub fn change_container(
+        &mut self,
+        position: usize,
+        change: impl FnOnce(&mut DockerContainerSpec),
+    ) {
         let Some(position) = position.checked_sub(1) else {
-            self.task_template.container_spec.image = image;
+            change(&mut self.task_template.container_spec);
             return;
         };
 
         let mut sidecars = self.sidecars();
         if let Some(sidecar) = sidecars.get_mut(position) {
-            sidecar.task_template.container_spec.image = image;
+            change(&mut sidecar.task_template.container_spec);
             self.labels.insert(LABEL_SIDECARS.to_owned(), json!(sidecars).to_string());
         }
+    }
+
+    /// The directories of the container at this position in [`Self::containers`].
+    #[must_use]
+    pub fn directories(&self, position: usize) -> Vec<directories::SecretDirectory> {
+        let sidecars = self.sidecars();
+        let of_sidecars = sidecars.iter().map(|sidecar| &sidecar.labels);
+        let labels = std::iter::once(&self.labels).chain(of_sidecars).nth(position);
+        pontoon_model::docker::annotation(labels, LABEL_DIRECTORIES).unwrap_or_default()
     }
 
     fn sidecars(&self) -> Vec<Sidecar> {
@@ -92,7 +110,11 @@ pub(super) fn write(
         security::write(container, &labels, &mut own)?;
         resources::write(&task.resources, &mut own)?;
         mounts::write(&container.mounts, &mut own)?;
+        for mount in container.mounts.iter().filter(|mount| mount.r#type == "volume") {
+            draft.check_placeholders("mount source", &mount.source)?;
+        }
         files::write(container, references, &mut own)?;
+        labels.directories.iter().try_for_each(|label| directories::write(label, &mut own))?;
         task.log_driver.iter().try_for_each(|driver| logs::write(driver, &mut own))?;
         if !own.pod_security.is_empty() {
             let why = "has sysctls or groups by number, which only the first container can have";

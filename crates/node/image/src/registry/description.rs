@@ -1,12 +1,14 @@
 //! What a registry says about an image, without pulling it.
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::client::RegistryClient;
 use super::manifests::ImageManifests;
 use super::response::body;
 use super::source::ImageSource;
 use super::{PullError, RegistryConfig, SourceFailures};
+use crate::config::{ImageConfig, ImageConfiguration};
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
 use crate::image::BlobInfo;
@@ -66,7 +68,7 @@ async fn describe_at(
         }
         None => {
             let manifest = Manifest::parse(&bytes)?;
-            (MANIFEST_TYPE, vec![platform(&client, &manifest.config).await?])
+            (MANIFEST_TYPE, vec![read_config(&client, &manifest.config).await?])
         }
     };
     let document: ManifestType =
@@ -79,11 +81,46 @@ async fn describe_at(
     })
 }
 
-/// The platform in an image's configuration.
-async fn platform(
+/// The defaults of an image's containers: those for this machine, or else for its first platform.
+pub(crate) async fn defaults(
+    store: &ImageStore,
+    reference: &ImageReference,
+    config: &RegistryConfig,
+) -> Result<ImageConfig> {
+    let full = store.fully_qualified(reference);
+    let mut failures = SourceFailures::new(reference);
+    for source in ImageSource::all(&full, config) {
+        match defaults_at(store, &full, &source, config).await {
+            Ok(defaults) => return Ok(defaults),
+            Err(error) => failures.record(&source, error)?,
+        }
+    }
+    Err(failures.refusal())
+}
+
+async fn defaults_at(
+    store: &ImageStore,
+    full: &ImageReference,
+    source: &ImageSource<'_>,
+    config: &RegistryConfig,
+) -> Result<ImageConfig, PullError> {
+    let client = RegistryClient::connect(source, config).await?;
+    let manifests = ImageManifests::new(store, &client, full);
+    let mut bytes = manifests.target().await?;
+    let listed = Index::parse(&bytes)?.and_then(|index| Some(index.native_first().first()?.digest));
+    if let Some(digest) = listed {
+        bytes = manifests.listed(digest).await?;
+    }
+
+    let manifest = Manifest::parse(&bytes)?;
+    Ok(read_config::<ImageConfiguration>(&client, &manifest.config).await?.config)
+}
+
+/// Reads a part of an image's configuration.
+async fn read_config<T: DeserializeOwned>(
     client: &RegistryClient<'_>,
     config: &BlobInfo,
-) -> Result<ImagePlatform, PullError> {
+) -> Result<T, PullError> {
     let bytes = body(client.blob(&config.digest, 0).await?, MAX_CONFIG).await?;
     let actual = Digest::of(&bytes);
     if actual != config.digest {

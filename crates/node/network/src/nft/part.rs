@@ -42,6 +42,8 @@ pub(super) enum ChainBody {
     /// A load balancer with source ranges: their clients continue in the chain `next`, or without
     /// one reach the host. The packets of others are dropped.
     Admit { sources: Vec<IpNet>, next: Option<String> },
+    /// Drops the first packet of each connection, which leaves no conntrack entry.
+    Drop,
     /// DNAT to this backend, which adds the client to its set.
     Backend { backend: SocketAddr, affinity: SessionAffinity },
 }
@@ -143,6 +145,10 @@ impl Part {
     fn add_service(&mut self, key: &ServicePortKey, service: &VirtualService) {
         let chain = format!("service-{key}");
         self.add_external(key, service, &chain);
+        if service.backends.is_empty() && service.awaits_backend {
+            self.chains.insert(chain.clone(), ChainBody::Drop);
+            return self.lead_to(service, chain);
+        }
         if service.backends.is_empty() {
             return self.refuse(service);
         }
@@ -191,6 +197,11 @@ impl Part {
             let body = ChainBody::Balance { backends, affinity, keep_client_address: false };
             self.chains.insert(chain.clone(), body);
         }
+        self.lead_to(service, chain);
+    }
+
+    /// Leads connections to the service's address to a chain.
+    fn lead_to(&mut self, service: &VirtualService, chain: String) {
         let (set, destination) = match service.port {
             0 => (ADDRESSES, octets(service.ip)),
             port => (DESTINATIONS, destination(service.ip, service.protocol, port)),

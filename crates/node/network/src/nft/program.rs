@@ -366,6 +366,7 @@ mod tests {
                     backends,
                     external_local,
                     internal_local,
+                    awaits_backend: seconds == Some(60),
                     keep_client_address,
                     affinity: seconds.map(Duration::from_secs),
                     external: crate::ExternalAccess {

@@ -65,6 +65,9 @@ pub struct VirtualService {
     pub node_port: Option<u16>,
     /// All backends. Without any, connections are refused.
     pub backends: Vec<SocketAddr>,
+    /// Whether connections wait while there is no backend: their first packet is dropped instead,
+    /// and the client sends it again.
+    pub awaits_backend: bool,
     /// The backends on this node; used only by `Local` policies.
     pub local_backends: Vec<SocketAddr>,
     /// `externalTrafficPolicy: Local`: the node port leads external clients only to backends on
@@ -198,6 +201,7 @@ pub(super) mod tests {
             local_backends: Vec::new(),
             external_local: false,
             internal_local: false,
+            awaits_backend: false,
             keep_client_address: false,
             affinity: None,
             external: super::ExternalAccess::default(),

@@ -92,6 +92,11 @@ fn write_chain(batch: &mut NftBatch, cluster: IpNet, name: &str, body: &ChainBod
             }
             write_balance(batch, name, backends, affinity.as_ref());
         }
+        ChainBody::Drop => {
+            batch.add_rule(name, |rule| {
+                rule.verdict(RuleVerdict::Drop);
+            });
+        }
         ChainBody::Admit { sources, next } => {
             let admit = next.as_deref().map_or(RuleVerdict::Accept, RuleVerdict::Goto);
             for source in sources {

@@ -490,3 +490,25 @@ async fn internal_traffic_policy_local_applies_only_to_the_cluster_ip() {
     assert_eq!(refused, ErrorKind::ConnectionRefused);
     assert_eq!(server_names(&world.outside, port, 2).len(), 2);
 }
+
+#[tokio::test]
+async fn a_service_that_awaits_a_backend_refuses_no_connection() {
+    if !is_root() {
+        return;
+    }
+    let world = NetworkWorld::new(1).await;
+    let node = &world.nodes[0];
+    let (client, server) = (node.add_pod(2).await, node.add_pod(3).await);
+    let port = SocketAddrV4::new(node.underlay, NODE_PORT);
+    let mut web = service(VIP.ip().octets(), &[]);
+    (web.node_port, web.awaits_backend) = (Some(NODE_PORT), true);
+
+    world.sync(&table([("web", web.clone())])).await;
+    assert_eq!(request(&client.netns, VIP).unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_eq!(request(&world.outside, port).unwrap_err().kind(), ErrorKind::TimedOut);
+
+    web.backends.push(server.target().into());
+    world.sync(&table([("web", web)])).await;
+    assert_eq!(server_names(&client.netns, VIP, 1), ["pod1-3"]);
+    assert_eq!(server_names(&world.outside, port, 1), ["pod1-3"]);
+}

@@ -151,7 +151,8 @@ pub(crate) fn fallback<'r>(worker: &Worker, route: &'r Route, backend: &str) -> 
     })?;
     let served = worker.served();
     let own = served.table.backends.get(backend);
-    own.is_none_or(|own| own.endpoints.is_empty() && own.external.is_none()).then_some(fallback)
+    own.is_none_or(|own| own.endpoints.is_empty() && own.external.is_none() && !own.holds_requests)
+        .then_some(fallback)
 }
 
 /// Adds the headers from which the default backends of ingress-nginx choose a page.

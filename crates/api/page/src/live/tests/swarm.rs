@@ -1,11 +1,13 @@
 //! What the rows of Swarm's services have of their own.
 
-use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, ANNOTATION_SLOT};
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, ANNOTATION_SLOT,
+};
 use serde_json::{Value, json};
 
 use super::objects::{
-    NOW, ago, cart, created, endpoints, ingress, of_swarm, owned, pod, pod_with, service, waiting,
-    with, without_image,
+    NOW, ago, cart, created, endpoints, ingress, object, of_swarm, owned, pod, pod_with, service,
+    waiting, with, without_image,
 };
 use super::{Cluster, show};
 use crate::endpoint::Action;
@@ -43,6 +45,41 @@ fn all_lists_have_the_names_of_docker() {
     let search = |word: &str| cluster.show(json!({"list": "search", "filter": word}), &["name"]);
     assert_eq!(search("web_shop"), ["cart", "s", "cart-a"]);
     assert_eq!(search("cart")[0], "cart");
+}
+
+#[test]
+fn the_site_of_a_stopped_stack_is_no_problem() {
+    let labels = json!({"metadata": {"labels": {"com.docker.stack.namespace": "shop_till"}}});
+    let app = with(named(cart(0, 0, []).remove(0)), labels);
+    let site = owned(ingress("cart-x7", "shop.example", "s"), &app);
+    let mut cluster = Cluster::of([app, site, named(service("s", "cart"))]);
+
+    for (is_stopped, of_stack, of_site) in
+        [(true, "Stopped", "fine | Stopped"), (false, "Running", "failing | HTTP")]
+    {
+        let status = json!({"latest": 1, "current": 1, "phase": "Succeeded"});
+        let fields = json!({"spec": {"version": {"stopped": is_stopped}}, "status": status});
+        cluster.put(object("Stack", "till", fields));
+        cluster.settle();
+
+        assert_eq!(cluster.show(json!({"list": "stacks"}), &["status"]), [of_stack]);
+        assert_eq!(cluster.show(json!({"list": "hosts"}), &["state", "status"]), [of_site]);
+    }
+}
+
+#[test]
+fn a_site_is_down_only_when_its_requests_are_no_longer_held() {
+    let backend = service("s", "cart");
+    let fields = json!({"addressType": "IPv4", "endpoints": []});
+    let slice = owned(object("EndpointSlice", "s-1", fields), &backend);
+    let held = annotated(slice.clone(), json!({ANNOTATION_AWAITS_SUCCESSOR: "{}"}));
+    let mut cluster = Cluster::of([ingress("cart", "shop.example", "s"), backend]);
+
+    for (slice, state) in [(held, "pending"), (slice, "failing")] {
+        cluster.put(slice);
+        cluster.settle();
+        assert_eq!(cluster.show(json!({"list": "hosts"}), &["state"]), [state]);
+    }
 }
 
 #[test]

@@ -35,9 +35,7 @@ pub(super) fn page(mut command: Command) -> String {
 
 /// Describes all subcommands with their options and examples.
 fn describe(command: &Command, path: &str, page: &mut String) {
-    for subcommand in
-        command.get_subcommands().filter(|c| c.get_name() != "help" && !c.is_hide_set())
-    {
+    for subcommand in command.get_subcommands().filter(|command| command.get_name() != "help") {
         let path = format!("{path} {}", subcommand.get_name());
         let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
         let operands: String = subcommand

@@ -10,9 +10,9 @@ use pontoon_logs::LogQuery;
 use pontoon_logs::cluster::{Found, FoundLine};
 use pontoon_model::resource::PODS;
 
-use super::application::KINDS;
 use crate::cli::{Logs, OutputFormat};
 use crate::client::{DaemonClient, error_for_status, request};
+use crate::command::resolver::KINDS;
 use crate::output::{self, Stdout};
 
 /// The namespace and the name in `NAME`, `KIND/NAME` or `NAMESPACE/NAME`.

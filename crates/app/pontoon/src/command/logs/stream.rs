@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use jiff::Timestamp;
 use pontoon_http::full;
 
-use super::application::LogSource;
+use super::sources::LogSource;
 use crate::client::{DaemonClient, error_for_status, request};
 
 /// Longer lines are split.

@@ -1,10 +1,13 @@
 //! Reads and changes one stack.
 
-use anyhow::{Context, anyhow};
+use std::cell::Cell;
+
+use anyhow::{Context, anyhow, ensure};
 use http::Method;
 use pontoon_http::percent::encode;
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName};
+use pontoon_model::stack_plan::{ANNOTATION_PLAN, DeploymentPlan};
 use serde_json::json;
 
 use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
@@ -96,6 +99,38 @@ impl StackClient<'_> {
         &self,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Stack> {
+        let (stack, before) = self.write("", change).await?;
+        note_grants(&stack, &before);
+        Ok(stack)
+    }
+
+    /// The plan of a change, which is not made. `None` if it deploys nothing, or the manager is
+    /// older than plans.
+    pub(in crate::command) async fn plan(
+        &self,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<DeploymentPlan>> {
+        let needs_plans = Cell::new(false);
+        let change = |stack: &mut Stack| {
+            change(stack).map(|()| needs_plans.set(stack.spec.version.has_new_features()))
+        };
+        let (stack, _) = self.write("?dryRun=All", change).await?;
+
+        let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
+        // Such a manager would drop the fields that it does not know.
+        ensure!(
+            plan.is_some() || !needs_plans.get(),
+            "the manager is too old for these options; see `pontoon upgrade`"
+        );
+        Ok(plan.as_deref().map(serde_json::from_str).transpose()?)
+    }
+
+    /// Returns the result, and the grants that the stack had before.
+    async fn write(
+        &self,
+        query: &str,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<(Stack, Grants)> {
         for _ in 0..ATTEMPTS {
             let mut stack = self.find().await?.unwrap_or_default();
             if stack.metadata.deletion_timestamp.is_some() {
@@ -109,17 +144,13 @@ impl StackClient<'_> {
             let before = stack.spec.granted();
             change(&mut stack)?;
 
-            let written = match stack.metadata.uid {
-                Some(_) => self.cluster.call(Method::PUT, &self.path(), Some(&json!(stack))).await,
-                None => self.cluster.post(&self.collection("stacks"), &json!(stack)).await,
+            let (method, path) = match stack.metadata.uid {
+                Some(_) => (Method::PUT, self.path()),
+                None => (Method::POST, self.collection("stacks")),
             };
-            match written {
+            match self.cluster.call(method, &(path + query), Some(&json!(stack))).await {
                 Err(error) if is_conflict(&error) || already_exists(&error) => {}
-                written => {
-                    let stack = serde_json::from_value(written?)?;
-                    note_grants(&stack, &before);
-                    return Ok(stack);
-                }
+                written => return Ok((serde_json::from_value(written?)?, before)),
             }
         }
         Err(anyhow!("others keep changing {}; try again", self.name))

@@ -4,10 +4,11 @@ use anyhow::Context;
 use jiff::Timestamp;
 use pontoon_diagnosis::stack::findings;
 use pontoon_model::grant;
-use pontoon_model::stack::{Stack, StackDeployment};
+use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackVersion};
 use serde_json::{Value, json};
 
 use super::client::{API, StackClient};
+use super::plan;
 use crate::cli::OutputFormat;
 use crate::client::{DaemonClient, suggest_namespace};
 use crate::output::{self, TextTable, age, one_line, print_line, text};
@@ -23,9 +24,12 @@ fn summary(stack: &Stack) -> Value {
         _ if stack.metadata.deletion_timestamp.is_some() => json!("Removing"),
         Some(git) if git.is_building => json!("Building"),
         Some(git) if !git.fetch_error.is_empty() => json!("FetchFailed"),
-        Some(git) if !git.needs.is_empty() => json!("AwaitingApproval"),
+        Some(git) if !git.needs.is_empty() || !git.harms.is_empty() => json!("AwaitingApproval"),
         Some(git) if !git.build_error.is_empty() => json!("BuildFailed"),
         _ if !status.drift.is_empty() => json!("Drifted"),
+        _ if stack.spec.version.stopped && status.phase == Some(DeploymentPhase::Succeeded) => {
+            json!("Stopped")
+        }
         _ => status.phase.map_or(json!("Pending"), |phase| json!(phase)),
     };
     json!({
@@ -75,6 +79,21 @@ pub(super) async fn list(
     })
 }
 
+/// The options that the next deployment keeps, without the values of build arguments.
+fn options(version: &StackVersion) -> String {
+    let build_args = Vec::from_iter(version.build_args.keys().cloned());
+    let lists = [
+        ("file", &version.compose_files),
+        ("env-file", &version.env_files),
+        ("profile", &version.profiles),
+        ("build-arg", &build_args),
+    ];
+    let words = lists
+        .into_iter()
+        .flat_map(|(option, values)| values.iter().map(move |value| format!("--{option} {value}")));
+    Vec::from_iter(words).join(" ")
+}
+
 pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
     let stack = client.get().await?;
     if is_document(output) {
@@ -83,6 +102,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
 
     let (summary, version) = (summary(&stack), &stack.spec.version);
     let files = version.files.keys().chain(version.binary_files.keys());
+    let files = files.filter(|path| !version.file_modes.contains_key(*path));
     let images = version.builds.values().map(|built| &built.image);
     let domains =
         version.domains.iter().map(|(host, to)| format!("{host} → {}:{}", to.service, to.port));
@@ -103,7 +123,8 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Repository", summary["repository"].as_str().unwrap_or_default().to_owned()),
         ("Branch", summary["branch"].as_str().unwrap_or_default().to_owned()),
         ("Directory", stack.spec.git.as_ref().map(|git| git.directory.clone()).unwrap_or_default()),
-        ("Commit", version.commit.clone()),
+        ("Commit", format!("{} {}", version.commit, version.message).trim().to_owned()),
+        ("Options", options(version)),
         ("Builds", joined(&json!(Vec::from_iter(images)))),
         ("Files", joined(&json!(Vec::from_iter(files)))),
         ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
@@ -125,6 +146,7 @@ fn entry(deployment: &StackDeployment, current: u32) -> Value {
         "number": spec.number, "isCurrent": spec.number == current, "phase": status.phase,
         "user": spec.user, "created": deployment.metadata.creation_timestamp, "finished": status.finished_at,
         "commit": spec.version.commit, "rollbackTo": spec.rollback_to, "images": status.images, "cause": status.cause,
+        "message": spec.version.message, "isStopped": spec.version.stopped, "plan": status.plan,
     })
 }
 
@@ -132,12 +154,17 @@ pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> an
     let (current, history) = (client.get().await?.status.current, client.history().await?);
     let entries = Vec::from_iter(history.iter().map(|one| entry(one, current)));
     output::print(output, &json!({ "deployments": entries }), |list| {
-        let headings = ["NUMBER", "PHASE", "AGE", "USER", "COMMIT", "NOTE", "IMAGES"];
+        let headings = ["NUMBER", "PHASE", "AGE", "USER", "COMMIT", "CHANGES", "NOTE", "IMAGES"];
         let mut table = TextTable::new(&headings).with_wide_columns(1);
         for one in list["deployments"].as_array().into_iter().flatten() {
             let cause = one["cause"].as_str().and_then(|cause| cause.lines().next());
             let cause = cause.map(|line| line.trim_end_matches(", after printing:").to_owned());
             let back = one["rollbackTo"].as_u64().map(|number| format!("back to {number}"));
+            let message = one["message"].as_str().filter(|message| !message.is_empty());
+            let message = message.map(|message| format!("{message:.50}"));
+            let what =
+                (one["isStopped"] == true).then(|| "stopped".to_owned()).or(back).or(message);
+            let plan = serde_json::from_value(one["plan"].clone()).unwrap_or_default();
             let runs = (one["isCurrent"] == true).then(|| "current".to_owned());
             let images =
                 one["images"].as_object().into_iter().flatten().map(|(_, image)| text(image));
@@ -147,7 +174,8 @@ pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> an
                 age(&one["created"], Timestamp::now()),
                 text(&one["user"]),
                 format!("{:.12}", text(&one["commit"])),
-                Vec::from_iter([runs, back, cause].into_iter().flatten()).join(", "),
+                plan::summary(&plan),
+                Vec::from_iter([runs, what, cause].into_iter().flatten()).join(", "),
                 Vec::from_iter(images).join(", "),
             ]);
         }
@@ -180,10 +208,11 @@ pub(super) async fn logs(
         (git.since, title, git.log.text, error)
     }));
     logs.extend(deployment.map(|StackDeployment { spec, status, .. }| {
+        let plan = status.plan.map(|plan| plan::describe(client.name, &plan) + "\n");
         (
             status.finished_at.or(Some(Timestamp::MAX)),
             format!("deployment {}", spec.number),
-            status.log.text,
+            plan.unwrap_or_default() + &status.log.text,
             status.cause,
         )
     }));

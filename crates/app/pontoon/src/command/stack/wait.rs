@@ -10,6 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 
 use super::client::{StackClient, note_grants};
+use super::plan;
 use crate::cli::OutputFormat;
 use crate::output::{self, Spinner};
 
@@ -26,6 +27,8 @@ struct Waiter<'w> {
     interrupts: Mutex<Signal>,
     /// How much of the present log is shown.
     position: usize,
+    /// Whether the deployment's plan is yet to be shown, as that of a commit is.
+    lacks_plan: bool,
     began: Instant,
 }
 
@@ -52,7 +55,7 @@ pub(in crate::command) async fn for_commit(
     let (commit, built) = waiter.commit(request).await?;
     waiter.spinner.suspend(|| note_grants(&built, &stack.spec.granted()));
 
-    waiter.position = 0;
+    (waiter.position, waiter.lacks_plan) = (0, true);
     let deployment = waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await;
     drop(waiter);
     report(client, deployment?, output).await
@@ -66,6 +69,7 @@ impl<'w> Waiter<'w> {
             spinner: output::spinner(message),
             interrupts,
             position: 0,
+            lacks_plan: false,
             began: Instant::now(),
         })
     }
@@ -166,6 +170,11 @@ impl<'w> Waiter<'w> {
             match next {
                 Ok(Some(next)) if next.spec.request != request => after += 1,
                 Ok(Some(own)) => {
+                    if let Some(plan) = own.status.plan.as_ref().filter(|_| self.lacks_plan) {
+                        let text = plan::describe(self.client.name, plan);
+                        text.lines().for_each(|line| self.spinner.note(line));
+                        self.lacks_plan = false;
+                    }
                     self.show(&own.status.log);
                     if own.status.phase.is_final() {
                         return Ok(own);
@@ -196,6 +205,12 @@ impl<'w> Waiter<'w> {
     }
 }
 
+/// Whether the last good deployment has stopped the stack.
+async fn is_stopped(client: StackClient<'_>) -> bool {
+    let current = async { client.deployment(client.get().await?.status.current).await };
+    current.await.ok().flatten().is_some_and(|current| current.spec.version.stopped)
+}
+
 async fn report(
     client: StackClient<'_>,
     deployment: StackDeployment,
@@ -206,17 +221,18 @@ async fn report(
         "namespace": client.namespace,
         "stack": name, "deployment": number, "phase": status.phase, "cause": status.cause,
         "urls": status.urls, "images": status.images, "commit": deployment.spec.version.commit,
+        "plan": status.plan,
     });
     if status.phase == DeploymentPhase::Succeeded {
-        let place = if status.urls.is_empty() {
-            String::new()
-        } else {
-            format!(" at {}", status.urls.join(" and "))
+        let state = match status.urls.as_slice() {
+            _ if deployment.spec.version.stopped => "is stopped".to_owned(),
+            [] => "runs".to_owned(),
+            urls => format!("runs at {}", urls.join(" and ")),
         };
         return output::print_result(
             output,
             &result,
-            &format!("{name} runs{place} (deployment {number})"),
+            &format!("{name} {state} (deployment {number})"),
         );
     }
 
@@ -225,6 +241,7 @@ async fn report(
     }
     let outcome = match status.phase {
         DeploymentPhase::Superseded => bail!("a newer deployment has replaced this one"),
+        DeploymentPhase::RolledBack if is_stopped(client).await => "It stays stopped.".to_owned(),
         DeploymentPhase::RolledBack => "The previous version runs.".to_owned(),
         _ => format!(
             "The services stay as they are; `pontoon stack rm {}` removes them.",

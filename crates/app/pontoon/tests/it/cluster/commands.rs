@@ -140,7 +140,8 @@ fn clients_use_the_options_of_the_daemon(OneNode { world, .. }: &OneNode) {
 fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
     for (command, kind, list_command) in [
         ("logs nobody", "pod or application", "ps -A"),
-        ("exec nobody -- true", "pod", "ps -A"),
+        ("exec nobody -- true", "pod or application", "ps -A"),
+        ("ps nobody", "application", "stack ls -A"),
         ("service rm nobody", "service", "service ls"),
         ("volume backup nobody", "claim", "volume ls -A"),
     ] {

@@ -1,13 +1,17 @@
 //! `pontoon deploy` from another computer, kept stacks, deployments from Git, and the registry.
 
+mod compose;
 mod directory;
 mod git;
 mod guests;
 mod namespaces;
+mod plans;
 mod registry;
 pub(super) mod repository;
+mod sequences;
 mod templates;
 mod variables;
+mod volumes;
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -29,10 +33,14 @@ const NODES: [&str; 3] = ["a", "b", "c"];
 scenario!(three_managers: set_up => [
     directory::the_example_is_shipped_changed_and_rolled_back,
     directory::a_compose_file_has_steps_sidecars_and_files,
+    compose::a_migration_runs_from_a_copied_directory,
     directory::a_deployer_gets_no_more_than_the_role,
+    volumes::data_is_shared_and_outlives_its_task,
     templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,
     git::a_push_changes_the_site_without_a_failed_request,
+    plans::options_stay_and_harm_changes_nothing,
+    plans::only_the_newest_commit_that_changes_something_is_deployed,
     directory::a_new_leader_finishes_a_deployment,
     variables::values_arrive_unchanged_and_only_in_secrets,
     variables::the_audit_log_names_the_person_and_the_stack
@@ -225,6 +233,23 @@ impl Cluster {
             answers.len()
         );
         answers
+    }
+
+    /// Kills the leader's daemon, and lets it restart once another manager leads. Returns a manager
+    /// that has stayed up.
+    fn replace_leader(&self) -> &'static str {
+        let world = &self.world;
+        let leader = text(&world.json("a", &["status"])["leader"]);
+        let other = NODES.into_iter().find(|node| *node != leader).unwrap();
+        world.keep_daemon_down(&leader);
+        world.kill_daemon(&leader);
+
+        wait_until("another manager leads", || {
+            let now = world.json_or_null(other, &["status"]);
+            now["leader"].as_str().filter(|name| NODES.contains(name) && *name != leader).map(drop)
+        });
+        world.let_daemon_restart(&leader);
+        other
     }
 
     /// The phase, the user and the origin of each deployment.

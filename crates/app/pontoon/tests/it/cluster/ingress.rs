@@ -18,8 +18,8 @@ use conformance::{
 use continuity::{
     a_dead_node_costs_only_its_own_connections, a_hung_proxy_is_replaced,
     a_node_serves_after_a_boot_without_managers, a_restart_and_an_upgrade_cost_no_request,
-    fifty_rolling_updates_cost_no_request, idle_connections_delay_nobody,
-    route_changes_cost_no_request,
+    a_task_that_stops_first_costs_no_request, fifty_rolling_updates_cost_no_request,
+    idle_connections_delay_nobody, route_changes_cost_no_request,
 };
 use gateways::a_gateway_serves_a_route_by_a_grant;
 use hosting::{
@@ -48,6 +48,7 @@ scenario!(routing: start_cluster => [
 
 scenario!(changes: start_cluster => [
     fifty_rolling_updates_cost_no_request,
+    a_task_that_stops_first_costs_no_request,
     route_changes_cost_no_request (after fifty_rolling_updates_cost_no_request),
     a_restart_and_an_upgrade_cost_no_request (after fifty_rolling_updates_cost_no_request),
     a_hung_proxy_is_replaced (after fifty_rolling_updates_cost_no_request),

@@ -24,9 +24,9 @@ exec 2>&1
 set -eo pipefail
 cargo() { test "$*" = build; }
 "#;
-/// Runs before the block that applies the manifest.
+/// Runs before the block that deploys the application.
 const LOAD_IMAGES: &str = r#"
-for image in nginx miniflux postgres; do
+for image in miniflux postgres; do
     loaded=$(pontoon machine ssh a -- pontoon image load "$PONTOON_IMAGES/$image.tar" 2>&1) ||
         { echo "$loaded"; exit 1; }
 done
@@ -94,7 +94,7 @@ fn steps(page: &str) -> Vec<Step<'_>> {
 fn script(steps: &[Step<'_>]) -> String {
     let mut script = PROLOGUE.to_owned();
     for step in steps {
-        if step.commands.contains("kubectl apply") {
+        if step.commands.contains("pontoon deploy") {
             script += LOAD_IMAGES;
         }
         script += &format!("{}printf %s '{END_OF_BLOCK}'\n", step.commands);
@@ -156,7 +156,6 @@ impl Computer {
         let build_dir = dir.path().join("target/host/debug");
         fs::create_dir_all(&build_dir).unwrap();
         symlink(binary(), build_dir.join("pontoon")).unwrap();
-        symlink(Path::new(REPOSITORY).join("examples"), dir.path().join("examples")).unwrap();
         Some(Self { dir, images })
     }
 

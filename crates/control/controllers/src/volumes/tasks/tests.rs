@@ -2,13 +2,13 @@
 
 use pontoon_cache::Key;
 use pontoon_model::names::{
-    ANNOTATION_AWAITS_RESTORE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_VOLUME,
-    ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PROVISIONED_BY, ANNOTATION_RECORDS_VOLUMES,
-    ANNOTATION_UPDATE, ANNOTATION_VOLUME_HOLD, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME,
-    PROVISIONER_DOCKER,
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS,
+    ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PROVISIONED_BY,
+    ANNOTATION_RECORDS_VOLUMES, ANNOTATION_UPDATE, ANNOTATION_VOLUME_HOLD, LABEL_DOCKER_SERVICE,
+    LABEL_DOCKER_STACK, LABEL_HOSTNAME, LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
 };
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::resource::{DEPLOYMENTS, NODES, PERSISTENT_VOLUMES};
+use pontoon_model::resource::{DEPLOYMENTS, NODES, PERSISTENT_VOLUMES, STACKS};
 use serde_json::{Value, json};
 
 use crate::Propagation;
@@ -42,8 +42,22 @@ fn add_record(world: &mut SimulatedWorld, node: &str, used: &Value) {
 
 /// Creates the service `web` with the volume `data`.
 fn deploy(world: &mut SimulatedWorld, replicas: usize) {
-    let labels = json!({LABEL_DOCKER_SERVICE: "web"});
-    let settings = json!({"volumes": {"mount-0": {"name": "data"}}}).to_string();
+    world.create(DEPLOYMENTS, Some("default"), service("web", replicas, &["data"]));
+    world.settle(30);
+}
+
+/// Creates a service of the stack `shop` in this [`pontoon_model::stack_volumes::VolumeGroup`].
+fn create_in_group(world: &mut SimulatedWorld, mut service: Value, group: &Value) {
+    let labels = json!({LABEL_VOLUME_GROUP: group.to_string()});
+    service["metadata"]["annotations"][ANNOTATION_DOCKER_LABELS] = json!(labels.to_string());
+    service["metadata"]["labels"][LABEL_DOCKER_STACK] = json!("shop");
+    world.create(DEPLOYMENTS, Some("default"), service);
+}
+
+fn service(name: &str, replicas: usize, volumes: &[&str]) -> Value {
+    let labels = json!({LABEL_DOCKER_SERVICE: name});
+    let volumes = Value::from_iter(volumes.iter().map(|name| (*name, json!({"name": name}))));
+    let settings = json!({"volumes": volumes}).to_string();
     let template = json!({
         "metadata": {"labels": labels, "annotations": {ANNOTATION_CONTAINER: settings}},
         "spec": {"containers": [{"name": "c", "image": "i"}]},
@@ -51,9 +65,8 @@ fn deploy(world: &mut SimulatedWorld, replicas: usize) {
     let spec =
         json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
     let metadata =
-        json!({"name": "web", "labels": labels, "annotations": {ANNOTATION_UPDATE: "{}"}});
-    world.create(DEPLOYMENTS, Some("default"), json!({"metadata": metadata, "spec": spec}));
-    world.settle(30);
+        json!({"name": name, "labels": labels, "annotations": {ANNOTATION_UPDATE: "{}"}});
+    json!({"metadata": metadata, "spec": spec})
 }
 
 /// The nodes of the tasks, with `-` for one that waits.
@@ -113,4 +126,57 @@ fn no_task_makes_a_new_volume_while_one_of_its_name_awaits_its_data() {
 
     deploy(&mut world, 2);
     assert_eq!(nodes(&world), "--");
+}
+
+#[test]
+fn the_services_of_a_group_get_one_node() {
+    let group = json!({
+        "volumes": ["x", "y"], "constraints": ["node.hostname!=a"], "allReplicas": true,
+    });
+    for seed in 0..16 {
+        let mut world = with_records(seed, &[]);
+        create_in_group(&mut world, service("first", 2, &["x"]), &group);
+        create_in_group(&mut world, service("second", 1, &["y"]), &group);
+        world.settle(30);
+        create_in_group(&mut world, service("later", 1, &["x", "y"]), &group);
+        world.settle(30);
+        assert!(["bbbb", "cccc"].contains(&nodes(&world).as_str()), "{}", nodes(&world));
+    }
+}
+
+#[test]
+fn a_group_goes_to_its_data_and_a_split_stays() {
+    let slot = |slot: &str| json!({"bytes": 9, "slots": {slot: 1}});
+    for (records, replicas, all_replicas, expected) in [
+        (vec![("a", json!({"bytes": 0})), ("c", json!({"bytes": 9}))], 2, true, "ccc"),
+        (vec![("a", slot("web.1")), ("b", slot("media.1"))], 1, true, "ab"),
+        (vec![("b", slot("media.1"))], 3, false, "abbc"),
+    ] {
+        let mut world = with_records(0, &records);
+        let group = json!({"volumes": ["data"], "allReplicas": all_replicas});
+        create_in_group(&mut world, service("web", replicas, &["data"]), &group);
+        create_in_group(&mut world, service("media", 1, &["data"]), &group);
+        world.settle(30);
+        assert_eq!(nodes(&world), expected, "{records:?}");
+    }
+}
+
+#[test]
+fn the_replicas_of_a_stack_spread_although_they_start_before_the_old_ones_stop() {
+    for seed in 0..16 {
+        let mut world = with_records(seed, &[]);
+        let spec = json!({"version": {"files": {"compose.yaml": "services: {}"}}});
+        world.create(STACKS, Some("default"), json!({"metadata": {"name": "shop"}, "spec": spec}));
+        let mut web = service("web", 2, &[]);
+        let policy = json!({"update": {"Parallelism": 0, "Order": "start-first"}});
+        web["metadata"]["annotations"][ANNOTATION_UPDATE] = json!(policy.to_string());
+        create_in_group(&mut world, web, &json!({}));
+        world.settle(30);
+
+        let template = json!({"metadata": {"annotations": {"version": "2"}}});
+        let key = Key::new(DEPLOYMENTS, Some("default"), "web");
+        world.patch(&key, json!({"spec": {"template": template}}));
+        world.settle(120);
+        assert!(["ab", "ac", "bc"].contains(&nodes(&world).as_str()), "{}", nodes(&world));
+    }
 }

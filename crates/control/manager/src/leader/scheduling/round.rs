@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
 use pontoon_cache::Key;
-use pontoon_controllers::placement::avoid_failing_nodes;
+use pontoon_controllers::placement::describe_services;
 use pontoon_controllers::volumes::{self, ClaimsOfPod};
 use pontoon_controllers::{EventType, PlanAction};
 use pontoon_model::conditions::ConditionStatus;
@@ -154,7 +154,7 @@ impl Scheduling {
     /// Chooses the nodes of pods that are sorted by priority. `None` if the scheduler panics.
     async fn place(&mut self, pods: &[Arc<Pod>]) -> Option<Vec<Placement>> {
         volumes::prepare_scheduling(&self.leader.view.read(), &mut self.snapshot, pods);
-        avoid_failing_nodes(Timestamp::now(), &self.leader.view.read(), &mut self.snapshot, pods);
+        describe_services(Timestamp::now(), &self.leader.view.read(), &mut self.snapshot, pods);
         let (mut placements, seed) = (Vec::with_capacity(pods.len()), rand::random());
         for pods in pods.chunks(PODS_PER_TURN) {
             yield_before(placements.len()).await;

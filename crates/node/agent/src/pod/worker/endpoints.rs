@@ -31,7 +31,7 @@ pub(super) async fn wait_for_removal(
     uid: String,
     mut assignments: watch::Receiver<Arc<Assignments>>,
 ) {
-    if endpoint_state(&assignments.borrow(), &uid) == EndpointState::Absent {
+    if !is_listed(&assignments.borrow(), &uid) {
         return;
     }
     let removed =
@@ -39,6 +39,11 @@ pub(super) async fn wait_for_removal(
     // After a timeout, or when the agent ends, the pod is stopped anyway.
     drop(tokio::time::timeout(TIMEOUT, removed).await);
     tokio::time::sleep(PROPAGATION).await;
+}
+
+/// Whether a Service has the pod with this uid among its endpoints, ready or not.
+pub(super) fn is_listed(assignments: &Assignments, uid: &str) -> bool {
+    endpoint_state(assignments, uid) != EndpointState::Absent
 }
 
 /// The state of the pod with this uid. It is ready if any of its endpoints is. The members of

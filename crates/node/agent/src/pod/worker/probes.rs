@@ -3,16 +3,25 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use futures::FutureExt;
-use pontoon_agent_state::pod_spec::{all_containers, uses_host_network};
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::{
+    all_containers, containers, docker_settings, uses_host_network,
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodWorker};
 use crate::pod::record::container_id;
 use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
-use crate::probe::worker::run_probes;
+use crate::probe::worker::{await_port, run_probes};
 
 /// The timeout of a postStart hook.
 const HOOK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
+
+/// The port that a container probably opens, if it is the first of a service's task.
+fn expected_port(pod: &Pod, name: &str) -> Option<u16> {
+    containers(pod).first().filter(|first| first.name == name)?;
+    docker_settings(pod)?.expected_port.filter(|port| *port != 0)
+}
 
 impl PodWorker {
     /// Runs the postStart hook of a container that has just started, and its probes after it.
@@ -43,18 +52,20 @@ impl PodWorker {
         let Some(container) = all_containers(&pod).find(|c| c.name == name).cloned() else {
             return;
         };
+        let has_probes = container.startup_probe.is_some()
+            || container.liveness_probe.is_some()
+            || container.readiness_probe.is_some();
+        let port = expected_port(&pod, name).filter(|_| !has_probes);
+
         self.start_health_check(name);
         let container_state = self.state.container_mut(name);
         if container.startup_probe.is_none() && !container_state.started {
             container_state.started = true;
             container_state.has_started_in_sandbox = true;
-            container_state.ready = container.readiness_probe.is_none();
+            container_state.ready = container.readiness_probe.is_none() && port.is_none();
         }
         let started = container_state.started;
-        let has_probes = container.startup_probe.is_some()
-            || container.liveness_probe.is_some()
-            || container.readiness_probe.is_some();
-        if !has_probes {
+        if !has_probes && port.is_none() {
             return;
         }
         let (pod_events, counts) = (self.pod_events.clone(), self.probe_counts.clone());
@@ -65,7 +76,10 @@ impl PodWorker {
                 drop(pod_events.send(PodEvent::Probed { container_id, result }));
                 std::future::ready(())
             };
-            run_probes(&container, &target, started, report).await;
+            match port {
+                Some(port) => report(await_port(&container, port, &target).await).await,
+                None => run_probes(&container, &target, started, report).await,
+            }
         };
         let task = tokio::spawn(probing.boxed());
         let tasks = self.tasks.entry(name.to_owned()).or_default();

@@ -175,6 +175,7 @@ impl PodWorker {
     pub(super) async fn tear_down(&mut self) {
         self.tasks.clear();
         self.pulls.abort();
+        self.hand_over_volumes().await;
         // Its address is released below.
         drop(self.networks.wait_until_attached().await);
         if let Some(sandbox) = self.sandbox.clone() {

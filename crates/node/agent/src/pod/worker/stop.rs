@@ -1,9 +1,10 @@
 //! Stops a container: preStop hook, stop signal, and SIGKILL after the grace period. If the pod
-//! leaves its Services, it is first removed from their endpoints.
+//! leaves its Services, it is first removed from their endpoints, and may drain.
 
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use pontoon_agent_state::pod_spec::{self, all_containers};
 use pontoon_model::signal::{self, SIGKILL, SIGTERM};
 use tokio::sync::{mpsc, watch};
@@ -11,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
+use super::drain::Drain;
 use super::{PodEvent, PodWorker, endpoints};
 use crate::pod::plan::{is_terminal, stop_turn};
 use crate::probe::action::{ProbeAction, ProbeTarget};
@@ -53,15 +55,19 @@ pub(super) struct StopTask {
 impl StopTask {
     /// Shortens the grace period to at most `grace` from this moment.
     pub(super) fn shorten(&self, grace: Duration) {
-        let new = Deadline::after(grace);
-        self.deadline.send_if_modified(|deadline| {
-            let is_earlier = new < *deadline;
-            if is_earlier {
-                *deadline = new;
-            }
-            is_earlier
-        });
+        shorten(&self.deadline, grace);
     }
+}
+
+fn shorten(deadline: &watch::Sender<Deadline>, grace: Duration) {
+    let new = Deadline::after(grace);
+    deadline.send_if_modified(|deadline| {
+        let is_earlier = new < *deadline;
+        if is_earlier {
+            *deadline = new;
+        }
+        is_earlier
+    });
 }
 
 impl PodWorker {
@@ -99,25 +105,53 @@ impl PodWorker {
             .or_else(|| image.and_then(|image| image.stop_signal.as_deref()));
         let signal = signal_name.and_then(signal::number).unwrap_or(SIGTERM);
         let (deadline, deadline_receiver) = watch::channel(Deadline::after(grace));
+        let departure = leaves_services.then(|| self.leave_services(&target, grace, &deadline));
         let earlier = self.stops_before(name);
         let tasks = self.tasks.entry(name.to_owned()).or_default();
         // Abort a postStart hook that is still running.
         tasks.hook = None;
         let pod_events = self.pod_events.clone();
-        let endpoint_removal =
-            endpoints::wait_for_removal(self.id.uid.clone(), self.shared.assignments.clone());
         let termination = async move {
-            if leaves_services {
-                // At most half of the grace period, so that the program gets the other half after
-                // SIGTERM.
-                let removal = until_deadline(&deadline_receiver, endpoint_removal);
-                drop(tokio::time::timeout(grace / 2, removal).await);
+            if let Some(departure) = departure {
+                departure.await;
             }
             let termination = Termination { target, signal, deadline: deadline_receiver, earlier };
             termination.run(hook, pod_events).await;
         };
         let task = AbortOnDropHandle::new(tokio::spawn(termination.boxed()));
         tasks.stop = Some(StopTask { deadline, _task: task });
+    }
+
+    /// The wait until the pod's Services can do without it. A drain postpones the `deadline`.
+    fn leave_services(
+        &self,
+        target: &ProbeTarget,
+        grace: Duration,
+        deadline: &watch::Sender<Deadline>,
+    ) -> BoxFuture<'static, ()> {
+        let (id, assignments) = (self.id.clone(), self.shared.assignments.clone());
+        let may_drain = self.state.shutdown.is_none() && !grace.is_zero();
+        let Some(timeout) = pontoon_model::drain::timeout(&self.pod).filter(|_| may_drain) else {
+            let deadline = deadline.subscribe();
+            return Box::pin(async move {
+                // At most half of the grace period, so that the program gets the other half after
+                // SIGTERM.
+                let removal = endpoints::wait_for_removal(id.uid, assignments);
+                drop(tokio::time::timeout(grace / 2, until_deadline(&deadline, removal)).await);
+            });
+        };
+
+        let (pod, netns) = (self.pod.clone(), target.sandbox.netns());
+        let drain = Drain { id, pod, netns, assignments, timeout };
+        deadline.send_replace(Deadline::after(grace.saturating_add(timeout)));
+        let (mut shortened, deadline) = (deadline.subscribe(), deadline.clone());
+        Box::pin(async move {
+            tokio::select! {
+                () = drain.run() => {}
+                _ = shortened.changed() => {}
+            }
+            shorten(&deadline, grace);
+        })
     }
 
     /// The deadlines of the containers that must exit before this one gets its signal. The plan has

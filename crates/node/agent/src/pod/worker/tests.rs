@@ -5,6 +5,7 @@
 
 mod admission;
 mod docker;
+mod drain;
 mod ephemeral;
 mod fakes;
 mod images;

@@ -158,18 +158,25 @@ impl PodWorker {
         if self.volumes.release() {
             return None;
         }
+        self.may_be_assigned().then(|| after(self.shared.now(), RELEASE_INTERVAL))
+    }
+
+    /// False once the pod's object is known to be gone.
+    pub(super) fn may_be_assigned(&self) -> bool {
         let assignments = self.shared.assignments.borrow().clone();
         let pod = assignments.pods.get(&(self.id.namespace.clone(), self.id.name.clone()));
         let is_assigned = pod.is_some_and(|pod| pod.metadata.uid.as_ref() == Some(&self.id.uid));
-        (is_assigned || !assignments.complete).then(|| after(self.shared.now(), RELEASE_INTERVAL))
+        is_assigned || !assignments.complete
     }
 
     /// Keeps a deleted pod `Running` while nothing else keeps other nodes from one of its volumes:
-    /// the scheduler does not count a finished pod.
+    /// the scheduler does not count a finished pod. The same holds during its handovers.
     pub(super) fn running_while_guard(&self, mut status: PodStatus) -> PodStatus {
         let is_ending = is_final(&status) && !self.reported_status.as_ref().is_some_and(is_final);
         let is_deleted = self.state.stop.as_ref().is_some_and(|request| request.delete);
-        if is_ending && is_deleted && self.shared.volumes.csi().is_guard(&self.id.uid) {
+        let is_guard =
+            || self.shared.volumes.csi().is_guard(&self.id.uid) || !self.handovers().is_empty();
+        if is_ending && is_deleted && is_guard() {
             status.phase = Some("Running".to_owned());
         }
         status

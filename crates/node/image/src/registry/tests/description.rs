@@ -52,3 +52,20 @@ async fn a_private_image_is_described_to_those_who_can_pull_it() {
         assert_eq!(described.is_ok(), is_right, "{described:?}");
     }
 }
+
+#[tokio::test]
+async fn the_defaults_of_an_image_in_an_index_are_read_without_its_layers() {
+    let Some(fixture) = fixture() else { return };
+    let sample = Sample::small("x");
+    let foreign = Sample::foreign("x").registry_form().0;
+    let index = index_of(&[(FOREIGN, &foreign), (architecture(), &sample.registry_form().0)]);
+    let mut server = FakeRegistry::new(&sample);
+    server.manifests.insert("both".to_owned(), index);
+    let server = Arc::new(server);
+    let address = server.clone().start().await;
+
+    let reference = format!("{address}/team/app:both").parse().unwrap();
+    let defaults = fixture.store.remote_defaults(&reference, &plain(address)).await.unwrap();
+    assert_eq!(defaults.cmd, ["/bin/x"]);
+    assert_eq!(server.blobs_served.load(Ordering::Relaxed), 1, "the configuration");
+}

@@ -70,7 +70,7 @@ impl Part {
     }
 
     /// The chain for external clients: `chain_of_all`, or a separate one if
-    /// `externalTrafficPolicy` is `Local`. `None` without backends.
+    /// `externalTrafficPolicy` is `Local`. `None` if connections are refused.
     fn external_chain(
         &mut self,
         key: &ServicePortKey,
@@ -78,7 +78,7 @@ impl Part {
         chain_of_all: &str,
     ) -> Option<String> {
         if service.backends.is_empty() {
-            return None;
+            return service.awaits_backend.then(|| chain_of_all.to_owned());
         }
         if !service.external_local {
             return Some(chain_of_all.to_owned());

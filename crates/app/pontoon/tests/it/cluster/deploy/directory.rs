@@ -73,7 +73,6 @@ pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) 
         &[("compose.yaml", "services: {web: {image: box:1, x-ports: ['greeter.test:80']}}")],
     );
     assert!(cluster.dev(&rival, "deploy").expect_error().contains("belongs to the stack greeter"));
-    cluster.dev(&rival, "stack rm rival").expect_ok();
 
     let [good, bad] = ["Succeeded dev", "RolledBack dev"];
     assert_eq!(
@@ -155,10 +154,10 @@ pub(super) fn a_compose_file_has_steps_sidecars_and_files(cluster: &Cluster) {
     });
     cluster.wait_for_page("https://shop.test/banner", "closed");
 
-    cluster.write("shop", &[("compose.yaml", &SHOP.replace("./banner:/www/banner", ".:/app"))]);
+    cluster.write("shop", &[("compose.yaml", &SHOP.replace("./banner:/www/banner:ro", ".:/data"))]);
     let error = dev("deploy").expect_error();
     assert!(
-        error.contains("services.web.volumes") && error.contains("copy it into the image"),
+        error.contains("services.web.volumes") && error.contains("use a named volume"),
         "{error}"
     );
     cluster.remove("shop");
@@ -223,16 +222,7 @@ pub(super) fn a_new_leader_finishes_a_deployment(cluster: &Cluster) {
     cluster.world.pontoon("a", &line).expect_ok();
     wait_until("the step runs", || runs.accept().ok());
 
-    let leader = cluster.world.json("a", &["status"])["leader"].as_str().unwrap().to_owned();
-    let other = NODES.into_iter().find(|node| *node != leader).unwrap();
-    cluster.world.keep_daemon_down(&leader);
-    cluster.world.kill_daemon(&leader);
-    wait_until("another manager leads", || {
-        let now = cluster.world.json_or_null(other, &["status"]);
-        now["leader"].as_str().filter(|name| NODES.contains(name) && *name != leader).map(drop)
-    });
-    cluster.world.let_daemon_restart(&leader);
-
+    let other = cluster.replace_leader();
     wait_until("the deployment has succeeded", || {
         let stacks = cluster.world.json_or_null(other, &["stack", "ls"]);
         (stacks["stacks"][0]["state"] == "Succeeded").then_some(())

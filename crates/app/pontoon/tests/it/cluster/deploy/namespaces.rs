@@ -1,5 +1,7 @@
 //! Stacks of the same name in two namespaces.
 
+use std::path::Path;
+
 use serde_json::json;
 
 use super::{Cluster, QUICK, assert_refused};
@@ -30,8 +32,8 @@ pub(super) fn each_has_its_own_stacks_volumes_and_quota(cluster: &Cluster) {
         cluster.world.pontoon("a", &split_words(&line))
     };
     let wait_for_rows = |namespace: &str, rows: &str| {
-        let pod = cluster.task(namespace, "depot_web");
-        let line = format!("exec -n {namespace} {pod} -- cat /data/rows");
+        cluster.task(namespace, "depot_web");
+        let line = format!("exec -n {namespace} depot_web -- cat /data/rows");
         wait_until(&format!("the volume in {namespace} has {rows:?}"), || {
             (cluster.root(&line) == rows).then_some(())
         });
@@ -50,6 +52,7 @@ pub(super) fn each_has_its_own_stacks_volumes_and_quota(cluster: &Cluster) {
         assert_eq!(claims["items"][0]["status"]["phase"], "Bound", "{claims}");
     }
     assert_names(cluster);
+    assert_commands_take_the_names(cluster);
 
     cluster.root("stack set depot ROW=later -n east");
     wait_for_rows("east", "seed\neast\nlater\n");
@@ -63,6 +66,26 @@ pub(super) fn each_has_its_own_stacks_volumes_and_quota(cluster: &Cluster) {
     assert!(!cluster.kubectl("-n west get deployments -o name").contains("idle"));
     cluster.root("stack rm depot -n east");
     wait_for_rows("west", "seed\nwest\n");
+
+    let remove = |name| cluster.world.pontoon("a", &["service", "rm", name, "-n", "west"]);
+    assert_refused(remove("depot"), &["`pontoon stack rm depot -n west`"]);
+    remove("depot_web").expect_ok();
+    assert!(!cluster.kubectl("-n west get deployments -o name").contains("depot"));
+    cluster.root("stack rm depot -n west");
+}
+
+/// The commands run on a computer without a daemon.
+fn assert_commands_take_the_names(cluster: &Cluster) {
+    cluster.add_user("erin", "--role edit --namespace east");
+    let erin = |line: &str| cluster.pontoon_as("erin", Path::new("/"), line);
+    let pod = cluster.task("east", "depot_web");
+    wait_until("the role has reached her manager", || erin("ps -n east").ok.then_some(()));
+
+    for name in ["depot", "depot_web"] {
+        assert!(erin(&format!("ps {name} -n east")).expect_ok().out.contains(&pod));
+        let rows = erin(&format!("exec {name} -n east -- cat /data/rows")).expect_ok().out;
+        assert_eq!(rows, "seed\neast\n");
+    }
 }
 
 fn assert_names(cluster: &Cluster) {

@@ -2,15 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
 use super::client::{connect, get, receive, request, send, under_load};
 use super::{INGRESSES, NAMES, addresses, create, delete, proxies, rule, serve, wait_for_status};
+use crate::harness::require;
 use crate::world::{World, binary, text, wait_until};
 
 const SITE: &str = "site.test";
+/// Between the parts of a slow upload.
+const UPLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs `work` while all nodes get requests that a proxy must not repeat.
 #[track_caller]
@@ -47,6 +51,42 @@ pub(super) fn fifty_rolling_updates_cost_no_request(world: &World) {
             });
         }
     });
+}
+
+/// The program dies at its stop signal, while each node passes a slow upload to it.
+pub(super) fn a_task_that_stops_first_costs_no_request(world: &World) {
+    require("docker");
+    let docker = |line: &str| world.docker("a", &Vec::from_iter(line.split(' '))).expect_ok();
+    docker(
+        "service create --detach --name shop --label pontoon.io/ingress=shop.test:8080/http \
+         --label pontoon.ready-port=8080 --stop-signal SIGKILL --mount target=/data,source=shop \
+         pontoon.local/hello store /data",
+    );
+    let (nodes, url) = (NAMES.map(|name| world.address(name)), "shop.test/starts");
+    wait_for_status(world, &NAMES, url, 200);
+    let starts = || get(nodes[0], url).unwrap().body;
+    let before = starts();
+
+    under_load(&nodes, "GET", url, || {
+        let uploads = nodes.map(|node| connect(node, 80).unwrap());
+        let upload = |text: &str| {
+            for mut stream in &uploads {
+                stream.write_all(text.as_bytes()).unwrap();
+            }
+        };
+        upload("POST /orders HTTP/1.1\r\nHost: shop.test\r\nTransfer-Encoding: chunked\r\n\r\n");
+        docker("service update --detach --force shop");
+        for _ in 0..25 {
+            upload("1\r\n \r\n");
+            std::thread::sleep(UPLOAD_PAUSE);
+        }
+        upload("1\r\n7\r\n0\r\n\r\n");
+
+        assert_eq!(uploads.map(|stream| receive(stream).unwrap().status), [201; 3]);
+        wait_until("the successor answers", || (starts() != before).then_some(()));
+    });
+
+    docker("service rm shop");
 }
 
 /// A thousand of them, half on the host that has the load.

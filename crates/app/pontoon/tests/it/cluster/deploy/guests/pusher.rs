@@ -38,7 +38,7 @@ pub(in crate::cluster::deploy) fn a_commit_waits_for_approval(cluster: &Cluster)
     // The leader reads neither its own files for a commit, nor another stack's build.
     let of_leader = format!("{}/index.html", host_dir(cluster));
     let git = push(&format!("services: {{first: {{env_file: {of_leader}}}}}"));
-    assert!(text(&git["buildError"]).contains("No such file"), "{git}");
+    assert!(text(&git["buildError"]).contains(&format!("{of_leader} is missing")), "{git}");
     let from_root = format!("dockerfile_inline: 'FROM {}'", build_of_root(cluster));
     let git = push(&format!("services: {{first: {{build: {{{from_root}}}}}}}"));
     assert!(git.to_string().contains("image=stack.local/inn_safe/db"), "{git}");

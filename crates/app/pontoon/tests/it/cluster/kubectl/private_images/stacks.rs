@@ -59,7 +59,7 @@ pub(super) fn a_login_serves_only_its_namespace(Cluster { kubectl, .. }: &Cluste
     assert!(listed.contains(REGISTRY_ADDRESS) && !listed.contains(PASSWORD), "{listed}");
     deploy(kubectl, "-n ours", &web).expect_ok();
     let history = kubectl.world.json("a", &["stack", "history", "shop", "-n", "ours"]);
-    assert_contains(&text(&history["deployments"][1]["images"]["web"]), "@sha256:");
+    assert_contains(&text(&history["deployments"][0]["images"]["web"]), "@sha256:");
 
     // The node has the image by now.
     assert_needs_login(deploy(kubectl, "-n theirs", &web));
@@ -76,7 +76,7 @@ pub(super) fn a_wrong_image_changes_no_service(Cluster { kubectl, .. }: &Cluster
         vec![service("web", IMAGE, 2), service("worker", &wrong, 1)],
     ] {
         let error = deploy(kubectl, "-n ours", &services).expect_error();
-        assert_contains(error.rsplit("has failed").next().unwrap(), &wrong);
+        assert_contains(error.rsplit("error: ").next().unwrap(), &wrong);
         assert_eq!(workloads(), before, "{error}");
     }
 }

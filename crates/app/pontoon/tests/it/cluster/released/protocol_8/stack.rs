@@ -147,7 +147,7 @@ pub(super) fn a_deployment_hides_its_variables(world: &World) {
 
     // A version from before the conversion is converted, too.
     world.pontoon(NODE, &["rollback", "notes", "--to", "1"]).expect_ok();
-    wait_for_version(world, "first", "old");
+    wait_for_version(world, "first", "live");
     assert!(!has_plain_value(world));
 }
 
@@ -161,7 +161,7 @@ pub(super) fn it_runs_and_rolls_back(world: &World) {
     wait_for_version(world, "second", "live");
     assert_eq!(variables(), json!(["MODE=live"]));
 
-    world.pontoon(NODE, &["rollback", "notes"]).expect_ok();
+    world.pontoon(NODE, &["rollback", "notes", "--exact"]).expect_ok();
     wait_for_version(world, "first", "old");
     assert_eq!(variables(), json!(["MODE=old"]));
 }

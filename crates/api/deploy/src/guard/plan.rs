@@ -1,0 +1,130 @@
+//! Plans the deployment that a write of a stack asks for. A dry run gets the plan, and a real write
+//! is refused for harm, so that not even the stack's variables change.
+
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{Stack, StackDeployment, StackName};
+use pontoon_model::stack_plan::{
+    ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan,
+};
+use pontoon_model::status::Status;
+use pontoon_stacks::{Preview, complete_rollback, obstacles, refusal};
+use serde_json::json;
+
+use super::StackGuard;
+
+fn take_annotation(stack: &mut Stack, name: &str) -> Option<String> {
+    stack.metadata.annotations.as_mut()?.remove(name)
+}
+
+fn set_annotation(stack: &mut Stack, name: &str, value: String) {
+    stack.metadata.annotations.get_or_insert_default().insert(name.to_owned(), value);
+}
+
+pub(super) fn is_deployment(old: Option<&Stack>, new: &Stack) -> bool {
+    let differs =
+        |old: &Stack| old.spec.version != new.spec.version || old.spec.request != new.spec.request;
+    new.spec.version.has_source() && old.is_none_or(differs)
+}
+
+/// Completes the version of a rollback. Any later change is no rollback, whatever it leaves in the
+/// field.
+pub(super) fn settle_rollback(old: Option<&Stack>, new: &mut Stack, history: &[StackDeployment]) {
+    let is_exact = take_annotation(new, ANNOTATION_EXACT).is_some();
+    let Some(old) = old.filter(|_| is_deployment(old, new)).map(|old| &old.spec) else { return };
+
+    if (&old.request, old.rollback_to) == (&new.spec.request, new.spec.rollback_to) {
+        new.spec.rollback_to = None;
+    } else if !is_exact {
+        complete_rollback(old, &mut new.spec, history);
+    }
+}
+
+/// What this write accepts. Only the consent to a commit is stored, until that commit has had its
+/// attempt, and other writes cannot use it meanwhile.
+fn take_consent(old: Option<&Stack>, new: &mut Stack) -> String {
+    let given = take_annotation(new, ANNOTATION_ACCEPT);
+    let stored = old.and_then(|old| old.metadata.annotations.as_ref()?.get(ANNOTATION_ACCEPT));
+    let is_same_commit = old.and_then(|old| old.spec.git.as_ref()) == new.spec.git.as_ref();
+
+    let kept = if is_same_commit { stored } else { given.as_ref() };
+    if let Some(kept) = kept.filter(|_| new.spec.git.is_some()) {
+        set_annotation(new, ANNOTATION_ACCEPT, kept.clone());
+    }
+    given.filter(|given| !is_same_commit || Some(given) != stored).unwrap_or_default()
+}
+
+fn check_harms(stack: &Stack, plan: &DeploymentPlan, accepted: &str) -> Result<(), Status> {
+    let harms = obstacles(plan, accepted);
+    if harms.is_empty() {
+        return Ok(());
+    }
+
+    let ids = Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(",");
+    let advice =
+        format!("If that is meant, add --yes, or the annotation {ANNOTATION_ACCEPT}: {ids}");
+    Err(Status::forbidden(STACKS, &StackName::of(stack).name, &refusal(&harms, &advice)))
+}
+
+impl StackGuard {
+    pub(super) async fn review(
+        &self,
+        old: Option<&Stack>,
+        new: &mut Stack,
+        history: &[StackDeployment],
+        is_dry_run: bool,
+    ) -> Result<(), Status> {
+        take_annotation(new, ANNOTATION_PLAN);
+        let accepted = take_consent(old, new);
+        if !is_deployment(old, new) {
+            return Ok(());
+        }
+        if !self.reader.view.is_synced() {
+            return Err(Status::service_unavailable("this manager is starting; try again"));
+        }
+
+        let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
+        let preview = Preview { objects: &self.objects, reader: &self.reader, stack: new, history };
+        match (preview.plan(host.as_deref()).await, is_dry_run) {
+            (Ok(plan), true) => set_annotation(new, ANNOTATION_PLAN, json!(plan).to_string()),
+            (Err(why), true) => return Err(Status::unprocessable(why)),
+            (Ok(plan), false) => check_harms(new, &plan, &accepted)?,
+            // Its deployment fails with this cause, before it changes anything.
+            (Err(_), false) => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::GitSource;
+
+    use super::*;
+
+    /// A stack with this request for a commit, and this consent.
+    fn stack(request: Option<&str>, consent: Option<&str>) -> Stack {
+        let mut stack = Stack::default();
+        stack.spec.git = request
+            .map(|request| GitSource { request: request.to_owned(), ..GitSource::default() });
+        if let Some(consent) = consent {
+            set_annotation(&mut stack, ANNOTATION_ACCEPT, consent.to_owned());
+        }
+        stack
+    }
+
+    #[test]
+    fn consent_counts_for_one_write_or_one_commit() {
+        let (first, second, all) = (Some("1"), Some("2"), Some("*"));
+        for (old, mut new, accepted, stored) in [
+            (stack(None, None), stack(None, all), "*", None),
+            (stack(first, None), stack(first, all), "*", None),
+            (stack(first, None), stack(second, all), "*", all),
+            (stack(first, all), stack(first, all), "", all),
+            (stack(first, all), stack(second, None), "", None),
+            (stack(first, all), stack(None, None), "", None),
+        ] {
+            assert_eq!(take_consent(Some(&old), &mut new), accepted);
+            assert_eq!(take_annotation(&mut new, ANNOTATION_ACCEPT).as_deref(), stored);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The Secrets with the directories that services bind.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use pontoon_docker_types::names::{new_metadata, object_name};
+use pontoon_docker_types::spec::{LABEL_DIRECTORIES, ReferenceKind, SecretDirectory};
+use pontoon_model::stack::StackName;
+use serde_json::{Value, json};
+
+use super::desired::DesiredObject;
+use super::prepare::salted_name;
+use crate::objects::STACK_LABEL;
+use crate::stack::Stack;
+
+/// Makes a Secret of each directory. Its name depends on its content, so that a changed file
+/// replaces the tasks that have it, and the old tasks keep their copy.
+pub(super) fn name_all(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<DesiredObject> {
+    let labels = [(STACK_LABEL.to_owned(), name.label())].into();
+    let mut secrets: Vec<DesiredObject> = Vec::new();
+    let all = stack.services.iter_mut().chain(&mut stack.sidecars);
+    for service in all.filter(|service| !service.copies.is_empty()) {
+        let mut directories = Vec::new();
+        for (target, copy) in std::mem::take(&mut service.copies) {
+            let contents = copy.values().map(|file| STANDARD.encode(&file.content)).enumerate();
+            let data: Value = contents.map(|(key, content)| (key.to_string(), content)).collect();
+            let name = salted_name(&format!("{}_files", stack.name), salt, &data);
+            let place = format!("the directory {target} of {}", service.name);
+
+            let files = copy.into_iter().map(|(path, file)| (path, file.mode)).collect();
+            directories.push(SecretDirectory { target, secret: object_name(&name), files });
+
+            // Services that bind the same directory share its Secret.
+            if secrets.iter().all(|secret| secret.name != name) {
+                let metadata = new_metadata(&name, &labels);
+                let manifest = json!({"metadata": metadata, "immutable": true, "data": data});
+                secrets.push(DesiredObject { kind: ReferenceKind::Secret, name, manifest, place });
+            }
+        }
+        service.spec["Labels"][LABEL_DIRECTORIES] = json!(json!(directories).to_string());
+    }
+    secrets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kept::tests::{project, shop};
+    use crate::{DeploymentInputs, DesiredStack};
+
+    fn desired(volumes: &str, files: &[(&str, &str)]) -> Result<DesiredStack, String> {
+        let service = format!("{{image: a, x-pre_deploy: {{command: a}}, volumes: [{volumes}]}}");
+        let text = format!("services: {{a: {service}, b: {service}}}");
+        let version = project(&text, files, &Default::default())?;
+        Ok(DesiredStack::of(&shop(), &version, &DeploymentInputs::default()).unwrap())
+    }
+
+    #[test]
+    fn a_directory_is_copied_without_what_other_mounts_cover() {
+        let with_script = |script| {
+            let files = [("src/bin/run", script), ("src/empty", ""), ("src/modules/a", "a")];
+            desired("'./src/:/app/', /app/modules", &files).unwrap()
+        };
+        let stack = with_script("#!a");
+        let secret = &stack.objects[0];
+        assert_eq!(secret.manifest["data"], json!({"0": STANDARD.encode("#!a"), "1": ""}));
+        assert!(stack.notices[0].ends_with("read-only copy of ./src/"));
+
+        let files = json!({"bin/run": 0o755, "empty": 0o644});
+        let expected = json!([{"Target": "/app", "Secret": secret.object_name(), "Files": files}]);
+        for service in stack.services.iter().chain(&stack.steps) {
+            let label = &service.spec.labels[LABEL_DIRECTORIES];
+            assert_eq!(serde_json::from_str::<Value>(label).unwrap(), expected);
+        }
+        assert_ne!(with_script("#!b").objects[0].name, secret.name);
+    }
+
+    #[test]
+    fn a_directory_for_data_is_refused_unless_it_is_read_only() {
+        for (mount, file, why) in [
+            ("./d:/var/lib/postgresql/data", "d/a", "programs write to"),
+            ("./d:/app/uploads/", "d/a", "programs write to"),
+            ("./d:/app", "d/db.sqlite3", "seems to be a database"),
+            ("./d:/app", "d/.gitkeep", "missing or empty"),
+        ] {
+            let error = desired(&format!("'{mount}'"), &[(file, "a")]).unwrap_err();
+            assert!(error.contains(why) && error.contains("volume"), "{error}");
+            assert!(desired(&format!("'{mount}:ro'"), &[(file, "a")]).unwrap().notices.is_empty());
+        }
+    }
+
+    #[test]
+    fn one_attempt_reports_all_refused_mounts() {
+        let large = "a".repeat(800 << 10);
+        let names = Vec::from_iter((0..=1_000).map(|number| format!("many/{number}")));
+        let mut files = Vec::from_iter(names.iter().map(|name| (name.as_str(), "")));
+        files.push(("large/a", &large));
+
+        let error =
+            desired("'./none:/a', './large:/b', '~/c:/c', './many:/d'", &files).unwrap_err();
+        let causes = ["missing", "768 KiB", "the nodes do not have", "1000 files"].repeat(2);
+        assert_eq!(error.lines().count(), causes.len(), "{error}");
+        for (line, cause) in error.lines().zip(causes) {
+            assert!(line.starts_with("compose.yaml:1: ") && line.contains(cause), "{line}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The variables of a stack in place of an `env_file` that is missing, as most are from Git.
+//!
+//! The project's `.env` has the variables of all services, so all of the stack's stand in for it.
+//! Any other file is meant for some services, and gets only the variables that its sample names.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use pontoon_model::stack::StackVersion;
+
+use crate::dotenv::{VariableFile, VariableFormat};
+use crate::error::{ComposeError, ComposeResult};
+use crate::fields::ComposeField;
+use crate::files::{ENV_FILE, FileLoader, KeptProject, normal, relative};
+use crate::stack::Stack;
+use crate::variables::ComposeVariables;
+
+const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
+
+fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> {
+    let mut file = VariableFile::default();
+    loader.variable_file(path, VariableFormat::Usual, &BTreeMap::new(), &mut file)?;
+    Ok(file.variables.into_keys().collect())
+}
+
+impl KeptProject {
+    /// Whether this is the project's `.env`. In another file, a name may mean something else than
+    /// it does to the stack.
+    pub(crate) fn is_shared(&self, path: &Path) -> bool {
+        path == normal(&self.directory.join(ENV_FILE))
+    }
+
+    /// Gives the stack's values to the variables that `parse` adds to those which are `read`.
+    pub(crate) fn override_file(
+        &self,
+        read: &mut VariableFile,
+        loader: &FileLoader<'_>,
+        parse: impl FnOnce(&mut VariableFile) -> ComposeResult<()>,
+    ) -> ComposeResult<()> {
+        let of_other_files =
+            read.variables.extract_if(.., |name, _| self.variables.contains_key(name));
+        let of_other_files = Vec::from_iter(of_other_files);
+        parse(read)?;
+
+        for (name, value) in &mut read.variables {
+            if let Some(own) = self.variables.get(name) {
+                loader.budget.spend(own.len()).map_err(ComposeError::new)?;
+                value.clone_from(own);
+            }
+        }
+        for (name, value) in of_other_files {
+            read.variables.entry(name).or_insert(value);
+        }
+        Ok(())
+    }
+
+    /// The variables for a missing file, whose path an `entry` of `env_file` has as `shown`.
+    pub(crate) fn stand_in(
+        &self,
+        entry: &ComposeField<'_>,
+        shown: &str,
+        loader: &FileLoader<'_>,
+        notices: &mut Vec<String>,
+    ) -> ComposeResult<BTreeMap<String, String>> {
+        let path = PathBuf::from(loader.host_path(entry.node.place.directory(), shown));
+        let mut variables = self.variables.clone();
+        let bytes = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+        loader.budget.spend(bytes).map_err(|why| entry.error(why))?;
+
+        if !self.is_shared(&path) {
+            let samples =
+                SAMPLE_ENDINGS.map(|end| PathBuf::from(format!("{}{end}", path.display())));
+            let sample = samples.iter().find(|sample| loader.exists(sample)).ok_or_else(|| {
+                entry.error(format!(
+                    "{shown} is missing; add it, or add {shown}.example with a line `NAME=` for \
+                     each variable of the stack that belongs there"
+                ))
+            })?;
+
+            let mut names = names_in(sample, loader)?;
+            variables.retain(|name, _| names.binary_search(name).is_ok());
+            names.retain(|name| !variables.contains_key(name));
+            if !names.is_empty() {
+                let (names, sample) = (names.join(", "), loader.shown(sample));
+                notices.push(entry.message(format!("the stack lacks {names} of {sample}")));
+            }
+        }
+
+        if variables.is_empty() {
+            return Err(entry.error(format!(
+                "{shown} is missing; add it, or give its variables to the stack with --env or \
+                 `pontoon stack set`"
+            )));
+        }
+        self.replaced_files.borrow_mut().insert(relative(&path, &self.directory));
+        Ok(variables)
+    }
+}
+
+/// Refuses to drop the variables of a file that the earlier version has, and this source lacks, as
+/// when a colleague deploys from a fresh clone.
+pub(super) fn check_none_is_lost(stack: &Stack, earlier: &StackVersion) -> ComposeResult<()> {
+    let mut known = ComposeVariables::new(earlier.variables.clone());
+    known.extend(earlier.environment.clone());
+    let loader = FileLoader::new(earlier, known);
+
+    for file in &stack.replaced_files {
+        let path = Path::new("/").join(&earlier.directory).join(file);
+        let mut lost = names_in(&path, &loader).unwrap_or_default();
+        lost.retain(|name| !earlier.variables.contains_key(name));
+        if !lost.is_empty() {
+            return Err(ComposeError::new(format!(
+                "{} is missing, from which the last deployment had {}; add the file, or give those \
+                 to the stack with --env",
+                file.display(),
+                lost.join(", ")
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kept::load_ready;
+    use crate::kept::tests::{project, shop};
+
+    fn with_variables() -> StackVersion {
+        let variables = ["A", "B"].map(|name| (name.to_owned(), "stack".to_owned()));
+        StackVersion { variables: variables.into(), ..StackVersion::default() }
+    }
+
+    fn file(entry: &str) -> String {
+        format!("services: {{db: {{image: a}}, web: {{image: a, env_file: [{entry}]}}}}")
+    }
+
+    #[test]
+    fn a_service_gets_only_the_variables_that_it_asks_for() {
+        for (entry, files, expected) in [
+            (".env", &[][..], "A=stack B=stack"),
+            (".env", &[(".env", "A=file\nC=file")], "A=stack C=file"),
+            ("web.env", &[("web.env-sample", "B=sample\nC=sample")], "B=stack"),
+            ("web.env, .env", &[("web.env", "A=web\nB=web"), (".env", "B=file")], "A=web B=stack"),
+            (".env, web.env", &[("web.env", "A=web"), (".env", "A=file")], "A=web"),
+            ("{path: .env, required: false}", &[], ""),
+        ] {
+            let mut version = project(&file(entry), files, &with_variables()).unwrap();
+            version.origin = Some(Default::default());
+            let services = load_ready(&shop(), &version, true).unwrap().services;
+
+            let hidden =
+                services[1].variables.iter().map(|(name, value)| format!("{name}={value}"));
+            assert_eq!(Vec::from_iter(hidden).join(" "), expected);
+            assert!(services[1].spec["TaskTemplate"]["ContainerSpec"]["Env"].is_null());
+            assert!(services[0].variables.is_empty());
+        }
+    }
+
+    #[test]
+    fn the_file_of_an_older_version_keeps_its_precedence() {
+        let version = project(&file(".env"), &[(".env", "A=file")], &with_variables()).unwrap();
+        let stack = load_ready(&shop(), &StackVersion { origin: None, ..version }, true).unwrap();
+        assert_eq!(stack.services[1].variables["A"], "file");
+    }
+
+    #[test]
+    fn a_missing_file_is_refused_if_nothing_stands_in() {
+        let had_file = project(&file(".env"), &[(".env", "A=1\nC=1")], &with_variables()).unwrap();
+        for (entry, earlier, why) in [
+            (".env", StackVersion::default(), ": .env is missing"),
+            ("../web/.env", with_variables(), "add ../web/.env.example"),
+            (".env", had_file, "the last deployment had C;"),
+        ] {
+            let error = project(&file(entry), &[], &earlier).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Makes a built commit the stack's version, unless it needs a person's consent or changes nothing.
+
+use pontoon_model::grant;
+use pontoon_model::stack::{
+    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase, GitSource, GitStatus,
+    STACK_SECRETS_PROTOCOL, Stack, StackVersion,
+};
+use pontoon_model::stack_plan::{ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction};
+use pontoon_model::status::Status;
+use tokio::sync::watch;
+
+use super::approval;
+use crate::keeper::{Keeper, read_history};
+use crate::needs::advice;
+use crate::plan::{obstacles, refusal};
+use crate::preview::Preview;
+use crate::version::{drop_descriptions, has_same_content};
+
+/// The user in the history.
+const USER: &str = "git";
+
+pub(super) struct Publication<'p> {
+    pub keeper: &'p Keeper,
+    pub git: &'p GitSource,
+    pub version: &'p StackVersion,
+    pub status: &'p watch::Sender<GitStatus>,
+    /// Whether a person has asked for this deployment, and waits for it.
+    pub is_requested: bool,
+}
+
+impl Publication<'_> {
+    /// The inner error says why the commit is refused.
+    pub(super) async fn attempt(&self) -> Result<Result<(), String>, Status> {
+        let Self { keeper, git, .. } = *self;
+        let mut stack = keeper.newest().await?;
+        if stack.spec.git.as_ref() != Some(git) {
+            return Ok(Err("the stack follows another branch now".to_owned()));
+        }
+        let version = match self.version_after(&stack.spec.version) {
+            Ok(version) => version,
+            Err(why) => return Ok(Err(why)),
+        };
+        if let Err(why) = self.approve(&mut stack, &version).await? {
+            return Ok(Err(why));
+        }
+
+        let may_skip = !self.is_requested
+            && stack.status.phase == Some(DeploymentPhase::Succeeded)
+            && has_same_content(&stack.spec.version, &version);
+        (stack.spec.request, stack.spec.rollback_to) =
+            (format!("{}/{}", git.request, version.commit), None);
+        stack.spec.version = version;
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        let accepted = annotations.remove(ANNOTATION_ACCEPT).unwrap_or_default();
+        let authors = [ANNOTATION_CHANGED_BY, ANNOTATION_AUTHOR];
+        annotations.extend(authors.map(|name| (name.to_owned(), USER.to_owned())));
+
+        // A tag may name a new image, although the files are the same.
+        let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
+        let preview =
+            Preview { objects: &host.objects, reader: &host.reader, stack: &stack, history };
+        let plan = preview.plan(may_skip.then_some(host)).await;
+        if may_skip && plan.as_ref().is_ok_and(changes_nothing) {
+            self.status.send_modify(|status| status.log.push("the commit changes nothing\n"));
+            return Ok(Ok(()));
+        }
+        match plan.and_then(|plan| self.check_harms(&plan, &accepted)) {
+            Ok(()) => save(keeper, &stack).await,
+            Err(why) => Ok(Err(why)),
+        }
+    }
+
+    /// The stack's own settings may have changed during the build.
+    fn version_after(&self, present: &StackVersion) -> Result<StackVersion, String> {
+        let mut version =
+            StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
+        if self.keeper.objects().store().protocol() < STACK_SECRETS_PROTOCOL {
+            if version.has_new_features() {
+                return Err("it needs all managers to have run this version for an hour".to_owned());
+            }
+            drop_descriptions(&mut version);
+        }
+        Ok(version)
+    }
+
+    /// Gives the stack the grants that the commit may take. The inner error names the others.
+    async fn approve(
+        &self,
+        stack: &mut Stack,
+        version: &StackVersion,
+    ) -> Result<Result<(), String>, Status> {
+        let (name, reader) = (&self.keeper.name, &self.keeper.host.reader);
+        let needs = match reader.needs(name, version).await {
+            Ok(needs) => needs,
+            Err(why) => return Ok(Err(why)),
+        };
+        let awaited = approval::take_grants(stack, &needs, reader.enforces_grants());
+        if awaited.is_empty() {
+            return Ok(Ok(()));
+        }
+
+        // What the commit may take needs no approval later either.
+        let saved = save(self.keeper, stack).await?;
+        self.status.send_if_modified(|status| {
+            status.needs = grant::texts(&awaited);
+            false
+        });
+        Ok(saved.and(Err(advice(name, &awaited))))
+    }
+
+    fn check_harms(&self, plan: &DeploymentPlan, accepted: &str) -> Result<(), String> {
+        let harms = obstacles(plan, accepted);
+        if harms.is_empty() {
+            return Ok(());
+        }
+
+        let command = format!("pontoon stack redeploy {} --yes", self.keeper.name.argument());
+        let why = refusal(&harms, &format!("If that is meant, run `{command}`."));
+        self.status.send_if_modified(|status| {
+            status.harms = harms;
+            false
+        });
+        Err(why)
+    }
+}
+
+/// Steps and jobs run only for the sake of a change.
+fn changes_nothing(plan: &DeploymentPlan) -> bool {
+    let mut actions = plan.changes.iter().map(|change| change.action);
+    actions.all(|action| matches!(action, PlannedAction::Run | PlannedAction::Keep))
+}
+
+/// The inner error is one that another attempt would have, too.
+async fn save(keeper: &Keeper, stack: &Stack) -> Result<Result<(), String>, Status> {
+    match keeper.objects().update_as(stack).await {
+        Err(status) if status.is_conflict() || status.code >= 500 => Err(status),
+        result => Ok(result.map(drop).map_err(|status| status.message)),
+    }
+}

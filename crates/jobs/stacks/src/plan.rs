@@ -1,0 +1,179 @@
+//! The plan of a deployment, from the old version, the new one and the cluster. Pure.
+//!
+//! Services are compared with those that exist, and not with the old version. So the plan also holds
+//! after a failure, a change by hand, or `docker stack deploy`.
+
+mod conflicts;
+mod services;
+mod source;
+#[cfg(test)]
+mod tests;
+mod variables;
+
+use std::collections::BTreeMap;
+
+use pontoon_cache::Cache;
+use pontoon_compose::DesiredStack;
+use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_model::ingress_label::{self, LABEL_ROUTES, LabelRoute};
+use pontoon_model::stack::StackVersion;
+use pontoon_model::stack_plan::{
+    ACCEPT_ALL, DeploymentPlan, Harm, PlannedAction, PlannedChange, PlannedKind,
+};
+use pontoon_services::FoundService;
+
+use crate::needs::{self, own_name, workloads_of};
+use crate::volumes;
+
+/// A plan has at most this many lines of one action and kind, and then one that counts the rest.
+const LINES_MAX: usize = 30;
+const TEXT_BYTES_MAX: usize = 120;
+/// The most harms in a refusal.
+const HARMS_NAMED_MAX: usize = 10;
+
+/// Specifications by their names in Docker.
+type Specs<'s> = BTreeMap<&'s str, &'s DockerServiceSpec>;
+
+pub(crate) struct Transition<'t> {
+    /// The version of the last deployment that has succeeded.
+    pub old: Option<&'t StackVersion>,
+    pub new: &'t StackVersion,
+    /// The objects of the new version.
+    pub desired: &'t DesiredStack,
+}
+
+impl Transition<'_> {
+    pub(crate) fn plan(&self, cache: &Cache) -> DeploymentPlan {
+        let desired = self.desired;
+        let existing = Vec::from_iter(workloads_of(&desired.name, cache).filter_map(|workload| {
+            let found = FoundService::of(cache, workload);
+            Some((own_name(workload), spec::read(workload, found.service(), cache)?))
+        }));
+        let before: Specs<'_> = existing.iter().map(|(name, spec)| (*name, spec)).collect();
+        let mut after = before.clone();
+        after.retain(|name, _| desired.declared.contains(*name));
+        after.extend(desired.services.iter().map(|service| (&*service.spec.name, &service.spec)));
+
+        let domains = compare(PlannedKind::Domain, &sites(&before), &sites(&after));
+        let (volumes, left_behind) = volumes::plan(desired, cache);
+        let mut harms = conflicts::find(desired, &before, &after, cache);
+        harms.extend(source::takeover(self, &domains));
+        harms.extend(left_behind);
+
+        let mut changes = Vec::from_iter(source::change(self));
+        changes.extend(services::changes(desired, &before, cache));
+        changes.extend(variables::changes(self, &before, &after, cache));
+        changes.extend(domains);
+        changes.extend(compare(PlannedKind::Port, &ports(&before), &ports(&after)));
+        changes.extend(volumes);
+        DeploymentPlan {
+            files: source::files(self.new),
+            changes: shorten(changes),
+            harms,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+fn routes(spec: &DockerServiceSpec) -> Vec<LabelRoute> {
+    let label = spec.labels.get(LABEL_ROUTES);
+    label.and_then(|label| ingress_label::parse(label).ok()).unwrap_or_default()
+}
+
+fn site_name(route: &LabelRoute) -> String {
+    format!("{}{}", route.host, route.path.trim_end_matches('/'))
+}
+
+/// Where each site leads.
+fn sites(specs: &Specs<'_>) -> BTreeMap<String, String> {
+    let mut sites = BTreeMap::new();
+    for (service, spec) in specs {
+        let site = |route: &LabelRoute| (site_name(route), format!("to {service}:{}", route.port));
+        sites.extend(routes(spec).iter().map(site));
+    }
+    sites
+}
+
+/// Where each open port leads.
+fn ports(specs: &Specs<'_>) -> BTreeMap<String, String> {
+    let mut ports = BTreeMap::new();
+    for (service, spec) in specs {
+        for range in needs::ports::published(spec) {
+            ports.insert(range.value, format!("to {service}, on all nodes"));
+        }
+        for port in conflicts::ports_of(spec).filter(|port| conflicts::is_of_host(port)) {
+            ports.insert(conflicts::port_name(port), format!("to {service}, on its nodes"));
+        }
+    }
+    ports
+}
+
+/// The differences between two maps from names to details.
+fn compare(
+    kind: PlannedKind,
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Vec<PlannedChange> {
+    let line = |(name, action): (&String, PlannedAction)| {
+        PlannedChange::new(action, kind, name, after.get(name).map_or("", String::as_str))
+    };
+    differences(before, after).map(line).collect()
+}
+
+fn differences<'m, V: PartialEq>(
+    before: &'m BTreeMap<String, V>,
+    after: &'m BTreeMap<String, V>,
+) -> impl Iterator<Item = (&'m String, PlannedAction)> {
+    let present = after.iter().filter_map(|(name, new)| match before.get(name) {
+        None => Some((name, PlannedAction::Add)),
+        Some(old) => (old != new).then_some((name, PlannedAction::Change)),
+    });
+    let removed = before.keys().filter(|name| !after.contains_key(*name));
+    present.chain(removed.map(|name| (name, PlannedAction::Remove)))
+}
+
+/// Sorts the lines, and keeps a plan small enough to be stored beside the largest version.
+fn shorten(mut changes: Vec<PlannedChange>) -> Vec<PlannedChange> {
+    changes.sort_by_key(|change| (change.kind, change.action));
+
+    let mut lines = Vec::new();
+    for group in changes.chunk_by(|a, b| (a.kind, a.action) == (b.kind, b.action)) {
+        let (shown, rest) = group.split_at(group.len().min(LINES_MAX));
+        lines.extend(shown.iter().map(|change| PlannedChange {
+            name: cut(&change.name),
+            detail: cut(&change.detail),
+            ..*change
+        }));
+        lines.extend(rest.first().map(|first| PlannedChange {
+            gap: rest.iter().any(|change| change.gap),
+            ..PlannedChange::new(first.action, first.kind, &format!("{} more", rest.len()), "")
+        }));
+    }
+    lines
+}
+
+fn cut(text: &str) -> String {
+    match text.len() > TEXT_BYTES_MAX {
+        true => format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]),
+        false => text.to_owned(),
+    }
+}
+
+/// The harms that stop a deployment, given the value of its annotation of accepted ones.
+#[must_use]
+pub fn obstacles(plan: &DeploymentPlan, accepted: &str) -> Vec<Harm> {
+    let is_accepted = |harm: &Harm| {
+        !harm.is_conflict && accepted.split(',').any(|id| id == harm.id || id == ACCEPT_ALL)
+    };
+    plan.harms.iter().filter(|harm| !is_accepted(harm)).cloned().collect()
+}
+
+/// Says why a deployment is refused, with this advice if the harms can be accepted.
+#[must_use]
+pub fn refusal(harms: &[Harm], advice: &str) -> String {
+    let mut lines = Vec::from_iter(harms.iter().take(HARMS_NAMED_MAX).map(|harm| &*harm.message));
+    if !harms.iter().any(|harm| harm.is_conflict) {
+        lines.push(advice);
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,150 @@
+//! What a plan says of steps and services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pontoon_cache::{Cache, Key};
+use pontoon_compose::{DesiredObject, DesiredService, DesiredStack, STEP_LABEL};
+use pontoon_docker_types::contents::content;
+use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_SCHEDULE, LABEL_VARIABLES};
+use pontoon_model::stack_plan::{PlannedAction, PlannedChange, PlannedKind};
+use pontoon_services::{UpdateEffect, effect, named};
+
+use super::Specs;
+use super::variables::written;
+use crate::rollout::{displaced_by, needs_restart};
+
+pub(super) fn changes(
+    desired: &DesiredStack,
+    before: &Specs<'_>,
+    cache: &Cache,
+) -> Vec<PlannedChange> {
+    let namespace = &desired.name.namespace;
+    let rewritten = desired.objects.iter().filter(|object| is_rewritten(object, namespace, cache));
+    let rewritten = BTreeSet::from_iter(rewritten.map(|object| object.name.clone()));
+
+    let mut changes = Vec::from_iter(desired.steps.iter().map(|step| {
+        let name = format!("{}_{}", desired.name.name, step.name);
+        PlannedChange::new(PlannedAction::Run, PlannedKind::Step, &name, "before the rollout")
+    }));
+    let mut others = before.clone();
+    for service in &desired.services {
+        let name = service.spec.name.as_str();
+        let present = others.remove(name).zip(named(cache, namespace, name));
+        changes.extend(match present {
+            _ if service.runs_once() => Some(line(PlannedAction::Run, name, "runs once")),
+            None => Some(line(PlannedAction::Add, name, &size(&service.spec))),
+            Some((old, found)) => {
+                update(old, service, effect(&found, &service.spec, cache), &rewritten).or_else(
+                    || {
+                        let again = || line(PlannedAction::Run, name, "has failed, and runs again");
+                        needs_restart(service, namespace, cache).then(again)
+                    },
+                )
+            }
+        });
+    }
+
+    let mut successors = BTreeMap::new();
+    for service in desired.services.iter().filter(|_| !others.is_empty()) {
+        let displaced = displaced_by(desired, service, cache).into_iter();
+        successors.extend(displaced.map(|name| (name, &service.spec.name)));
+    }
+    for (name, spec) in others {
+        if desired.declared.contains(name) {
+            changes.push(line(PlannedAction::Keep, name, "is left out, and stays as it is"));
+        } else if let Some(successor) = successors.get(name) {
+            let detail = format!("makes way for {successor}");
+            changes.push(PlannedChange { gap: true, ..line(PlannedAction::Remove, name, &detail) });
+        } else if !spec.labels.contains_key(STEP_LABEL) {
+            changes.push(line(PlannedAction::Remove, name, ""));
+        }
+    }
+    changes
+}
+
+fn line(action: PlannedAction, name: &str, detail: &str) -> PlannedChange {
+    PlannedChange::new(action, PlannedKind::Service, name, detail)
+}
+
+/// Whether a secret or config gets new content under its old name, which restarts its users.
+fn is_rewritten(object: &DesiredObject, namespace: &str, cache: &Cache) -> bool {
+    let key = Key::new(object.kind.resource(), Some(namespace), object.object_name());
+    let present = || content(object.kind, &cache.entry(&key)?.object.value().ok()?);
+    content(object.kind, &object.manifest)
+        .is_some_and(|wanted| present().is_some_and(|present| present != wanted))
+}
+
+fn size(spec: &DockerServiceSpec) -> String {
+    match (spec.labels.get(LABEL_SCHEDULE), spec.mode.tasks_at_once()) {
+        (Some(schedule), _) => format!("on the schedule {schedule}"),
+        (None, None) => "on each node".to_owned(),
+        (None, Some(1)) => String::new(),
+        (None, Some(count)) => format!("{count} replicas"),
+    }
+}
+
+fn update(
+    old: &DockerServiceSpec,
+    service: &DesiredService,
+    effect: UpdateEffect,
+    rewritten: &BTreeSet<String>,
+) -> Option<PlannedChange> {
+    let new = &service.spec;
+    let is_restarted = !files(new).is_disjoint(rewritten);
+    if effect == UpdateEffect::Nothing && !is_restarted {
+        return None;
+    }
+
+    let has_new_tasks = effect == UpdateEffect::Tasks || is_restarted;
+    let counts = (old.mode.tasks_at_once(), new.mode.tasks_at_once());
+    let scaling = format!("from {} to {} replicas", counts.0.unwrap_or(0), counts.1.unwrap_or(0));
+    let aspects = [
+        (images(old) != images(new), "image"),
+        (variables(old) != variables(new), "variables"),
+        (files(old) != files(new) || is_restarted, "files"),
+        (counts.0 != counts.1, &scaling),
+    ];
+    let aspects = aspects.into_iter().filter_map(|(differs, aspect)| differs.then_some(aspect));
+    let detail = match Vec::from_iter(aspects).join(", ") {
+        detail if !detail.is_empty() => detail,
+        _ if has_new_tasks => "settings".to_owned(),
+        _ => "settings, without a restart".to_owned(),
+    };
+
+    let gap = has_new_tasks && stops_all_first(old, new);
+    Some(PlannedChange { gap, ..line(PlannedAction::Change, &new.name, &detail) })
+}
+
+/// Whether an update ends all tasks of a server before it starts one. Each node has a gap of its own
+/// in a global service.
+fn stops_all_first(old: &DockerServiceSpec, new: &DockerServiceSpec) -> bool {
+    let is_server = new.mode.replicated_job.is_none()
+        && new.mode.global_job.is_none()
+        && !new.labels.contains_key(LABEL_SCHEDULE);
+    let tasks = old.mode.tasks_at_once().min(new.mode.tasks_at_once()).unwrap_or(1);
+    let config = new.update_config.as_ref();
+    let at_once = config.map_or(1, |config| config.parallelism);
+
+    is_server
+        && tasks > 0
+        && config.is_none_or(|config| config.order != "start-first")
+        && (at_once == 0 || at_once >= tasks)
+}
+
+fn images(spec: &DockerServiceSpec) -> Vec<String> {
+    spec.containers().into_iter().map(|container| container.image).collect()
+}
+
+fn variables(spec: &DockerServiceSpec) -> (Option<&String>, BTreeSet<(String, String)>) {
+    (spec.labels.get(LABEL_VARIABLES), written(spec).collect())
+}
+
+/// The names of its secrets and configs.
+fn files(spec: &DockerServiceSpec) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for container in spec.containers() {
+        names.extend(container.secrets.into_iter().map(|secret| secret.secret_name));
+        names.extend(container.configs.into_iter().map(|config| config.config_name));
+    }
+    names
+}

@@ -1,0 +1,174 @@
+//! Plans of the stack `shop`, beside its neighbour `blog`.
+
+use pontoon_compose::DeploymentInputs;
+use pontoon_docker_types::names::object_name;
+use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
+use pontoon_model::stack::{ProjectOrigin, StackName};
+use serde_json::json;
+
+use super::*;
+use crate::needs::tests::{cache_with, desired, insert};
+
+fn version(services: &str) -> StackVersion {
+    let file = format!("services: {{{services}}}\nvolumes: {{data: {{}}}}");
+    StackVersion { files: [("compose.yaml".to_owned(), file)].into(), ..StackVersion::default() }
+}
+
+fn objects(version: &StackVersion) -> DesiredStack {
+    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    DesiredStack::of(&StackName::new("default", "shop"), version, &inputs).unwrap()
+}
+
+fn plan_in(cache: &Cache, old: Option<&StackVersion>, new: &StackVersion) -> DeploymentPlan {
+    Transition { old, new, desired: &objects(new) }.plan(cache)
+}
+
+fn plan(old: &StackVersion, new: &StackVersion) -> DeploymentPlan {
+    plan_in(&cache_with(&[&objects(old)]), Some(old), new)
+}
+
+/// The changes, without those of volumes.
+fn lines(plan: &DeploymentPlan) -> String {
+    let line = |PlannedChange { action, name, detail, gap, .. }: &PlannedChange| {
+        format!("{action:?} {name} {detail}{}", if *gap { " (gap)" } else { "" }).trim().to_owned()
+    };
+    let changes = plan.changes.iter().filter(|change| change.kind != PlannedKind::Volume);
+    Vec::from_iter(changes.map(line)).join("; ")
+}
+
+/// The IDs of the harms. A conflict has a mark.
+fn harms(plan: &DeploymentPlan) -> String {
+    let id = |harm: &Harm| format!("{}{}", harm.id, if harm.is_conflict { "!" } else { "" });
+    Vec::from_iter(plan.harms.iter().map(id)).join(" ")
+}
+
+#[test]
+fn it_names_what_changes_and_nothing_else() {
+    let (web, db) = ("web: {image: a}", "db: {image: a, volumes: ['data:/data']}");
+    for (old, new, expected) in [
+        (web, web, ""),
+        (web, "web: {image: b}", "Change shop_web image"),
+        (web, "api: {image: a, scale: 2}", "Add shop_api 2 replicas; Remove shop_web"),
+        (web, "web: {image: a, environment: [A=1]}", "Change shop_web variables; Add A"),
+        (web, "web: {image: a, x-pre_deploy: {command: a}}", "Run shop_web before the rollout"),
+        (db, &db.replace("image: a", "image: b"), "Change shop_db image (gap)"),
+        (db, &db.replace("db", "sql"), "Add shop_sql; Remove shop_db makes way for shop_sql (gap)"),
+        (&format!("{db}, {}", db.replace("db", "tool")), db, "Remove shop_tool"),
+        (db, &db.replace("a,", "a, scale: 2,"), "Change shop_db from 1 to 2 replicas"),
+        (
+            "web: {image: a, x-ports: ['a.test:80']}",
+            "web: {image: b, ports: ['81-83:81-83']}",
+            "Change shop_web image; Remove a.test; Add 81-83 to shop_web, on all nodes",
+        ),
+    ] {
+        let plan = plan(&version(old), &version(new));
+        assert_eq!((lines(&plan).as_str(), harms(&plan).as_str()), (expected, ""), "{new}");
+    }
+}
+
+#[test]
+fn it_has_the_names_of_variables_without_their_values() {
+    let [old, new] = ["A=hush\nB=hush\nSAME=hush", "B=hush2\nC=hush\nSAME=hush"].map(|text| {
+        let mut version = version("web: {image: a, env_file: live.env}");
+        version.files.insert("live.env".to_owned(), text.to_owned());
+        version
+    });
+    let plan = plan(&old, &new);
+
+    assert_eq!(lines(&plan), "Change shop_web variables; Add C; Change B; Remove A");
+    assert_eq!(plan.files, ["compose.yaml", "live.env"]);
+    assert!(!json!(plan).to_string().contains("hush"));
+}
+
+#[test]
+fn a_takeover_needs_another_origin_and_a_lost_site() {
+    let from = |project: &str, branch: &str, host: &str| StackVersion {
+        origin: Some(ProjectOrigin { project: project.to_owned(), branch: branch.to_owned() }),
+        ..version(&format!("web: {{image: a, x-ports: ['{host}:80']}}"))
+    };
+    for (new, expected) in [
+        (from("/blog", "main", "b.test"), "stack=shop"),
+        (from("/shop", "staging", "b.test"), "stack=shop"),
+        (from("/ci/7/shop", "release", "a.test"), ""),
+        (from("/shop", "main", "b.test"), ""),
+        (from("/shop", "", "b.test"), ""),
+    ] {
+        assert_eq!(harms(&plan(&from("/shop", "main", "a.test"), &new)), expected, "{new:?}");
+    }
+}
+
+fn add_site(cache: &mut Cache, class: &str) {
+    let path = json!({"path": "/", "pathType": "Prefix", "backend": {}});
+    let rule = json!({"host": "blog.test", "http": {"paths": [path]}});
+    let spec = json!({"ingressClassName": class, "rules": [rule]});
+    insert(cache, INGRESSES, json!({"metadata": {"namespace": "team", "name": "b"}, "spec": spec}));
+}
+
+#[test]
+fn ports_and_names_of_others_are_conflicts() {
+    let blog = desired("default", "blog", "services: {web: {image: a, ports: ['8080:80']}}");
+    let similar = desired("default", "shop_old", "services: {web: {image: a}}");
+    let mut cache = cache_with(&[&blog, &similar]);
+    add_site(&mut cache, "pontoon");
+    let container = json!({"name": "a", "ports": [{"containerPort": 1, "hostPort": 9090}]});
+    let spec = json!({"nodeName": "a", "containers": [container]});
+    insert(&mut cache, PODS, json!({"metadata": {"namespace": "team", "name": "a"}, "spec": spec}));
+
+    for (service, expected) in [
+        ("web: {image: a, ports: ['9090:1']}", "port=9090"),
+        ("web: {image: a, ports: ['8080:1']}", "port=8080!"),
+        ("web: {image: a, ports: ['8080:1/udp', '443:443/udp', '80']}", ""),
+        ("web: {image: a, ports: ['80:80', '443:443']}", "port=80! port=443!"),
+        ("web: {image: a, x-ports: ['80:80/tcp@host']}", "port=80"),
+        ("web: {image: a, x-ports: ['blog.test:80']}", "domain=blog.test!"),
+        ("old_web: {image: a}", "service=shop_old_web!"),
+    ] {
+        assert_eq!(harms(&plan_in(&cache, None, &version(service))), expected, "{service}");
+    }
+}
+
+#[test]
+fn a_proxy_of_its_own_harms_only_sites_that_it_newly_cuts_off() {
+    let proxy = version("proxy: {image: a, ports: ['443:443']}");
+    let mut cache = cache_with(&[]);
+    add_site(&mut cache, "traefik");
+    assert_eq!(harms(&plan_in(&cache, None, &proxy)), "");
+
+    let mut cache = cache_with(&[&objects(&proxy)]);
+    add_site(&mut cache, "pontoon");
+    assert_eq!(harms(&plan_in(&cache, Some(&proxy), &proxy)), "");
+
+    let with_site = version("proxy: {image: a, ports: ['443:443'], x-ports: ['a.test:80']}");
+    assert_eq!(harms(&plan(&proxy, &with_site)), "domain=a.test");
+}
+
+#[test]
+fn the_leftover_of_its_own_service_holds_no_port() {
+    let mut cache = cache_with(&[]);
+    let metadata = json!({"namespace": "default", "name": object_name("shop_web")});
+    let spec = json!({"ports": [{"port": 80, "nodePort": 8080}]});
+    insert(&mut cache, SERVICES, json!({"metadata": metadata, "spec": spec}));
+
+    for (name, expected) in [("web", ""), ("api", "port=8080!")] {
+        let new = version(&format!("{name}: {{image: a, ports: ['8080:80']}}"));
+        assert_eq!(harms(&plan_in(&cache, None, &new)), expected);
+    }
+}
+
+#[test]
+fn nobody_can_accept_a_conflict() {
+    let harms =
+        vec![Harm::new("a".into(), String::new()), Harm::conflict("b".into(), String::new())];
+    let plan = DeploymentPlan { harms, ..DeploymentPlan::default() };
+    for (accepted, expected) in [("", "ab"), ("c", "ab"), ("b,a", "b"), ("*", "b")] {
+        let ids = String::from_iter(obstacles(&plan, accepted).into_iter().map(|harm| harm.id));
+        assert_eq!(ids, expected);
+    }
+}
+
+#[test]
+fn a_long_plan_counts_what_it_leaves_out() {
+    let services = String::from_iter((0..100).map(|number| format!("s{number}: {{image: a}},")));
+    let plan = plan_in(&cache_with(&[]), None, &version(&services));
+    assert_eq!((plan.changes.len(), plan.changes[LINES_MAX].name.as_str()), (31, "70 more"));
+}

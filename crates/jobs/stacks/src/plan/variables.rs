@@ -1,0 +1,88 @@
+//! What a plan says of variables: those of the stack, and those that its containers get.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Secret;
+use pontoon_cache::{Cache, Key};
+use pontoon_compose::DesiredStack;
+use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_VARIABLES};
+use pontoon_model::resource::SECRETS;
+use pontoon_model::stack::{StackVersion, VARIABLE_COMMIT};
+use pontoon_model::stack_plan::{PlannedChange, PlannedKind};
+
+use super::{Specs, Transition, differences};
+
+/// Begins the names under which a container gets the hidden words of its command.
+const HIDDEN_PREFIX: &str = "PONTOON_SECRET_";
+
+pub(super) fn changes(
+    transition: &Transition<'_>,
+    before: &Specs<'_>,
+    after: &Specs<'_>,
+    cache: &Cache,
+) -> Vec<PlannedChange> {
+    let (old, new) = (transition.old.map(of_stack).unwrap_or_default(), of_stack(transition.new));
+    let mut actions = BTreeMap::new();
+    actions.extend(differences(&old, &new).map(|(name, action)| (name.clone(), action)));
+
+    // The variables of a service that comes or goes need no mention.
+    let pairs = before.iter().filter_map(|(name, old)| Some([*old, *after.get(name)?]));
+    for pair in pairs {
+        let [old, new] = pair.map(|spec| of_service(spec, transition.desired, cache));
+        for (name, action) in differences(&old, &new) {
+            actions.entry(name.clone()).or_insert(action);
+        }
+    }
+
+    let line =
+        |(name, action): (String, _)| PlannedChange::new(action, PlannedKind::Variable, &name, "");
+    actions.into_iter().map(line).collect()
+}
+
+fn of_stack(version: &StackVersion) -> BTreeMap<String, &String> {
+    let all = version.environment.iter().chain(&version.variables);
+    all.map(|(name, value)| (name.clone(), value)).collect()
+}
+
+/// The values of each variable in the containers of a service.
+fn of_service(
+    spec: &DockerServiceSpec,
+    desired: &DesiredStack,
+    cache: &Cache,
+) -> BTreeMap<String, BTreeSet<String>> {
+    let hidden = spec.labels.get(LABEL_VARIABLES).and_then(|name| in_secret(name, desired, cache));
+    let all = written(spec).chain(hidden.into_iter().flatten());
+
+    let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (name, value) in all.filter(|(name, _)| !name.starts_with(HIDDEN_PREFIX)) {
+        values.entry(name).or_default().insert(value);
+    }
+    values
+}
+
+/// The user's variables whose values are in a specification.
+pub(super) fn written(spec: &DockerServiceSpec) -> impl Iterator<Item = (String, String)> {
+    let lines = spec.containers().into_iter().flat_map(|container| container.env);
+    lines.filter_map(|line| {
+        let (name, value) = line.split_once('=')?;
+        (name != VARIABLE_COMMIT).then(|| (name.to_owned(), value.to_owned()))
+    })
+}
+
+fn in_secret(
+    name: &str,
+    desired: &DesiredStack,
+    cache: &Cache,
+) -> Option<BTreeMap<String, String>> {
+    let secret: Secret = match desired.objects.iter().find(|object| object.object_name() == name) {
+        Some(object) => serde_json::from_value(object.manifest.clone()).ok()?,
+        None => {
+            let key = Key::new(SECRETS, Some(&desired.name.namespace), name);
+            cache.entry(&key)?.object.typed().ok()?
+        }
+    };
+
+    let stored = secret.data.into_iter().flatten();
+    let stored = stored.map(|(name, value)| (name, String::from_utf8_lossy(&value.0).into_owned()));
+    Some(stored.chain(secret.string_data.into_iter().flatten()).collect())
+}

@@ -1,0 +1,159 @@
+//! The rules by which one version follows another. Pure.
+
+use pontoon_compose::DesiredStack;
+use pontoon_docker_types::spec::LABEL_SCHEDULE;
+use pontoon_model::autoscale_label::LABEL_AUTOSCALE;
+use pontoon_model::stack::{AppSettings, StackDeployment, StackSpec, StackVersion};
+
+use crate::history;
+
+/// A version without what belongs to the stack, and outlasts a rollback.
+fn source(version: &StackVersion) -> StackVersion {
+    let mut source = version.inheriting(&StackVersion::default());
+    (source.stopped, source.origin) = (false, None);
+    source.app.iter_mut().for_each(|app| app.hosts.clear());
+    let plain = StackVersion { app: Some(AppSettings::default()), ..StackVersion::default() };
+    copy_build_options(&mut source, &plain);
+    source
+}
+
+/// These say how the next version is made. A rollback neither builds nor runs a step.
+fn copy_build_options(version: &mut StackVersion, from: &StackVersion) {
+    version.build_args.clone_from(&from.build_args);
+    if let Some((app, from)) = version.app.as_mut().zip(from.app.as_ref()) {
+        app.dockerfile.clone_from(&from.dockerfile);
+        app.target.clone_from(&from.target);
+        app.pre_deploy.clone_from(&from.pre_deploy);
+    }
+}
+
+pub(crate) fn has_same_source(a: &StackVersion, b: &StackVersion) -> bool {
+    source(a) == source(b)
+}
+
+/// Whether two versions differ at most in their commits.
+pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {
+    let (commit, message) = (old.commit.clone(), old.message.clone());
+    *old == StackVersion { commit, message, ..new.clone() }
+}
+
+/// Leaves the domains, the newer variables and the options of builds to a stack that goes back. Only
+/// a rollback that follows a change of variables, and has nothing else to undo, takes variables back.
+pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackDeployment]) {
+    let origin = history::origin(new.rollback_to, &new.version, history);
+    let Some((origin, current)) = origin.zip(history::current(history)) else { return };
+    let (version, served) = (&mut new.version, &current.spec.version);
+
+    let undoes_variables = old.rollback_to.is_none()
+        && has_same_source(&old.version, version)
+        && origin.status.images == current.status.images;
+    if !undoes_variables {
+        version.variables.extend(old.version.variables.clone());
+    }
+
+    copy_build_options(version, served);
+    version.domains.clone_from(&served.domains);
+    if let Some((app, served)) = version.app.as_mut().zip(served.app.as_ref())
+        && !served.hosts.is_empty()
+    {
+        app.hosts.clone_from(&served.hosts);
+    }
+}
+
+/// Removes what only describes a version. An older manager would drop that from the deployment, and
+/// a newer one would then take the stack for changed.
+pub fn drop_descriptions(version: &mut StackVersion) {
+    (version.message, version.origin) = (String::new(), None);
+    version.builds.values_mut().for_each(|build| build.commit.clear());
+}
+
+/// Leaves a stack without tasks. Its replicated services keep their names, ports and sites. The
+/// others cannot be scaled, so they are removed. A service whose profile is off stays as it is,
+/// since no start would bring it back.
+pub(crate) fn stop(desired: &mut DesiredStack) {
+    desired.steps.clear();
+    desired.services.retain_mut(|service| {
+        let is_server = !service.runs_once() && !service.spec.labels.contains_key(LABEL_SCHEDULE);
+        let Some(mode) = service.spec.mode.replicated.as_mut().filter(|_| is_server) else {
+            desired.declared.remove(&service.spec.name);
+            return false;
+        };
+        mode.replicas = Some(0);
+        service.spec.labels.remove(LABEL_AUTOSCALE);
+        true
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::{DeploymentPhase, DomainTarget};
+
+    use super::*;
+    use crate::needs::tests::desired;
+
+    /// From words: a file, variables such as `A=1`, build arguments such as `ARG=1`, and domains.
+    fn version(words: &str) -> StackVersion {
+        let mut version = StackVersion::default();
+        let web = DomainTarget { service: "web".to_owned(), port: 80 };
+        for word in words.split(' ') {
+            match word.split_once('=') {
+                Some(("ARG", value)) => drop(version.build_args.insert("A".into(), value.into())),
+                Some((name, value)) => drop(version.variables.insert(name.into(), value.into())),
+                None if word.contains('.') => {
+                    drop(version.domains.insert(word.into(), web.clone()))
+                }
+                None => drop(version.files.insert(word.into(), String::new())),
+            }
+        }
+        version
+    }
+
+    fn back_to_first(versions: [&str; 2], rollback_to: Option<u32>) -> StackVersion {
+        let history = Vec::from_iter((1..).zip(versions).map(|(number, words)| {
+            let mut deployment = StackDeployment::default();
+            (deployment.spec.number, deployment.spec.version) = (number, version(words));
+            deployment.status.phase = DeploymentPhase::Succeeded;
+            deployment
+        }));
+        let spec = |words, rollback_to| StackSpec {
+            version: version(words),
+            rollback_to,
+            ..StackSpec::default()
+        };
+
+        let mut new = spec(versions[0], Some(1));
+        complete_rollback(&spec(versions[1], rollback_to), &mut new, &history);
+        new.version
+    }
+
+    #[test]
+    fn a_rollback_leaves_domains_and_newer_variables() {
+        let versions = ["v1 A=leaked GONE=1 old.test", "v2 A=rotated B=1 ARG=1 new.test"];
+        assert_eq!(
+            back_to_first(versions, None),
+            version("v1 A=rotated B=1 GONE=1 ARG=1 new.test")
+        );
+    }
+
+    #[test]
+    fn only_the_rollback_after_a_change_of_variables_undoes_that() {
+        let versions = ["v1 A=good", "v1 A=bad new.test"];
+        assert_eq!(back_to_first(versions, None), version("v1 A=good new.test"));
+        assert_eq!(back_to_first(versions, Some(1)), version(versions[1]));
+    }
+
+    #[test]
+    fn a_stopped_stack_has_nothing_that_starts_a_task() {
+        let file = "services:
+  web: {image: a, x-pre_deploy: {command: migrate}, deploy: {replicas: 2}}
+  debug: {image: a, profiles: [debug]}
+  agent: {image: a, deploy: {mode: global}}
+  report: {image: a, deploy: {mode: replicated-job, labels: {pontoon.schedule: '* * * * *'}}}";
+        let mut stack = desired("default", "shop", file);
+        stop(&mut stack);
+
+        let tasks = stack.services.iter().map(|service| service.spec.mode.tasks_at_once());
+        assert_eq!((Vec::from_iter(tasks), stack.steps.len()), (vec![Some(0)], 0));
+        assert_eq!(Vec::from_iter(stack.declared), ["shop_debug", "shop_web"]);
+    }
+}

@@ -1,0 +1,85 @@
+//! Finds the services that volumes link, also through other services, and tells the scheduler.
+
+use std::collections::BTreeSet;
+
+use pontoon_compose::{DesiredService, DesiredStack};
+use pontoon_docker_types::names::{object_name, text};
+use pontoon_docker_types::spec::DockerServiceSpec;
+use pontoon_model::docker;
+use pontoon_model::names::LABEL_VOLUME_GROUP;
+use pontoon_model::stack_volumes::VolumeGroup;
+
+use super::mounted::{Mounted, Storage, VolumeId, constraints};
+
+pub(super) struct Group {
+    pub volumes: BTreeSet<VolumeId>,
+    /// Positions in the list of services.
+    pub members: Vec<usize>,
+}
+
+/// A global service is in no group: it has the volume on every node.
+pub(super) fn find(services: &[DesiredService]) -> Vec<Group> {
+    let mut groups: Vec<Group> = Vec::new();
+    for (position, service) in services.iter().enumerate() {
+        let shared = Mounted::all(&service.spec).into_iter().filter(Mounted::is_shared_on_node);
+        let volumes = BTreeSet::from_iter(shared.map(|volume| volume.id()));
+        if volumes.is_empty() || service.spec.mode.tasks_at_once().is_none() {
+            continue;
+        }
+
+        let mut group = Group { volumes: volumes.clone(), members: vec![position] };
+        for linked in groups.extract_if(.., |other| !other.volumes.is_disjoint(&volumes)) {
+            group.volumes.extend(linked.volumes);
+            group.members.extend(linked.members);
+        }
+        group.members.sort_unstable();
+        groups.push(group);
+    }
+    groups
+}
+
+/// The label is the service's own, so that a change of it replaces no task.
+pub(super) fn label(desired: &mut DesiredStack) {
+    for Group { volumes, members } in find(&desired.services) {
+        let mut group = VolumeGroup::default();
+        for (name, storage) in volumes {
+            match storage {
+                Storage::Claim => group.claims.insert(object_name(&name)),
+                _ => group.volumes.insert(name),
+            };
+        }
+        let specs = members.iter().map(|member| &desired.services[*member].spec);
+        group.constraints = specs.flat_map(constraints).cloned().collect();
+
+        for member in &members {
+            let DesiredService { name, spec, .. } = &mut desired.services[*member];
+            group.all_replicas = members.len() > 1 && fits_one_node(spec);
+            spec.labels.insert(LABEL_VOLUME_GROUP.to_owned(), text(&group));
+            for step in desired.steps.iter_mut().filter(|step| step.name == *name) {
+                step.spec.labels.insert(LABEL_VOLUME_GROUP.to_owned(), text(&group));
+            }
+        }
+    }
+}
+
+/// Whether its label puts all replicas of a service on one node.
+pub(super) fn has_all_replicas(spec: &DockerServiceSpec) -> bool {
+    let group: Option<VolumeGroup> = docker::annotation(Some(&spec.labels), LABEL_VOLUME_GROUP);
+    group.is_some_and(|group| group.all_replicas)
+}
+
+/// Whether the file lets all tasks of a service run on one node.
+pub(super) fn fits_one_node(spec: &DockerServiceSpec) -> bool {
+    let task = &spec.task_template;
+    let mut ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+    let spreads = ports.any(|port| port.publish_mode == "host")
+        || task.networks.iter().any(|network| network.target == "host")
+        || !task.placement.preferences.is_empty();
+
+    let most = match task.placement.max_replicas {
+        _ if spreads => 1,
+        0 => u64::MAX,
+        most => most,
+    };
+    spec.mode.tasks_at_once().is_some_and(|tasks| tasks <= most)
+}

@@ -1,0 +1,273 @@
+//! Finds the data that a deployment would leave behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pontoon_cache::Cache;
+use pontoon_compose::{DesiredService, DesiredStack, IMAGE_LABEL};
+use pontoon_controllers::volumes::nodes_meeting;
+use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_VARIABLES};
+use pontoon_image::{ImageConfig, ImageReference};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::build_prefix;
+use pontoon_model::stack_plan::Harm;
+use pontoon_model::volumes::absolute_path;
+
+use super::mounted::{Mounted, Storage, constraints, tasks};
+use super::unnamed::{Naming, is_ephemeral, is_of_image};
+use super::{ImageConfigs, groups, list, on_nodes};
+
+/// The name of a volume, and what would happen to it.
+type Finding = (String, String);
+
+struct Comparison<'c> {
+    desired: &'c DesiredStack,
+    cache: &'c Cache,
+    /// The desired services, with names for their unnamed volumes.
+    services: Vec<DesiredService>,
+    /// What each of them is now.
+    predecessors: Vec<Option<&'c DockerServiceSpec>>,
+}
+
+/// At most one harm for each volume.
+pub(super) fn find(
+    desired: &DesiredStack,
+    present: &[DockerServiceSpec],
+    cache: &Cache,
+) -> Vec<Harm> {
+    let predecessors =
+        desired.services.iter().map(|service| predecessor(desired, service, present));
+    let predecessors = Vec::from_iter(predecessors);
+    let services = desired.services.iter().zip(&predecessors);
+    let services = services.map(|(service, old)| with_names(desired, service, *old)).collect();
+    let comparison = Comparison { desired, cache, services, predecessors };
+
+    let mut findings = BTreeMap::new();
+    for group in groups::find(&comparison.services) {
+        findings.extend(comparison.apart(&group.members));
+    }
+    for (service, old) in comparison.services.iter().zip(&comparison.predecessors) {
+        findings.extend(comparison.out_of_reach(service, *old));
+    }
+    for old in present {
+        let namesake = desired.services.iter().find(|new| new.spec.name == old.name);
+        let successors =
+            namesake.map_or_else(|| renamed_to(desired, old, present), |new| vec![new]);
+        findings.extend(comparison.dropped_by_all(&successors, old));
+    }
+    findings.into_iter().map(|(name, text)| Harm::new(format!("volume={name}"), text)).collect()
+}
+
+/// The service of the same name, or else the one that only this service can be a new name of.
+fn predecessor<'p>(
+    desired: &DesiredStack,
+    service: &DesiredService,
+    present: &'p [DockerServiceSpec],
+) -> Option<&'p DockerServiceSpec> {
+    let is_renamed = |old: &&DockerServiceSpec| renamed_to(desired, old, present) == [service];
+    let namesake = present.iter().find(|old| old.name == service.spec.name);
+    namesake.or_else(|| present.iter().find(is_renamed))
+}
+
+/// The added services that have the image of `old`, if that is removed.
+pub(super) fn renamed_to<'d>(
+    desired: &'d DesiredStack,
+    old: &DockerServiceSpec,
+    present: &[DockerServiceSpec],
+) -> Vec<&'d DesiredService> {
+    if desired.declared.contains(&old.name) {
+        return Vec::new();
+    }
+
+    // A built image is named after its service.
+    let built = build_prefix(&desired.name.namespace, &desired.name.name);
+    let repository = |spec: &DockerServiceSpec| match &spec.task_template.container_spec.image {
+        image if image.starts_with(&built) => Some(built.clone()),
+        image => image.parse::<ImageReference>().ok().map(|image| image.name()),
+    };
+    let is_added = |new: &&DesiredService| present.iter().all(|spec| spec.name != new.spec.name);
+    let added = desired.services.iter().filter(is_added);
+    added.filter(|new| repository(&new.spec) == repository(old)).collect()
+}
+
+/// Assumes that the service's image has the `VOLUME`s of its predecessor.
+fn with_names(
+    desired: &DesiredStack,
+    service: &DesiredService,
+    present: Option<&DockerServiceSpec>,
+) -> DesiredService {
+    let volumes = present.into_iter().flat_map(Mounted::all);
+    let volumes = volumes.filter(|volume| volume.container == 0 && is_of_image(volume));
+    let volumes = volumes.map(|volume| volume.path()).collect();
+    let image = service.spec.task_template.container_spec.image.clone();
+    let configs = &ImageConfigs::from([(image, ImageConfig { volumes, ..ImageConfig::default() })]);
+
+    let naming =
+        Naming { stack: &desired.name, configs, present, is_way_back: false, has_step: false };
+    DesiredService { spec: naming.apply(service).0, ..service.clone() }
+}
+
+/// Whether two versions of a service have the same image, command, variables and files.
+fn has_same_program(old: &DockerServiceSpec, new: &DockerServiceSpec) -> bool {
+    let program = |spec: &DockerServiceSpec| {
+        let labels = [IMAGE_LABEL, LABEL_VARIABLES].map(|name| spec.labels.get(name).cloned());
+        let container = spec.task_template.container_spec.clone();
+        let secrets = container.secrets.into_iter().map(|secret| secret.secret_name);
+        let configs = container.configs.into_iter().map(|config| config.config_name);
+        let settings = BTreeSet::from_iter(secrets.chain(configs).chain(container.env));
+        (labels, container.command, container.args, settings)
+    };
+    program(old) == program(new)
+}
+
+impl Comparison<'_> {
+    fn nodes(&self, volume: &Mounted) -> Option<BTreeSet<String>> {
+        volume.nodes(&self.desired.name.namespace, self.cache)
+    }
+
+    /// The volumes of a service that none of its possible successors keeps.
+    fn dropped_by_all(
+        &self,
+        successors: &[&DesiredService],
+        old: &DockerServiceSpec,
+    ) -> Vec<Finding> {
+        let successors = successors.iter().map(|new| with_names(self.desired, new, Some(old)));
+        let mut by_successor = successors.map(|new| self.dropped(&new, old));
+
+        let mut common = by_successor.next().unwrap_or_default();
+        for findings in by_successor {
+            common.retain(|(name, _)| findings.iter().any(|(other, _)| other == name));
+        }
+        common
+    }
+
+    /// The volumes that a service loses, unless it has had the one in their place, too.
+    fn dropped(&self, service: &DesiredService, old: &DockerServiceSpec) -> Vec<Finding> {
+        let (new, containers) = (Mounted::all(&service.spec), service.spec.containers());
+        let finding = |volume: Mounted| {
+            let (name, path, user) = (volume.name(), volume.path(), &service.name);
+            let container = containers.get(volume.container)?;
+            let successor =
+                new.iter().find(|new| new.container == volume.container && new.path() == path);
+            let is_meant = match successor {
+                Some(successor) => Mounted::by_id([old]).contains_key(&successor.id()),
+                None if volume.is_unnamed() => is_ephemeral(container, None, &path),
+                None => volume.mount.read_only,
+            };
+            // At another path, only a changed program would find the files.
+            let is_moved = new.iter().any(|new| new.id() == volume.id());
+            if is_meant || (is_moved && !has_same_program(old, &service.spec)) {
+                return None;
+            }
+
+            let place = format!("{name} {}", on_nodes(&self.nodes(&volume)?));
+            let has_one = old.mode.tasks_at_once() == Some(1);
+            let source = if has_one { &name } else { &volume.mount.source };
+            let advice = match successor {
+                Some(new) if new.name() == name => "leave its driver as it is".to_owned(),
+                _ => match source.strip_prefix(&format!("{}_", self.desired.name.name)) {
+                    Some(own) if !own.contains("{{") => format!("mount {own}:{path}"),
+                    _ => format!("mount a volume with `name: {source}` there"),
+                },
+            };
+            let text = format!(
+                "{user} would start without its data at {path}, which stays in the volume {}; to \
+                 keep using it, {advice}",
+                place.trim()
+            );
+            Some((name, text))
+        };
+        Mounted::all(old)
+            .into_iter()
+            .filter_map(finding)
+            .chain(self.unbound(service, old))
+            .collect()
+    }
+
+    /// The new volumes that take the place of a writable path of the host, or of a share.
+    fn unbound(&self, service: &DesiredService, old: &DockerServiceSpec) -> Vec<Finding> {
+        let containers = old.containers();
+        let finding = |volume: Mounted| {
+            let (name, path, user) = (volume.name(), volume.path(), &service.name);
+            let mut mounts = containers.get(volume.container)?.mounts.iter();
+            let former =
+                mounts.find(|mount| absolute_path(&mount.target) == path && !mount.read_only)?;
+            let device = former.volume_options.driver_config.options.get("device");
+            let source = match former.r#type.as_str() {
+                "bind" => &former.source,
+                _ => device.filter(|device| *device != "tmpfs")?,
+            };
+
+            let is_empty = volume.storage() != Storage::Elsewhere && self.nodes(&volume).is_none();
+            let text = format!(
+                "{user} would start with the empty volume {name} at {path}, while its data stays \
+                 in {source}; first mount the volume at another path, and copy the files"
+            );
+            is_empty.then_some((name, text))
+        };
+        Mounted::all(&service.spec).into_iter().filter_map(finding).collect()
+    }
+
+    /// The volumes from whose nodes the constraints of a service would newly keep its tasks.
+    fn out_of_reach(
+        &self,
+        service: &DesiredService,
+        old: Option<&DockerServiceSpec>,
+    ) -> Vec<Finding> {
+        let spec = &service.spec;
+        if constraints(spec).is_empty() || spec.mode.tasks_at_once().is_none() {
+            return Vec::new();
+        }
+        let allowed = nodes_meeting(self.cache, constraints(spec));
+        let settled = Mounted::by_id(old.filter(|old| constraints(old) == constraints(spec)));
+        let tasks = tasks(&self.desired.name.namespace, spec, self.cache);
+        let has_task = |node: &String| tasks.iter().any(|task| task.node_name() == Some(node));
+
+        let finding = |volume: Mounted| {
+            // A task waits for its claim, or the claim follows it.
+            let nodes = self.nodes(&volume).filter(|_| volume.storage() == Storage::Node)?;
+            let away = &nodes - &allowed;
+            let is_left = !allowed.is_empty() && (away == nodes || away.iter().any(has_task));
+            let (name, user, place) = (volume.name(), &service.name, on_nodes(&away));
+            let text = format!(
+                "the constraints of {user} would start it away from the volume {name} {place}; \
+                 first run `pontoon volume move {name} NODE`"
+            );
+            (is_left && !settled.contains_key(&volume.id())).then_some((name, text))
+        };
+        Mounted::all(spec).into_iter().filter_map(finding).collect()
+    }
+
+    /// A new mount that links these services, although their data keeps them on different nodes.
+    fn apart(&self, members: &[usize]) -> Option<Finding> {
+        let services = Vec::from_iter(members.iter().map(|member| &self.services[*member]));
+        let is_link = |volume: &Mounted| {
+            let mounts =
+                |user: &&&DesiredService| Mounted::by_id([&user.spec]).contains_key(&volume.id());
+            self.nodes(volume).is_some() || services.iter().filter(mounts).count() > 1
+        };
+        let link = members.iter().find_map(|member| {
+            let former = Mounted::by_id(self.predecessors[*member]);
+            let mut volumes = Mounted::all(&self.services[*member].spec).into_iter();
+            volumes.find(|new| {
+                new.is_shared_on_node() && !former.contains_key(&new.id()) && is_link(new)
+            })
+        })?;
+
+        let volumes = Mounted::by_id(services.iter().map(|service| &service.spec)).into_values();
+        let places = volumes.filter_map(|volume| Some((volume.name(), self.nodes(&volume)?)));
+        let places = Vec::from_iter(places.filter(|(_, nodes)| !nodes.is_empty()));
+        let has_all = |node: &String| places.iter().all(|(_, nodes)| nodes.contains(node));
+        if places.first()?.1.iter().any(has_all) {
+            return None;
+        }
+
+        let places = places.iter().map(|(name, nodes)| format!("{name} {}", on_nodes(nodes)));
+        let text = format!(
+            "{} would need one node with all of these volumes: {}; first bring them together with \
+             `pontoon volume move`",
+            list(services.iter().map(|service| &service.name)),
+            list(&Vec::from_iter(places))
+        );
+        Some((link.name(), text))
+    }
+}

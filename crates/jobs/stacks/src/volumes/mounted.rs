@@ -1,0 +1,133 @@
+//! The volume behind a service's mount, and where the cluster has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use pontoon_cache::Cache;
+use pontoon_controllers::volumes::{node_of_claim, records_named};
+use pontoon_docker_types::names::object_name;
+use pontoon_docker_types::spec::{DockerServiceSpec, TaskMount};
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_UNNAMED_VOLUME};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::{absolute_path, only_node, volume_name};
+
+/// The placeholder for the number of a replica.
+pub(super) const SLOT: &str = "{{.Task.Slot}}";
+pub(super) const VOLUME: &str = "volume";
+pub(super) const ACCESS_MODE: &str = "access-mode";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Storage {
+    /// One of Docker's volumes on a node's disk.
+    Node,
+    Claim,
+    /// A share, a path of the host, or memory.
+    Elsewhere,
+}
+
+/// The same name with another storage is another volume.
+pub(super) type VolumeId = (String, Storage);
+
+/// A mount of a named volume.
+#[derive(Clone, Debug)]
+pub(super) struct Mounted {
+    /// The position of its container.
+    pub container: usize,
+    pub mount: TaskMount,
+}
+
+impl Mounted {
+    pub(super) fn all(spec: &DockerServiceSpec) -> Vec<Self> {
+        let mut all = Vec::new();
+        for (container, spec) in spec.containers().into_iter().enumerate() {
+            let volumes = spec.mounts.into_iter().filter(|mount| mount.r#type == VOLUME);
+            let named = volumes.filter(|mount| !mount.source.is_empty());
+            all.extend(named.map(|mount| Self { container, mount }));
+        }
+        all
+    }
+
+    /// One mount of each volume of these services.
+    pub(super) fn by_id<'s>(
+        specs: impl IntoIterator<Item = &'s DockerServiceSpec>,
+    ) -> BTreeMap<VolumeId, Self> {
+        specs.into_iter().flat_map(Self::all).map(|volume| (volume.id(), volume)).collect()
+    }
+
+    pub(super) fn id(&self) -> VolumeId {
+        (self.name(), self.storage())
+    }
+
+    /// The name of the first replica's volume.
+    pub(super) fn name(&self) -> String {
+        self.name_in("1")
+    }
+
+    pub(super) fn name_in(&self, slot: &str) -> String {
+        self.mount.source.replace(SLOT, slot)
+    }
+
+    pub(super) fn path(&self) -> String {
+        absolute_path(&self.mount.target)
+    }
+
+    pub(super) fn storage(&self) -> Storage {
+        let options = &self.mount.volume_options.driver_config.options;
+        match self.mount.storage_class() {
+            Some(_) => Storage::Claim,
+            None if options.contains_key("device") => Storage::Elsewhere,
+            None => Storage::Node,
+        }
+    }
+
+    /// Whether it has its name from the stack, and not from the file.
+    pub(super) fn is_unnamed(&self) -> bool {
+        self.mount.volume_options.labels.contains_key(LABEL_UNNAMED_VOLUME)
+    }
+
+    pub(super) fn is_per_slot(&self) -> bool {
+        self.mount.source.contains(SLOT)
+    }
+
+    /// Whether tasks share its files if, and only if, they are on the same node.
+    pub(super) fn is_shared_on_node(&self) -> bool {
+        let mode = self.mount.volume_options.driver_config.options.get(ACCESS_MODE);
+        self.storage() != Storage::Elsewhere
+            && !self.mount.source.contains("{{")
+            && mode.is_none_or(|mode| mode == "ReadWriteOnce")
+    }
+
+    /// The nodes that have it: none if it is not tied to a node, and `None` if it does not exist.
+    pub(super) fn nodes(&self, namespace: &str, cache: &Cache) -> Option<BTreeSet<String>> {
+        match self.storage() {
+            Storage::Node => {
+                let slots = 1..=if self.is_per_slot() { u32::MAX } else { 1 };
+                let records =
+                    slots.map(|slot| records_named(cache, &self.name_in(&slot.to_string())));
+                let records = records.take_while(|records| !records.is_empty()).flatten();
+                let nodes = records.filter_map(|record| only_node(&record).map(str::to_owned));
+                Some(BTreeSet::from_iter(nodes)).filter(|nodes| !nodes.is_empty())
+            }
+            Storage::Claim => {
+                let name = object_name(&self.mount.source);
+                volume_name(cache.get::<PersistentVolumeClaim>(Some(namespace), &name)?)?;
+                Some(
+                    node_of_claim(cache, namespace, &name).map(str::to_owned).into_iter().collect(),
+                )
+            }
+            Storage::Elsewhere => None,
+        }
+    }
+}
+
+pub(super) fn constraints(spec: &DockerServiceSpec) -> &[String] {
+    &spec.task_template.placement.constraints
+}
+
+/// The tasks of a service that have a node, and are not ending.
+pub(super) fn tasks(namespace: &str, spec: &DockerServiceSpec, cache: &Cache) -> Vec<Arc<Pod>> {
+    let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(&spec.name))]);
+    let pods = cache.pods_labelled(namespace, &labels);
+    pods.filter(|pod| pod.is_active() && pod.node_name().is_some()).cloned().collect()
+}

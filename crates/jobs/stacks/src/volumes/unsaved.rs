@@ -1,0 +1,82 @@
+//! Finds the data that a deployment would erase: it is in unnamed volumes that still end with their
+//! tasks, and no volume takes it over. Only the images show this, so it is no harm of the plan.
+
+use pontoon_cache::Cache;
+use pontoon_compose::{DesiredService, DesiredStack};
+use pontoon_docker_types::spec::DockerServiceSpec;
+
+use super::harms::renamed_to;
+use super::mounted::{Mounted, tasks};
+use super::unnamed::{Naming, is_ephemeral};
+use super::{ImageConfigs, handover, present_specs};
+
+/// Refuses the deployment, unless the data goes with a service that is removed for good. That gets
+/// a notice.
+pub(super) fn check(
+    desired: &DesiredStack,
+    configs: &ImageConfigs,
+    cache: &Cache,
+) -> Result<Vec<String>, String> {
+    let (present, mut notices) = (present_specs(desired, cache), Vec::new());
+    let is_stopped = desired.services.iter().all(|new| new.spec.mode.tasks_at_once() == Some(0));
+    for old in &present {
+        let successor = desired.services.iter().find(|new| new.spec.name == old.name);
+        for volume in unsaved(desired, old, configs, cache) {
+            let loss = format!("the data of {} at {}", old.name, volume.path());
+            match successor {
+                Some(new) if provides_for(desired, new, &volume, configs, cache) => {}
+                None if desired.declared.contains(&old.name) => {}
+                None if !is_stopped && renamed_to(desired, old, &present).is_empty() => {
+                    notices.push(format!("{loss} is erased with its service"));
+                }
+                _ => {
+                    return Err(format!(
+                        "{loss} would be erased; first run `pontoon stack redeploy {}` without \
+                         this change, which moves it to a volume that stays",
+                        desired.name.argument()
+                    ));
+                }
+            }
+        }
+    }
+    Ok(notices)
+}
+
+/// The volumes that a running service would get if it were deployed again.
+fn unsaved(
+    desired: &DesiredStack,
+    old: &DockerServiceSpec,
+    configs: &ImageConfigs,
+    cache: &Cache,
+) -> Vec<Mounted> {
+    let stack = &desired.name;
+    if tasks(&stack.namespace, old, cache).is_empty() {
+        return Vec::new();
+    }
+
+    let naming = Naming { stack, configs, present: None, is_way_back: false, has_step: false };
+    let mut volumes = Mounted::all(&naming.apply_to(old, std::iter::repeat(&old.name)).0);
+    let named = Mounted::by_id([old]);
+    volumes.retain(|volume| !named.contains_key(&volume.id()));
+    volumes
+}
+
+/// Whether a service takes over the files of this volume, or says that it does not want them.
+fn provides_for(
+    desired: &DesiredStack,
+    service: &DesiredService,
+    volume: &Mounted,
+    configs: &ImageConfigs,
+    cache: &Cache,
+) -> bool {
+    let path = volume.path();
+    let is_heir = |new: &Mounted| {
+        new.container == volume.container
+            && new.path() == path
+            && handover::inherits(desired, service, new, cache)
+    };
+    let container = service.spec.containers().into_iter().nth(volume.container);
+    container
+        .is_some_and(|container| is_ephemeral(&container, configs.get(&container.image), &path))
+        || Mounted::all(&service.spec).iter().any(is_heir)
+}
