@@ -283,6 +283,9 @@ impl Run<'_> {
         let services = site::running(&desired, &host.view.read());
         site::check(host, &services, report).await?;
         rollout::remove_others(&account, &desired, report).await;
+        for warning in site::silent_ports(&desired, &host.view.read()) {
+            report(StackEvent::Notice(warning));
+        }
 
         // The first deployment may have taken over services of `docker stack deploy`.
         let was_hidden =

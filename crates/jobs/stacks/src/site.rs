@@ -10,10 +10,13 @@ use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack, StackEvent, StackReporter};
 use pontoon_dial::tls::{self, Trust};
+use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::published_ports;
 use pontoon_http::{BoxedStream, client, full};
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem::{self, ProblemKind};
+use pontoon_model::names::LABEL_DOCKER_SERVICE;
+use pontoon_model::pod_state::PodExt;
 use pontoon_services::named;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -61,6 +64,23 @@ pub(crate) fn running(desired: &DesiredStack, cache: &Cache) -> Vec<RunningServi
         })
     };
     desired.services.iter().filter_map(running).collect()
+}
+
+/// A warning for each service with a published port whose tasks run, but no longer listen, as after
+/// the loss of their database. The way back would not restart them.
+pub(crate) fn silent_ports(desired: &DesiredStack, cache: &Cache) -> Vec<String> {
+    let is_silent = |service: &&DesiredService| {
+        let labels = [(LABEL_DOCKER_SERVICE.to_owned(), object_name(&service.spec.name))].into();
+        let tasks = cache.pods_labelled(&desired.name.namespace, &labels);
+        let tasks = Vec::from_iter(tasks.filter(|pod| pod.is_active()));
+        let has_port = service.spec.endpoint_spec.iter().any(|endpoint| !endpoint.ports.is_empty());
+        has_port && !tasks.is_empty() && !tasks.iter().any(|pod| pod.is_ready())
+    };
+    let warning = |service: &DesiredService| {
+        let name = &service.spec.name;
+        format!("{name} has no ready task, so its port does not answer; see `pontoon problems`")
+    };
+    desired.services.iter().filter(is_silent).map(warning).collect()
 }
 
 enum Obstacle {
@@ -205,4 +225,29 @@ async fn get(stream: BoxedStream, route: &LabelRoute) -> io::Result<StatusCode> 
         }
     }
     Ok(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::resource::PODS;
+    use serde_json::json;
+
+    use super::*;
+    use crate::needs::tests::{cache_with, desired, insert};
+
+    #[test]
+    fn a_port_without_a_ready_task_gets_a_warning() {
+        let shop = desired("default", "shop", "services: {web: {image: a, ports: ['81:80']}}");
+        for (ready, warnings) in [("True", 0), ("False", 1)] {
+            let labels = json!({LABEL_DOCKER_SERVICE: object_name("shop_web")});
+            let task = json!({
+                "metadata": {"namespace": "default", "name": "task", "labels": labels},
+                "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]},
+            });
+            let mut cache = cache_with(&[&shop]);
+            insert(&mut cache, PODS, task);
+
+            assert_eq!(silent_ports(&shop, &cache).len(), warnings);
+        }
+    }
 }
