@@ -119,7 +119,10 @@ pub(crate) fn of_pod(pod: &Pod, is_job: bool) -> TaskStatus {
     };
     let state = container.state.clone().unwrap_or_default();
     if let Some(ended) = &state.terminated {
-        status.end(ended, is_leaving, is_job);
+        status.end(ended, is_leaving && !has_succeeded_before_deletion(pod, ended), is_job);
+        if is_leaving {
+            status.desired = DesiredState::Shutdown;
+        }
     } else if let Some(running) = &state.running {
         status.run(running, pod.condition(PodConditionType::Ready));
     } else {
@@ -131,6 +134,15 @@ pub(crate) fn of_pod(pod: &Pod, is_job: bool) -> TaskStatus {
         status.error = message;
     }
     status
+}
+
+/// Such a task was not shut down, and its record will say so.
+fn has_succeeded_before_deletion(pod: &Pod, ended: &ContainerStateTerminated) -> bool {
+    // The timestamp is the end of the grace period.
+    let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
+    let times = ended.finished_at.as_ref().zip(pod.metadata.deletion_timestamp.as_ref());
+    ended.exit_code == 0
+        && times.is_some_and(|(end, deadline)| deadline.0.as_second() - end.0.as_second() > grace)
 }
 
 /// The status of a task that has ended.
@@ -273,6 +285,19 @@ mod tests {
             "name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0,
             "state": state, "lastState": last,
         })
+    }
+
+    #[test]
+    fn a_task_that_has_completed_stays_so_while_its_pod_is_deleted() {
+        for (second, state) in [(19, "complete"), (21, "shutdown")] {
+            let ended = json!({"exitCode": 0, "finishedAt": format!("2026-01-01T00:00:{second}Z")});
+            let pod = json!({
+                "metadata": {"deletionTimestamp": "2026-01-01T00:00:30Z", "deletionGracePeriodSeconds": 10},
+                "spec": {"nodeName": "a", "containers": [{"name": "c"}]},
+                "status": {"containerStatuses": [{"name": "c", "state": {"terminated": ended}}]},
+            });
+            check(pod, false, (state, "shutdown", ""));
+        }
     }
 
     #[test]
