@@ -87,8 +87,8 @@ pub(super) fn takeover(transition: &Transition<'_>, domains: &[PlannedChange]) -
         )
     } else if old.origin.is_none() && new.origin.is_some() {
         format!(
-            "this would take down {site}, and the stack {stack} is too old to know whether it is of \
-             the same project; if it is not, choose another --name"
+            "this would take down {site}, and the stack {stack} does not know which project it is \
+             from; if that is another, choose another --name"
         )
     } else {
         return None;
