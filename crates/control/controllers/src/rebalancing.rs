@@ -7,9 +7,11 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::{Cache, CachedObject, Key, time};
 use pontoon_model::conditions::ConditionExt;
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
+use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
 use pontoon_scheduler::{Move, is_movable};
 
 use crate::{outages, pod_template, revisions, task_history};
@@ -30,7 +32,32 @@ pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
     if !cache.settings.rebalance || !cache.list::<Node>(None).all(is_settled) {
         return None;
     }
-    Some(cache.list::<Pod>(None).filter(|pod| is_movable(pod)).cloned().collect())
+    Some(
+        cache
+            .list::<Pod>(None)
+            .filter(|pod| is_movable(pod) && shows_its_data(cache, pod))
+            .cloned()
+            .collect(),
+    )
+}
+
+/// A task of a Docker service may have data in its image's `VOLUME`s, of which its pod says nothing.
+/// A stack names those, from the first version on that has an origin.
+fn shows_its_data(cache: &Cache, pod: &Pod) -> bool {
+    let stack = || {
+        let (key, workload) = task_history::workload_of(pod, cache)?;
+        let label = workload.meta().labels.get(LABEL_DOCKER_STACK)?;
+        let name = StackName::of_label(key.namespace(), label)?;
+        cache.get::<Stack>(Some(&name.namespace), &name.name)
+    };
+    let names_volumes = |stack: &Arc<Stack>| {
+        stack.spec.version.origin.is_some()
+            && stack.status.phase == Some(DeploymentPhase::Succeeded)
+    };
+
+    let is_task =
+        pod.metadata.labels.iter().any(|labels| labels.contains_key(LABEL_DOCKER_SERVICE));
+    !is_task || stack().is_some_and(names_volumes)
 }
 
 /// Whether the controller of a pod would replace it by an equal one, and can spare it meanwhile. If
@@ -70,4 +97,67 @@ fn is_being_updated(cache: &Cache, controller: &CachedObject) -> bool {
     let Some(deployment) = controller.controller() else { return false };
     let in_use = |set: &&Arc<ReplicaSet>| set.spec.replicas != Some(0);
     cache.controlled::<ReplicaSet>(deployment).filter(in_use).count() > 1
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_scheduler::{ClusterSnapshot, rebalance};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cases::add_object;
+
+    /// How many of two tasks on one node move to an empty one.
+    fn moves(stack: Value) -> usize {
+        let mut cache = Cache::default();
+        let ready = json!([{"type": "Ready", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z"}]);
+        let labels = json!({LABEL_DOCKER_SERVICE: "web", LABEL_DOCKER_STACK: "shop"});
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "web", "controller": true});
+        add_object(&mut cache, resource::STACKS, stack);
+        add_object(
+            &mut cache,
+            resource::REPLICA_SETS,
+            json!({"metadata": {"name": "web", "uid": "web", "labels": labels}}),
+        );
+        for name in ["a", "b"] {
+            let status = json!({"conditions": ready, "allocatable": {"pods": "9", "cpu": "1", "memory": "1Gi"}});
+            add_object(
+                &mut cache,
+                resource::NODES,
+                json!({"metadata": {"name": name}, "status": status}),
+            );
+            let task = json!({
+                "metadata": {"namespace": "default", "name": name, "labels": labels, "ownerReferences": [owner]},
+                "spec": {"nodeName": "a", "containers": []},
+                "status": {"conditions": ready},
+            });
+            add_object(&mut cache, resource::PODS, task);
+        }
+
+        let mut snapshot = ClusterSnapshot::default();
+        for node in cache.list::<Node>(None) {
+            snapshot.upsert_node(node);
+        }
+        for pod in cache.list::<Pod>(None) {
+            snapshot.upsert_pod(pod);
+        }
+        cache.settings.rebalance = true;
+        let pods = movable_pods("2021-01-01T00:00:00Z".parse().unwrap(), &cache).unwrap();
+        rebalance(&snapshot, &pods, 0).len()
+    }
+
+    #[test]
+    fn tasks_move_once_their_stack_has_named_their_volumes() {
+        for (name, origin, phase, expected) in [
+            ("shop", json!({}), "Succeeded", 1),
+            ("shop", json!({}), "RolledBack", 0),
+            ("shop", Value::Null, "Succeeded", 0),
+            ("other", json!({}), "Succeeded", 0),
+        ] {
+            let spec = json!({"version": {"origin": origin}});
+            let stack =
+                json!({"metadata": {"name": name}, "spec": spec, "status": {"phase": phase}});
+            assert_eq!(moves(stack), expected, "{name} {origin} {phase}");
+        }
+    }
 }

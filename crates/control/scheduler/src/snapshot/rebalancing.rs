@@ -91,7 +91,9 @@ pub fn rebalance(snapshot: &ClusterSnapshot, pods: &[Arc<Pod>], seed: u64) -> Ve
     let mut candidates: Vec<(u64, &Arc<Pod>)> = workloads
         .iter()
         .filter_map(|(key, pods)| {
-            let workload = snapshot.workloads.get(&(key.0.to_owned(), key.1.to_owned()))?;
+            // The workload of a Docker service's tasks is not their controller.
+            let first = (key.0.to_owned(), pods.first()?.metadata.name.clone()?);
+            let workload = snapshot.workload(&snapshot.pods.get(&first)?.info)?;
             let is_complete = pods.len() >= 2 && pods.len() == workload.total;
             let pod = snapshot.worst_placed(workload, pods, &loads).filter(|_| is_complete)?;
             Some((hash_of(&(seed, key)), pod))
