@@ -80,13 +80,8 @@ impl Site {
 
     /// The real restic finds no fault in any byte of the repository.
     fn assert_repository_is_sound(&self) {
-        // restic does not pass the locks of dead jobs. Without a lock of its own, the prune at the
-        // end of a round may remove a file that it has listed.
-        let checked = wait_until("restic finds each file that it has listed", || {
-            let checked = self.s3().restic(&["check", "--read-data", "--no-lock"]);
-            (checked.ok || !checked.err.contains("does not exist")).then_some(checked)
-        });
-        let checked = checked.expect_ok();
+        // restic does not pass the locks of dead jobs.
+        let checked = self.s3().restic(&["check", "--read-data", "--no-lock"]).expect_ok();
         assert!(checked.out.contains("no errors were found"), "{checked:?}");
     }
 }

@@ -92,12 +92,15 @@ impl S3 {
         run(curl).ok
     }
 
-    /// Runs restic on the repository in the bucket.
+    /// Runs restic on the repository in the bucket. If it takes no lock, the prune at the end of a
+    /// round may remove a file that it has listed. Then it starts over.
     pub(super) fn restic(&self, args: &[&str]) -> CommandOutput {
-        let mut restic = Command::new(require("restic"));
-        restic.env_clear().envs(variables()).env("AWS_DEFAULT_REGION", "us-east-1");
-        restic.args(["--no-cache", "--repo", &target_at(self.address)]).args(args);
-        run(restic)
+        wait_until("restic finds each file that it has listed", || {
+            let mut restic = Command::new(require("restic"));
+            restic.env_clear().envs(variables()).env("AWS_DEFAULT_REGION", "us-east-1");
+            restic.args(["--no-cache", "--repo", &target_at(self.address)]).args(args);
+            Some(run(restic)).filter(|result| result.ok || !result.err.contains("does not exist"))
+        })
     }
 
     /// All snapshots, as restic lists them.
