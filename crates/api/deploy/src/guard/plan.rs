@@ -26,7 +26,7 @@ pub(super) fn is_deployment(old: Option<&Stack>, new: &Stack) -> bool {
     new.spec.version.has_source() && old.is_none_or(differs)
 }
 
-/// Completes the version of a rollback. Any later change is no rollback, whatever it leaves in the
+/// Completes the version of a rollback. A later change is not a rollback, even if it keeps that
 /// field.
 pub(super) fn settle_rollback(old: Option<&Stack>, new: &mut Stack, history: &[StackDeployment]) {
     let is_exact = take_annotation(new, ANNOTATION_EXACT).is_some();

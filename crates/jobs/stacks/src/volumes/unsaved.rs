@@ -1,5 +1,5 @@
 //! Finds the data that a deployment would erase: it is in unnamed volumes that still end with their
-//! tasks, and no volume takes it over. Only the images show this, so it is no harm of the plan.
+//! tasks, and no volume takes it over. Only the images show this, so the plan cannot find it.
 
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
