@@ -6,6 +6,7 @@ use http::{Method, Response};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_volumes::VolumeCoordinator;
 use serde::Deserialize;
 
 use crate::caller::Turn;
@@ -13,7 +14,7 @@ use crate::daemon::Daemon;
 use crate::member::Manager;
 use crate::volumes::stream_progress;
 
-/// The volumes to back up. An empty list selects everything.
+/// The volumes to back up or to test. An empty list selects everything.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NowRequest {
@@ -37,7 +38,8 @@ pub(crate) async fn serve(
 ) -> Result<Response<Body>, RpcError> {
     let member = daemon.member().await?;
     if method == Method::GET && path.is_empty() {
-        return Ok(json(&member.manager()?.backups.status()));
+        let backups = member.manager()?.backups.clone();
+        return backups.status(query.first("node").map(String::as_str)).await.map(|v| json(&v));
     }
 
     let backups = member.manager()?.with_quorum()?.backups.clone();
@@ -46,6 +48,9 @@ pub(crate) async fn serve(
             let option = |name: &str| query.first(name).map(String::as_str);
             let namespace = option("namespace").unwrap_or(NAMESPACE_DEFAULT);
             backups.list(namespace, option("volume")).await.map(|v| json(&v))
+        }
+        (&Method::GET, [form @ ("files" | "file" | "archive")]) => {
+            read_files(&backups.volumes, form, query).await
         }
         (&Method::POST, ["setup"]) => {
             let request = read_json(body).await?;
@@ -56,11 +61,41 @@ pub(crate) async fn serve(
             let CheckRequest { read_data } = read_json(body).await?;
             Ok(stream_progress(|report| async move { backups.check(read_data, report).await }))
         }
+        (&Method::POST, ["verify"]) => {
+            let NowRequest { namespace, volumes } = read_json(body).await?;
+            let verify = |report| async move { backups.verify(&namespace, &volumes, report).await };
+            Ok(stream_progress(verify))
+        }
         (&Method::POST, ["prune"]) => {
             Ok(stream_progress(|report| async move { backups.prune(report).await }))
         }
+        (&Method::POST, ["password"]) => {
+            let request = read_json(body).await?;
+            Ok(stream_progress(
+                |report| async move { backups.change_password(request, report).await },
+            ))
+        }
         (&Method::POST, ["off"]) => backups.turn_off().await.map(|v| json(&v)),
         _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    }
+}
+
+/// Answers with a path of a volume's backup: its listing, its content, or an archive of it.
+async fn read_files(
+    volumes: &VolumeCoordinator,
+    form: &str,
+    query: &UrlQuery,
+) -> Result<Response<Body>, RpcError> {
+    let option = |name: &str| query.first(name).map(String::as_str);
+    let missing = || RpcError::bad_request("the parameter volume is missing");
+    let (name, path) = (option("volume").ok_or_else(missing)?, option("path").unwrap_or("/"));
+    let moment = option("time").unwrap_or("latest").parse().map_err(RpcError::bad_request)?;
+
+    let claim = volumes.resolve(option("namespace").unwrap_or(NAMESPACE_DEFAULT), name).await?;
+    let backup = volumes.find_backup(&claim, &moment).await?;
+    match form {
+        "files" => backup.list_files(path).await.map(|listed| json(&listed)),
+        _ => backup.send_files(path, form == "archive").await,
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{backups, channels, cluster, history, logs, users, volumes};
 /// The first segments of the paths that only this module serves.
 pub(crate) const OWN: [&str; 5] = ["changes", "channels", "logs", "problems", "silences"];
 /// The options of a restore that concern only the volume's namespace.
-const RESTORE_OPTIONS: [&str; 4] = ["as", "backup", "copy", "only"];
+const RESTORE_OPTIONS: [&str; 5] = ["as", "backup", "copy", "only", "skipDamaged"];
 
 /// Serves the requests beside this Kubernetes API, until the future is dropped.
 pub fn share(daemon: Arc<dyn Daemon>, kube: &dyn KubernetesApi) -> BoxFuture<'static, ()> {
@@ -133,7 +133,7 @@ async fn route_data(
             caller.require_everything()?;
             backups::serve(daemon, method, rest, query, body).await
         }
-        (&Method::POST, ["volumes", namespace, name, "restore"]) => {
+        (&Method::POST, ["volumes", namespace, name, "restore" | "check-copy"]) => {
             require_data(namespace, name)?;
             if query.pairs().iter().any(|(name, _)| !RESTORE_OPTIONS.contains(&name.as_str())) {
                 caller.require_everything()?;

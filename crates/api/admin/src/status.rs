@@ -14,6 +14,7 @@ use pontoon_diagnosis::node::Conditions;
 use pontoon_diagnosis::words::clause;
 use pontoon_dialect::ExtendedCommand;
 use pontoon_index::problem::{Problem, Subject};
+use pontoon_model::rehearsal::Rehearsal;
 use pontoon_proxy::ProxyPaths;
 use serde_json::{Value, json};
 
@@ -69,6 +70,8 @@ async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError>
         status["clusterProtocol"] = json!(manager.store.protocol());
         status["secretsEncrypted"] = json!(member.encryption()?.is_enabled().await);
         status["backups"] = pontoon_backup::offsite::summarize(&manager.view.read());
+        let rehearsal = Rehearsal::of(manager.view.read().setting_annotations());
+        status["rehearsal"] = json!(rehearsal.as_ref().map(Rehearsal::describe));
         ingress::add_certificates(manager, status);
     }
 

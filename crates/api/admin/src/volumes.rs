@@ -9,8 +9,8 @@ use hyper::body::Incoming;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore_choice::Moment;
-use pontoon_volumes::{ClaimName, ReportStep, RestoreSource, VolumeCoordinator};
-use pontoon_volumes::{parse_pause, parse_rate};
+use pontoon_volumes::{BindRestore, ClaimName, ReportStep, RestoreSource, VolumeCoordinator};
+use pontoon_volumes::{DeletedChoice, UndeleteTarget, parse_pause, parse_rate};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -40,18 +40,17 @@ pub(crate) async fn serve(
         (&Method::GET, []) => {
             return volumes.list(option("namespace").as_deref()).await.map(|v| rpc::json(&v));
         }
-        (&Method::POST, [namespace, name, request]) => (*namespace, *name, *request),
-        (method, _) => {
-            return Err(RpcError::not_found(format!("{method} {path:?}: no such request")));
+        (_, ["deleted"] | ["deleted", _]) => {
+            return serve_deleted(volumes, parts, path, query).await;
         }
+        (&Method::POST, [namespace, name, request]) => (*namespace, *name, *request),
+        (method, _) => return Err(no_such_request(method, path)),
     };
     let claim = volumes.resolve(namespace, name).await?;
     let (node, copy) = (option("node"), option("copy"));
     let is_set = |name: &str| option(name).is_some_and(|value| value == "true");
     if let Some(moment) = option("backup").filter(|_| request == "restore") {
-        let moment = moment.parse().map_err(RpcError::bad_request)?;
-        let (name, only, is_off) = (option("as"), is_set("only"), is_set("nodeIsOff"));
-        let wanted = BackupRestore { claim, moment, name, node, only, is_off };
+        let wanted = BackupRestore::parse(claim, &moment, query)?;
         return Ok(stream_progress(|report| async move { wanted.run(&volumes, &*report).await }));
     }
     if is_set("nodeIsOff") {
@@ -95,7 +94,49 @@ pub(crate) async fn serve(
                 volumes.move_volume(&claim, &node, rate, &*report).await
             }))
         }
+        "check-copy" => Ok(check_copy(volumes, claim, required("copy")?)),
         _ => serve_replication(volumes, claim, request, node),
+    }
+}
+
+fn no_such_request(method: &Method, path: &[&str]) -> RpcError {
+    RpcError::not_found(format!("{method} {path:?}: no such request"))
+}
+
+fn check_copy(volumes: VolumeCoordinator, claim: ClaimName, copy: String) -> Response<Body> {
+    stream_progress(|_| async move { volumes.check_copy(&claim, &copy).await })
+}
+
+async fn serve_deleted(
+    volumes: VolumeCoordinator,
+    parts: &request::Parts,
+    path: &[&str],
+    query: &UrlQuery,
+) -> Result<Response<Body>, RpcError> {
+    let [namespace, name, id] = ["namespace", "name", "id"].map(|key| query.first(key).cloned());
+    let choice = DeletedChoice { namespace, name, id };
+    let is_set = |key: &str| query.first(key).is_some_and(|value| value == "true");
+    let is_named = choice.namespace.is_some() && choice.name.is_some();
+
+    match (&parts.method, path) {
+        (&Method::GET, [_]) => Ok(rpc::json(&volumes.list_deleted(&choice).await)),
+        (&Method::POST, [_, "erase"]) if is_named || is_set("all") => Ok(stream_progress(
+            |report| async move { volumes.erase_deleted(&choice, &*report).await },
+        )),
+        (&Method::POST, [_, "undelete"]) if is_named => {
+            let target = match query.first("as") {
+                Some(name) => UndeleteTarget::NewName(name.clone()),
+                None if is_set("replace") => UndeleteTarget::Replace,
+                None => UndeleteTarget::OwnName,
+            };
+            Ok(stream_progress(|report| async move {
+                volumes.undelete(&choice, &target, &*report).await
+            }))
+        }
+        (&Method::POST, [_, "erase" | "undelete"]) => {
+            Err(RpcError::bad_request("name a deleted volume and its namespace"))
+        }
+        (method, _) => Err(no_such_request(method, path)),
     }
 }
 
@@ -128,22 +169,60 @@ fn serve_replication(
 struct BackupRestore {
     claim: ClaimName,
     moment: Moment,
+    /// Whether only a dump will do.
+    is_dump: bool,
+    skips_damaged: bool,
     /// The name of a new volume that gets the data.
     name: Option<String>,
     node: Option<String>,
     only: bool,
     is_off: bool,
+    /// Whether the directory of a bind may have files.
+    overwrites: bool,
 }
 
 impl BackupRestore {
+    fn parse(claim: ClaimName, moment: &str, query: &UrlQuery) -> Result<Self, RpcError> {
+        let is_set = |name: &str| query.first(name).is_some_and(|value| value == "true");
+        Ok(Self {
+            claim,
+            moment: moment.parse().map_err(RpcError::bad_request)?,
+            is_dump: is_set("dump"),
+            skips_damaged: is_set("skipDamaged"),
+            name: query.first("as").cloned(),
+            node: query.first("node").cloned(),
+            only: is_set("only"),
+            is_off: is_set("nodeIsOff"),
+            overwrites: is_set("overwrite"),
+        })
+    }
+
     async fn run(
         self,
         volumes: &VolumeCoordinator,
         report: &ReportStep,
     ) -> Result<Value, RpcError> {
         report("reading the list of backups".to_owned());
-        let backup = volumes.find_backup(&self.claim, &self.moment).await?;
+        let mut backup = volumes.find_backup_among(&self.claim, &self.moment, self.is_dump).await?;
+        if self.skips_damaged {
+            backup.skip_damaged()?;
+        }
+
         let (name, node) = (self.name.as_deref(), self.node.as_deref());
+        match backup.bind_path() {
+            Some(_) if self.is_off => {
+                return Err(RpcError::bad_request("a bind takes --node instead of --node-is-off"));
+            }
+            Some(_) => {
+                let wanted = BindRestore { path: name, node, overwrites: self.overwrites };
+                return volumes.restore_bind(&backup, wanted, report).await;
+            }
+            None if self.overwrites => {
+                return Err(RpcError::bad_request("--overwrite is only for binds"));
+            }
+            None => {}
+        }
+
         if name.is_some() || !volumes.has_volume(&self.claim).await? {
             return volumes.restore_as_new(&backup, name, node, report).await;
         }

@@ -116,7 +116,9 @@ function warning() {
   if (isCatalogOnly && consul.lostAt) {
     return banner('failing', 'Cut off from this node.', `It stopped responding at ${time(consul.lostAt)}. Trying again.`);
   }
-  if (!link.cluster?.noQuorum) return '';
+  if (!link.cluster?.noQuorum) {
+    return link.cluster?.rehearsal ? banner('warning', 'This cluster is a rehearsal;', `${link.cluster.rehearsal}.`) : '';
+  }
   const down = link.cluster.managers.filter((manager) => !manager.isUp).map((manager) => manager.name);
   return banner('warning', `No quorum${down.length ? `: ${down.join(' and ')} ${down.length > 1 ? 'are' : 'is'} missing` : ''}.`,
     'You see what this manager knew last, and nothing can be changed.',

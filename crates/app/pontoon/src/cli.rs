@@ -41,7 +41,7 @@ use std::path::PathBuf;
 
 pub(crate) use acme::{AcmeCommand, AcmeOptions};
 pub(crate) use audit::{AuditLevelName, AuditLogOptions, AuditQuery};
-pub(crate) use backup::{BackupCommand, BackupSetup, TargetAccess};
+pub(crate) use backup::{BackupCommand, BackupLoad, BackupSetup, SavedVolumeOptions, TargetAccess};
 pub(crate) use build::{BuildOptions, SecretSource};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
@@ -71,13 +71,13 @@ pub(crate) use notify::{
 };
 pub(crate) use page::UiOptions;
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
-pub(crate) use restore::BackupRestore;
+pub(crate) use restore::{BackupRestore, RehearsalCommand};
 pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
 pub(crate) use top::{Top, TopOrder, TopSubject};
 pub(crate) use user::{NewUserOptions, UserCommand};
-pub(crate) use volume::VolumeCommand;
+pub(crate) use volume::{EraseOptions, UndeleteOptions, VolumeCommand};
 pub(crate) use workload::{
     DEMO_IMAGE, Exec, Logs, NamespaceOptions, PortMapping, Ps, RunOptions, ServiceCommand,
     WaitOptions,
@@ -345,10 +345,10 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
     )]
     Image(ImageCommand),
-    /// Back up, restore and move the data of volumes
+    /// Export, restore, undelete and move the data of volumes
     #[command(
         subcommand,
-        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume backup db-data --file db.tar\n  pontoon volume move db-data b"
+        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume export db-data --file db.tar\n  pontoon volume undelete db-data\n  pontoon volume move db-data b"
     )]
     Volume(VolumeCommand),
     /// Create a plain Deployment and Service; `deploy --image` also has a plan and a way back
@@ -363,7 +363,9 @@ pub(crate) enum CliCommand {
     )]
     Deploy(Box<DeployOptions>),
     /// Go back to an earlier deployment of a stack
-    #[command(after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7")]
+    #[command(
+        after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7\n  pontoon rollback shop --restore-data   also the data from before the migration"
+    )]
     Rollback(RollbackOptions),
     /// Show and change the stacks that `deploy` has made
     #[command(

@@ -73,7 +73,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Init(options) => cluster::init(&client, output, &options).await?,
         CliCommand::Join(options) => cluster::join(&client, output, &options).await?,
         CliCommand::Leave(options) => cluster::leave(&client, output, &options).await?,
-        CliCommand::Doctor(options) => return doctor::run(&client, output, options).await,
+        CliCommand::Doctor(options) => return doctor::run(&global, &client, options).await,
         CliCommand::Install(options) => install::run(&global, options).await?,
         CliCommand::Uninstall(options) => install::uninstall(&global, &options).await?,
         CliCommand::Upgrade(options) => upgrade::run(&global, &options).await?,

@@ -41,6 +41,7 @@ pub use receiver::TreeReceiver;
 pub use root::{Confinement, FileTree, open_in, path_of, read_text};
 pub use source::{FileRange, LocalSource, SourceUser, TreeItems, TreeSource};
 pub use tar_reader::{TarEntry, TarEntryKind, TarReader};
+pub use tar_writer::{Member, TarFormat, TarWriter};
 pub use unpack::container::{ExtractOptions, unpack_into_container};
 pub use unpack::layer::{DeviceNodes, UnpackError, unpack_layer};
 pub use unpack::volume::unpack_volume;

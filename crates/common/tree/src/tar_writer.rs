@@ -16,7 +16,7 @@ const SIZE_MAX: u64 = 0o77_777_777_777;
 
 /// The format of an archive. Both have extended attributes in PAX records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TarFormat {
+pub enum TarFormat {
     /// POSIX, with times in nanoseconds and GNU tar's records for sparse files.
     Pax,
     /// GNU tar's, with times in seconds. Most entries need only one header.
@@ -25,25 +25,26 @@ pub(crate) enum TarFormat {
 
 /// What a header says about an entry besides its attributes.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Member<'a> {
+pub struct Member<'a> {
     /// The path in the archive.
-    pub(crate) path: &'a [u8],
+    pub path: &'a [u8],
     /// The earlier path of which this one is a hard link.
-    pub(crate) first_link: Option<&'a [u8]>,
+    pub first_link: Option<&'a [u8]>,
     /// The number of bytes that follow the header.
-    pub(crate) stored: u64,
+    pub stored: u64,
     /// The apparent size of a sparse file, whose content begins with a map.
-    pub(crate) sparse_size: Option<u64>,
+    pub sparse_size: Option<u64>,
 }
 
-pub(crate) struct TarWriter<'a> {
-    pub(crate) format: TarFormat,
-    pub(crate) output: &'a mut dyn Write,
+/// Writes headers and padding. The caller writes the content of a file to `output`.
+pub struct TarWriter<'a> {
+    pub format: TarFormat,
+    pub output: &'a mut dyn Write,
 }
 
 impl TarWriter<'_> {
     /// Writes the header of an entry, with its extensions before it.
-    pub(crate) fn write_header(&mut self, entry: &TreeEntry, member: Member<'_>) -> io::Result<()> {
+    pub fn write_header(&mut self, entry: &TreeEntry, member: Member<'_>) -> io::Result<()> {
         let (kind, link) = match (member.first_link, &entry.kind) {
             (Some(first), _) => (EntryType::Link, first),
             (_, EntryKind::Symlink { target }) => (EntryType::Symlink, &target[..]),
@@ -146,13 +147,13 @@ impl TarWriter<'_> {
     }
 
     /// Pads content of this size to a whole block.
-    pub(crate) fn pad(&mut self, size: u64) -> io::Result<()> {
+    pub fn pad(&mut self, size: u64) -> io::Result<()> {
         let padding = (BLOCK - (size % BLOCK as u64) as usize) % BLOCK;
         self.output.write_all(&[0; BLOCK][..padding])
     }
 
     /// Writes the end mark, without which readers know that the archive is incomplete.
-    pub(crate) fn finish(&mut self) -> io::Result<()> {
+    pub fn finish(&mut self) -> io::Result<()> {
         self.output.write_all(&[0; 2 * BLOCK])?;
         self.output.flush()
     }

@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use pontoon_cache::{Cache, CacheChange, Key, time};
 use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::object::timestamp;
+use pontoon_model::rehearsal::Outlet;
 use pontoon_model::{names, resource};
 use serde_json::{Value, json};
 
@@ -31,6 +32,9 @@ const RULES_LIFETIME: SignedDuration = SignedDuration::from_hours(24);
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     if change.key.is(resource::CRON_JOBS) {
         return vec![change.key.clone()];
+    }
+    if change.key.is(resource::NAMESPACES) && change.key.name == names::NAMESPACE_SYSTEM {
+        return cache.entries(resource::CRON_JOBS, None).map(|(key, _)| key.clone()).collect();
     }
     change.controllers(resource::CRON_JOBS, cache)
 }
@@ -56,7 +60,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     }
     plan.subject = Some(Box::new(run.regarding.clone()));
     run.delete_old_jobs(&mut plan);
-    if cron_job.spec.suspend != Some(true) {
+    if cron_job.spec.suspend != Some(true)
+        && !Outlet::CronJobs.is_closed(cache.setting_annotations())
+    {
         run.start_due_job(&mut plan);
     }
     plan

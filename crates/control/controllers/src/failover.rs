@@ -15,7 +15,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
-use pontoon_model::settings::{FAILOVER_DELAY, FAILOVER_GRACE_PERIOD};
+use pontoon_model::settings::{FAILOVER_DELAY, FAILOVER_GRACE_PERIOD, VOLUME_GUARD};
 use pontoon_scheduler::{TaintEffect, Tolerance};
 
 use crate::fencing;
@@ -81,8 +81,8 @@ fn may_hinder_replacement(pod: &Pod) -> bool {
         || terms.into_iter().flatten().any(|term| term.topology_key != LABEL_HOSTNAME)
 }
 
-/// The volume that a task would not have on another node, unless its service accepts that, or an
-/// administrator has drained the node. A node that was removed may join again with its volumes.
+/// The volume that a task would not have on another node, unless its service accepts that.
+/// A node that was removed may join again with its volumes.
 pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
     let volume = docker::local_volume(&pod.metadata)?;
     // The task of a global service has no successor on another node.
@@ -93,12 +93,22 @@ pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
 
 /// Whether the tasks of a service stay on this node with their volumes.
 pub(crate) fn stays_on(cache: &Cache, workload: &CachedObject, node: &str) -> bool {
-    let mut taints = cache.node(node).into_iter().flat_map(|node| no_execute_taints(node));
-    // Out of service only says that it is off, as for the restore of another volume.
-    waits_for_node(workload) && !taints.any(|taint| taint.key == names::TAINT_DRAINED)
+    waits_for_node(workload) && (guards_volumes(cache) || !is_drained(cache, node))
 }
 
-fn waits_for_node(workload: &CachedObject) -> bool {
+/// Whether a task also waits for its volumes on a node that is drained, or that it must not run on.
+pub(crate) fn guards_volumes(cache: &Cache) -> bool {
+    VOLUME_GUARD.is_on(cache.setting_annotations())
+}
+
+/// Whether Docker's API has drained the node. Out of service only says that it is off, as for the
+/// restore of another volume.
+pub(crate) fn is_drained(cache: &Cache, node: &str) -> bool {
+    let mut taints = cache.node(node).into_iter().flat_map(|node| no_execute_taints(node));
+    taints.any(|taint| taint.key == names::TAINT_DRAINED)
+}
+
+pub(crate) fn waits_for_node(workload: &CachedObject) -> bool {
     workload.meta().annotations.get(ANNOTATION_WAIT_FOR_NODE).is_none_or(|waits| waits != "false")
 }
 

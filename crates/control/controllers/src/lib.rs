@@ -158,7 +158,7 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "cronjob-controller",
-        watches: &[resource::CRON_JOBS, resource::JOBS],
+        watches: &[resource::CRON_JOBS, resource::JOBS, resource::NAMESPACES],
         keys: cron_job::keys,
         reconcile: cron_job::reconcile,
     },

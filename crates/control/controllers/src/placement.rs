@@ -48,7 +48,8 @@ impl NodeConstraints {
         Self::parse(&json!({ "constraints": constraints }).to_string())
     }
 
-    fn parse(placement: &str) -> Option<Self> {
+    /// The constraints in the value of [`ANNOTATION_PLACEMENT`]; `None` if it has none.
+    pub(crate) fn parse(placement: &str) -> Option<Self> {
         let placement = (ANNOTATION_PLACEMENT.to_owned(), placement.to_owned());
         let metadata =
             ObjectMeta { annotations: Some([placement].into()), ..ObjectMeta::default() };

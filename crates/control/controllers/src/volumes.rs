@@ -3,6 +3,7 @@
 //! on a node. The node creates, limits and deletes it as the PersistentVolume says, and reports the
 //! [`VolumeState`](pontoon_model::volumes::VolumeState).
 
+pub mod binds;
 mod choice;
 mod claim;
 pub(crate) mod conditions;
@@ -17,6 +18,7 @@ mod reclaim;
 mod resizing;
 mod split;
 mod tasks;
+mod waiting;
 
 use std::sync::Arc;
 
@@ -34,11 +36,9 @@ use crate::plan::Plan;
 pub use drivers::missing_driver;
 pub use groups::{node_of_claim, nodes_meeting};
 pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
-pub use needs::{
-    ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, where_volumes_are,
-    why_unbound,
-};
-pub use split::{is_split, services_by_node};
+pub use needs::{ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, why_unbound};
+pub use split::{Twin, is_split, nodes_of_slots, services_by_node, twin_in_use};
+pub use waiting::where_volumes_are;
 
 /// The pods that use a claim, finished ones included. For one of Docker's named volumes, these are
 /// tasks and the mirrors of containers.

@@ -1,5 +1,7 @@
 //! Why backups or copies have stopped, and which volumes have neither.
 
+mod offers;
+pub mod paths;
 mod pod_options;
 
 use std::collections::BTreeMap;
@@ -9,7 +11,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::{Cache, Key};
 use pontoon_model::backups::{
     BackupSettings, ClaimOptions, Failure, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX,
-    JOB_PRUNE, JobRecord,
+    JOB_PRUNE, JobRecord, RestoreRecord, VerifyScope,
 };
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
@@ -22,6 +24,7 @@ use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::volume_name;
 use serde::Serialize;
 
+pub use self::offers::dump_offers;
 use crate::cause::{BackupCause, Cause, Saved};
 use crate::clock::Clock;
 use crate::finding::{Finding, Show, State};
@@ -48,6 +51,7 @@ pub struct VolumeBackups {
     pub docker_name: Option<String>,
     pub protection: Protection,
     pub record: JobRecord,
+    pub restore: RestoreRecord,
     pub findings: Vec<Finding>,
 }
 
@@ -150,6 +154,7 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     let mut findings: Vec<Finding> = saved.into_iter().filter_map(stopped).collect();
     findings.extend(check.map(|it| failed(State::Failing, it, BackupCause::CheckFailed)));
     findings.extend(prune.map(|it| failed(State::Warning, it, BackupCause::PruneFailed)));
+    findings.extend(paths::mistakes(cache).map(|cause| finding(State::Warning, cause)));
     findings
 }
 
@@ -187,6 +192,9 @@ pub fn of_volume(
             (Some(cause), None) => Some(finding(State::Fine, cause)),
             (None, stopped) => stopped,
         });
+        let test = RestoreRecord::of(volume).failure;
+        let test = test.filter(|_| options.verify != VerifyScope::Nothing);
+        findings.extend(test.map(|test| failed(State::Warning, test, BackupCause::RestoreFailed)));
         let mistake = options.mistake.map(BackupCause::InvalidOption);
         findings.extend(mistake.map(|cause| finding(State::Warning, cause)));
     }
@@ -205,6 +213,7 @@ pub fn of_volume(
         docker_name: recorded_name(volume).or_else(name_in_class).map(str::to_owned),
         protection,
         record,
+        restore: RestoreRecord::of(volume),
         findings: findings.into_iter().map(as_warning).collect(),
     }
 }
@@ -256,11 +265,13 @@ mod tests {
     /// The diagnosis at the hour 100 of a volume from the hour 0. Backups are daily.
     fn diagnose(is_on: bool, of_claim: Value, backups: Value, copies: Value) -> String {
         let settings = BackupSettings {
+            isolation: None,
             target: "/mnt/backups".to_owned(),
             every_seconds: 24 * HOUR,
             start: at(0),
             since: at(0),
             keep: Retention::default(),
+            verify_seconds: 0,
             is_off: !is_on,
         };
         let records = json!({

@@ -22,6 +22,7 @@ pub use fit::{Lack, Misfit};
 pub use host::{BackendMistake, HostCause};
 pub use node::NodeCause;
 pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
+pub use pontoon_controllers::volumes::Twin;
 pub use verdict::Topic;
 
 /// Why an object is not fine. As JSON it is its sentence.
@@ -143,6 +144,12 @@ pub enum ClaimCause {
     Unreplicated(String),
     /// Services that name one volume have it on different nodes. Each text has a node's services.
     Split(Vec<String>),
+    /// The volume on this node has files, but a service uses another volume of its name.
+    Twin {
+        name: String,
+        node: String,
+        used: Twin,
+    },
 }
 
 impl ClaimCause {
@@ -162,6 +169,16 @@ impl ClaimCause {
                  gather the files on one node, run `docker volume rm` on the others, and start it",
                 places.join("; ")
             ),
+            Self::Twin { name, node, used } => {
+                let place = used.node.as_ref().map(|node| format!("on node {node}"));
+                format!(
+                    "Two volumes have this name: {} uses the one {}, and does not see the files \
+                     on node {node}. Save them with `pontoon volume export {name}@{node}`, then \
+                     run `docker volume rm {name}` on {node}",
+                    used.service,
+                    place.as_deref().unwrap_or("of its new driver")
+                )
+            }
             Self::Unreplicated(why) => {
                 format!("The volume's copies need attention{}", because(why))
             }

@@ -7,7 +7,7 @@ mod tests;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodSpec};
 use pontoon_cache::Key;
 use pontoon_model::conditions::ConditionExt;
-use pontoon_model::names::LABEL_DOCKER_SERVICE;
+use pontoon_model::names::{LABEL_BACKUP_CLONE, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::{NODE_NOT_READY, PodConditionType, PodExt, PodPhase};
 use pontoon_model::resource::{EVENTS, PODS};
 use pontoon_scheduler::{NoRoom, Resources};
@@ -69,6 +69,8 @@ impl<'c> PodCase<'c> {
             _ if self.lost_at().is_some() => vec![self.stranded()],
             _ if self.pod.is_terminating() => vec![self.stopping()],
             _ if self.pod.node_name().is_none() => vec![self.unscheduled()],
+            // It never starts, and its backup reports what goes wrong.
+            _ if self.is_of_backup() => Vec::new(),
             _ => self.on_node(),
         };
         for finding in &mut findings {
@@ -113,6 +115,11 @@ impl<'c> PodCase<'c> {
 
         let counts = standing == Standing::Stranded || !self.pod.is_terminating();
         counts.then_some(Trouble { standing, state: worst.state, passes: !worst.is_problem, order })
+    }
+
+    fn is_of_backup(&self) -> bool {
+        let labels = self.pod.metadata.labels.as_ref();
+        labels.is_some_and(|labels| labels.contains_key(LABEL_BACKUP_CLONE))
     }
 
     fn created(&self) -> Option<i64> {

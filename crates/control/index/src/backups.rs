@@ -8,7 +8,8 @@ use pontoon_diagnosis::backup::{self, Protection, VolumeBackups};
 use pontoon_diagnosis::words::cut;
 use pontoon_model::backups::JOB_CLUSTER;
 use pontoon_model::names::{
-    BACKUP_SETTINGS_NAME, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
+    BACKUP_PATHS_PREFIX, BACKUP_SETTINGS_NAME, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM,
+    RESTORE_STATUS_NAME,
 };
 use pontoon_model::resource::{CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use serde::Serialize;
@@ -107,8 +108,9 @@ pub(crate) fn mark_dependents(change: &CacheChange, cache: &Cache, outdated: &mu
     }
 
     let is_status = is_system && [BACKUP_STATUS_NAME, RESTORE_STATUS_NAME].contains(&&*key.name);
+    let has_paths = is_system && key.name.starts_with(BACKUP_PATHS_PREFIX);
     let is_new_or_gone = key.is(NODES) && change.old.is_some() != change.new.is_some();
-    if (is_status || is_new_or_gone) && cache.entry(&settings_key()).is_some() {
+    if (is_status || has_paths || is_new_or_gone) && cache.entry(&settings_key()).is_some() {
         outdated.mark(List::Configs, [settings_key()]);
     }
 }

@@ -4,13 +4,16 @@
 //! PersistentVolume, and the others are the entries of one ConfigMap. What is due follows from the
 //! settings, these records and the time, so a new leader goes on where the last one stopped.
 
+mod restores;
+
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use serde::{Deserialize, Serialize};
 
-use crate::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_HOOK};
+pub use self::restores::{ProofDepth, RestoreRecord, VerifyScope};
+use crate::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP, ANNOTATION_BACKUP_HOOK};
 use crate::object::Object;
 use crate::settings::seconds;
 
@@ -26,6 +29,8 @@ pub const JOB_NODE_PREFIX: &str = "node.";
 
 /// The shortest and the longest time between two backups, in seconds.
 pub const EVERY_SECONDS: (i64, i64) = (60, 365 * 86_400);
+/// The default time between two test restores of a volume.
+pub const VERIFY_SECONDS: i64 = 7 * 86_400;
 /// How long an application may be paused, by default and at most.
 const PAUSE_SECONDS: i64 = 10;
 const PAUSE_SECONDS_MAX: i64 = 600;
@@ -44,9 +49,30 @@ pub struct BackupSettings {
     /// When these settings were made. That starts a round, too.
     pub since: Timestamp,
     pub keep: Retention,
+    /// The time between two test restores of a volume. Zero: there are none.
+    #[serde(default = "default_verify_seconds")]
+    pub verify_seconds: i64,
     /// No backups are taken, but the existing ones can be listed and restored.
     #[serde(default)]
     pub is_off: bool,
+    /// `None` if nodes get the password and the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Isolation>,
+}
+
+/// A target at which each node reaches only its own backups, and what nodes have seen before.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Isolation {
+    pub is_password_exposed: bool,
+    /// Nodes have had the password and keys to the server, and so may have read the master key.
+    pub is_master_key_exposed: bool,
+    /// The ID of the access key, if nodes have had that key.
+    pub exposed_key: Option<String>,
+}
+
+fn default_verify_seconds() -> i64 {
+    VERIFY_SECONDS
 }
 
 /// Which backups are kept: the newest ones, and the last one of each of the newest hours, days,
@@ -85,6 +111,21 @@ impl BackupSettings {
         Ok(settings)
     }
 
+    /// What root on a node can do to the backups of others, and what ends that.
+    #[must_use]
+    pub fn exposure(&self) -> Vec<String> {
+        let reach = "Root on any node with data can read and delete all backups, with the CA's key";
+        let sentence = match (&self.isolation, self.target.starts_with('/')) {
+            (Some(isolation), false) => return isolation.exposure(),
+            (Some(_), true) => "Root on any node that has the directory can delete all backups. A bucket of S3 prevents that.".to_owned(),
+            (None, true) => format!("{reach}. A bucket of S3 with a new password prevents that."),
+            (None, false) => format!(
+                "{reach}. To end that, run `pontoon backup setup` with an empty prefix, new keys to the bucket and a new password, and revoke the former keys."
+            ),
+        };
+        vec![sentence]
+    }
+
     /// The start of the round that is current at `now`.
     #[must_use]
     pub fn round(&self, now: Timestamp) -> Timestamp {
@@ -108,6 +149,22 @@ impl BackupSettings {
     #[must_use]
     pub fn overdue_seconds(&self) -> i64 {
         self.every_seconds + (self.every_seconds / 2).max(GRACE_SECONDS_MIN)
+    }
+}
+
+impl Isolation {
+    fn exposure(&self) -> Vec<String> {
+        let key = self.exposed_key.iter().map(|id| {
+            format!("Nodes have had the access key {id}. Run `pontoon backup setup` with a new key, and revoke this one.")
+        });
+        let password = match self.is_master_key_exposed {
+            true => {
+                "Nodes have had the password that this target began with, and may have opened it. Run `pontoon backup setup` with an empty prefix and a new password."
+            }
+            false => "Nodes have had the password. Change it with `pontoon backup password`.",
+        };
+        let is_exposed = self.is_password_exposed || self.is_master_key_exposed;
+        key.chain(is_exposed.then(|| password.to_owned())).collect()
     }
 }
 
@@ -188,6 +245,7 @@ pub struct ClaimOptions {
     pub is_opted_out: bool,
     /// How long the application may be paused. Zero: not at all.
     pub pause_seconds: i64,
+    pub verify: VerifyScope,
     /// What is wrong with the annotations. A mistake stops no backup: the defaults apply.
     pub mistake: Option<String>,
 }
@@ -200,31 +258,42 @@ impl ClaimOptions {
         let mut owners = claim.metadata.owner_references.iter().flatten();
         let is_ephemeral =
             owners.any(|owner| owner.kind == "Pod" && owner.controller == Some(true));
-        let mut options = Self { is_opted_out: false, pause_seconds: PAUSE_SECONDS, mistake: None };
+        let mut options = Self {
+            is_opted_out: false,
+            pause_seconds: PAUSE_SECONDS,
+            verify: VerifyScope::default(),
+            mistake: None,
+        };
 
         match annotation(ANNOTATION_BACKUP).map(|text| text.trim()) {
             None => options.is_opted_out = is_ephemeral,
             Some("true") => {}
             Some("false") => options.is_opted_out = true,
-            Some(text) => match text.strip_prefix("pause=").and_then(seconds) {
-                Some(pause) if (0..=PAUSE_SECONDS_MAX).contains(&pause) => {
-                    options.pause_seconds = pause;
-                }
-                _ => {
-                    options.mistake = Some(format!(
-                        "{ANNOTATION_BACKUP} must be true, false, or a pause of up to 10m, such as pause=30s"
-                    ));
-                }
-            },
+            Some(text) => text.split(',').for_each(|option| options.set(option.trim())),
         }
 
         // Otherwise the right to annotate a claim would be the right to run commands in its pods.
-        if annotation(ANNOTATION_BACKUP_HOOK).is_some() {
+        let commands = [ANNOTATION_BACKUP_HOOK, ANNOTATION_BACKUP_DUMP];
+        if let Some(name) = commands.into_iter().find(|name| annotation(name).is_some()) {
             options.mistake = Some(format!(
-                "{ANNOTATION_BACKUP_HOOK} does not run from a volume; put it on the pod or the service"
+                "{name} does not run from a volume; put it on the pod or the service"
             ));
         }
         options
+    }
+
+    fn set(&mut self, option: &str) {
+        match (option, option.strip_prefix("pause=").and_then(seconds)) {
+            ("verify=false", _) => self.verify = VerifyScope::Nothing,
+            ("verify=files", _) => self.verify = VerifyScope::Files,
+            ("verify=true", _) => self.verify = VerifyScope::Application,
+            (_, Some(pause @ 0..=PAUSE_SECONDS_MAX)) => self.pause_seconds = pause,
+            _ => {
+                self.mistake = Some(format!(
+                    "{ANNOTATION_BACKUP} must be true, false, or options with commas between them: a pause of up to 10m, such as pause=30s, and verify=files or verify=false"
+                ));
+            }
+        }
     }
 }
 
@@ -243,7 +312,9 @@ mod tests {
             start: at(5_030),
             since: at(1_000),
             keep: Retention::default(),
+            verify_seconds: 0,
             is_off: false,
+            isolation: None,
         };
 
         // At 500, the clock has been set back.
@@ -252,6 +323,17 @@ mod tests {
             assert_eq!(settings.round(at(now)), at(round));
             assert_eq!(settings.next_round(at(now)), at(next));
         }
+    }
+
+    #[test]
+    fn options_can_be_combined() {
+        let metadata = json!({"annotations": {ANNOTATION_BACKUP: "pause=1m, verify=files"}});
+        let found =
+            ClaimOptions::of(&serde_json::from_value(json!({"metadata": metadata})).unwrap());
+        assert_eq!(
+            (found.pause_seconds, found.verify, found.mistake),
+            (60, VerifyScope::Files, None)
+        );
     }
 
     #[test]
@@ -270,7 +352,8 @@ mod tests {
         ] {
             let claim: PersistentVolumeClaim =
                 serde_json::from_value(json!({"metadata": metadata})).unwrap();
-            let ClaimOptions { is_opted_out, pause_seconds, mistake } = ClaimOptions::of(&claim);
+            let ClaimOptions { is_opted_out, pause_seconds, mistake, .. } =
+                ClaimOptions::of(&claim);
             assert_eq!((is_opted_out, pause_seconds, mistake.is_some()), expected, "{metadata}");
         }
     }

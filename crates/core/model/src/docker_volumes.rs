@@ -14,7 +14,8 @@ use crate::docker::{self, ContainerSettings, VolumeSettings};
 use crate::names::{
     ANNOTATION_BACKUP, ANNOTATION_BACKUP_STATUS, ANNOTATION_CONTAINER, ANNOTATION_COPIES,
     ANNOTATION_COPIES_STATUS, ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE,
-    ANNOTATION_PROVISIONED_BY, ANNOTATION_SLOT, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE,
+    ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY, ANNOTATION_PROVISIONED_BY,
+    ANNOTATION_SLOT, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE, LABEL_LEAVE_VOLUMES,
     NAMESPACE_DEFAULT, PROVISIONER_DOCKER, STORAGE_CLASS_DOCKER,
 };
 use crate::pod_state::{PodExt, PodPhase};
@@ -22,6 +23,8 @@ use crate::task_placeholders::PlaceholderValues;
 
 /// The labels of a volume that begin with this are options, and become annotations of its claim.
 pub const OPTION_PREFIX: &str = "pontoon.io/";
+pub const OPTIONS: [&str; 4] =
+    [ANNOTATION_COPIES, ANNOTATION_BACKUP, ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY];
 /// The names of the PersistentVolumes begin with this, and end with 32 hexadecimal digits.
 pub const VOLUME_PREFIX: &str = "docker-";
 /// The most volumes of one node that have a record.
@@ -163,7 +166,7 @@ pub fn options(labels: &VolumeLabels) -> VolumeLabels {
 /// Whether a label is an option. Others with [`OPTION_PREFIX`] are refused.
 #[must_use]
 pub fn is_option(key: &str) -> bool {
-    [ANNOTATION_COPIES, ANNOTATION_BACKUP].contains(&key)
+    OPTIONS.contains(&key)
 }
 
 /// Whether an empty volume must not take the place of this one's lost data: a service has relied on
@@ -176,6 +179,13 @@ pub fn is_worth_restoring(volume: &PersistentVolume) -> bool {
         || has(ANNOTATION_COPIES_STATUS)
         || used.labels.contains_key(ANNOTATION_COPIES)
         || (!used.slots.is_empty() && used.bytes != Some(0))
+}
+
+/// Whether a service with these labels in Docker has this item in [`LABEL_LEAVE_VOLUMES`].
+#[must_use]
+pub fn may_leave(labels: &BTreeMap<String, String>, item: &str) -> bool {
+    let items = labels.get(LABEL_LEAVE_VOLUMES);
+    items.is_some_and(|items| items.split(',').any(|listed| listed.trim() == item))
 }
 
 /// Whether a pod is the mirror of a container of `docker run`.
@@ -205,10 +215,19 @@ pub fn has_run(pod: &Pod) -> bool {
 /// their placeholders replaced. Volumes with mount options are elsewhere.
 #[must_use]
 pub fn mounted_by(pod: &Pod, node: &str, node_uid: Option<&str>) -> Vec<VolumeSettings> {
+    mounted_by_name(pod, node, node_uid).into_values().collect()
+}
+
+/// Like [`mounted_by`], by the names that the volumes have in the pod.
+pub(crate) fn mounted_by_name(
+    pod: &Pod,
+    node: &str,
+    node_uid: Option<&str>,
+) -> BTreeMap<String, VolumeSettings> {
     let settings: Option<ContainerSettings> =
         docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER);
     let is_dockers = pod.metadata.namespace.as_deref() == Some(NAMESPACE_DEFAULT);
-    let Some(settings) = settings.filter(|_| is_dockers) else { return Vec::new() };
+    let Some(settings) = settings.filter(|_| is_dockers) else { return BTreeMap::new() };
 
     let node_id = node_uid.and_then(crate::swarm_id::from_uid);
     let values = PlaceholderValues {
@@ -231,7 +250,8 @@ pub fn mounted_by(pod: &Pod, node: &str, node_uid: Option<&str>) -> Vec<VolumeSe
     let is_on_disk = |volume: &VolumeSettings| {
         !volume.name.is_empty() && volume.options.is_empty() && volume.class.is_none()
     };
-    settings.volumes.into_values().filter(is_on_disk).filter_map(expand).collect()
+    let on_disk = settings.volumes.into_iter().filter(|(_, volume)| is_on_disk(volume));
+    on_disk.filter_map(|(name, volume)| Some((name, expand(volume)?))).collect()
 }
 
 #[cfg(test)]

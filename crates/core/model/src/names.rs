@@ -265,6 +265,14 @@ pub const RESTORE_STATUS_NAME: &str = "pontoon-restore";
 pub const RESOURCE_VOLUMES: &str = "pontoon.io/volumes";
 /// The schedule by which a claim's volume is copied to other nodes, such as `every=1h`.
 pub const ANNOTATION_COPIES: &str = "pontoon.io/copies";
+/// With `true` on a claim or its volume, the data is not kept after the volume's deletion.
+pub const ANNOTATION_ERASE_ON_DELETE: &str = "pontoon.io/erase-on-delete";
+/// The labels and annotations that the claim of a PersistentVolume had when it was deleted.
+pub const ANNOTATION_DELETED_CLAIM: &str = "pontoon.io/deleted-claim";
+/// Whether a stack's volume is copied before the steps of a deployment, and with which pause.
+pub const ANNOTATION_PRE_DEPLOY_COPY: &str = "pontoon.io/pre-deploy-copy";
+/// Docker's label of a volume that was created without a name.
+pub const LABEL_ANONYMOUS_VOLUME: &str = "com.docker.volume.anonymous";
 /// How the scheduled copies of a PersistentVolume have fared. The leader writes it.
 pub const ANNOTATION_COPIES_STATUS: &str = "pontoon.io/copies-status";
 /// `false` on a claim keeps its volume out of backups. Or options, such as `pause=30s`.
@@ -277,6 +285,38 @@ pub const ANNOTATION_BACKUP_HOOK: &str = "pontoon.io/backup-hook";
 pub const ANNOTATION_BACKUP_HOOK_CONTAINER: &str = "pontoon.io/backup-hook-container";
 /// How long that command may take.
 pub const ANNOTATION_BACKUP_HOOK_TIMEOUT: &str = "pontoon.io/backup-hook-timeout";
+/// A command whose output is saved in place of one of a pod's volumes, or the name of a preset.
+pub const ANNOTATION_BACKUP_DUMP: &str = "pontoon.io/backup-dump";
+/// The path of that volume in the container.
+pub const ANNOTATION_BACKUP_DUMP_VOLUME: &str = "pontoon.io/backup-dump-volume";
+/// The command that reads a dump from its standard input.
+pub const ANNOTATION_BACKUP_LOAD: &str = "pontoon.io/backup-load";
+/// Marks the objects through which a backup reads the snapshots of a CSI driver. A pod with this
+/// label gets its volumes, and starts no container.
+pub const LABEL_BACKUP_CLONE: &str = "pontoon.io/backup-clone";
+/// `false` on a claim or a VolumeSnapshotClass keeps backups from taking such snapshots.
+pub const ANNOTATION_BACKUP_SNAPSHOTS: &str = "pontoon.io/backup-snapshots";
+/// When such a snapshot of a PersistentVolume last failed.
+pub const ANNOTATION_SNAPSHOT_FAILED: &str = "pontoon.io/snapshot-failed-at";
+/// `true` on the VolumeSnapshotClass that is its driver's default.
+pub const ANNOTATION_DEFAULT_SNAPSHOT_CLASS: &str =
+    "snapshot.storage.kubernetes.io/is-default-class";
+/// On `kube-system`: the cluster is a [rehearsal](crate::rehearsal), which allows what is listed.
+pub const ANNOTATION_REHEARSAL: &str = "pontoon.io/rehearsal";
+/// The paths in a pod's containers whose binds are backed up, separated by commas.
+pub const ANNOTATION_BACKUP_PATHS: &str = "pontoon.io/backup-paths";
+/// The paths in a pod's containers that need no backup.
+pub const ANNOTATION_BACKUP_EXCLUDE: &str = "pontoon.io/backup-exclude";
+/// The [`crate::binds::SavedBind`] that a PersistentVolume records.
+pub const ANNOTATION_BIND: &str = "pontoon.io/bind";
+/// With a node's name, the ConfigMap in `kube-system` that has its writable paths without a claim.
+pub const BACKUP_PATHS_PREFIX: &str = "pontoon-backup-paths.";
+/// A command that must succeed in a pod's twin on the restored data of its volumes.
+pub const ANNOTATION_BACKUP_VERIFY: &str = "pontoon.io/backup-verify";
+/// How long that twin may take to pass.
+pub const ANNOTATION_BACKUP_VERIFY_TIMEOUT: &str = "pontoon.io/backup-verify-timeout";
+/// How the test restores of a PersistentVolume have fared. Managers write it.
+pub const ANNOTATION_RESTORE_STATUS: &str = "pontoon.io/restore-status";
 /// The ConfigMap with the settings of backups, and the Secret with their password and credentials.
 /// Both are in `kube-system`.
 pub const BACKUP_SETTINGS_NAME: &str = "pontoon-backup";
@@ -341,6 +381,9 @@ pub const CONDITION_NO_ROOM: &str = "pontoon.io/NoRoom";
 pub const LABEL_EXACT_DEVICE: &str = "pontoon.exact-device";
 /// The [`crate::stack_volumes::VolumeGroup`] of a stack's service, among its labels in Docker.
 pub const LABEL_VOLUME_GROUP: &str = "com.docker.stack.volumes";
+/// Among a service's labels in Docker: the data that it may leave, separated by commas. `SOURCE`
+/// allows another mount in place of that volume or path, and `VOLUME@NODE` a start on another node.
+pub const LABEL_LEAVE_VOLUMES: &str = "pontoon.leave-volumes";
 /// On a volume that a stack has named: `image` for a `VOLUME`, or `anonymous`.
 pub const LABEL_UNNAMED_VOLUME: &str = "pontoon.unnamed";
 /// On a stack's container or its image: the paths of the unnamed volumes that each task gets anew,

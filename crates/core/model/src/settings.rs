@@ -219,12 +219,21 @@ pub const LOG_RETENTION: Setting = Setting {
     range: (1, 3_650 * DAY),
 };
 
+/// Whether a stack's volumes are copied before the steps of a deployment.
+pub const PRE_DEPLOY_COPIES: Setting =
+    flag("pre-deploy-copies", "copy a stack's volumes before its pre-deploy steps", "true");
+
 /// Whether a stack gets only what it was granted. Without it, each has all grants.
 pub const STACK_GRANTS: Setting =
     flag("stack-grants", "limit each stack to what it was granted", "true");
 
+/// Whether a service leaves a volume only by consent. Without it, a drain, a constraint or a new
+/// mount starts the service with an empty volume, as in Swarm.
+pub const VOLUME_GUARD: Setting =
+    flag("volume-guard", "keep Swarm services from starting with empty volumes", "true");
+
 /// All settings.
-pub const ALL: [Setting; 39] = [
+pub const ALL: [Setting; 41] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     ENCRYPTION,
@@ -257,6 +266,7 @@ pub const ALL: [Setting; 39] = [
     OIDC_SCOPES,
     OIDC_USERNAME_CLAIM,
     OIDC_USERNAME_PREFIX,
+    PRE_DEPLOY_COPIES,
     REGISTRY,
     REPLICA_REBUILD_DELAY,
     REPLICA_VERIFY_INTERVAL,
@@ -264,6 +274,7 @@ pub const ALL: [Setting; 39] = [
     SNAPSHOT_RETENTION,
     STACK_GRANTS,
     STORE_QUOTA,
+    VOLUME_GUARD,
 ];
 
 /// The most ranges in a setting.
@@ -514,7 +525,8 @@ mod tests {
     fn values_are_parsed_and_checked() {
         let first =
             [1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
-        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 0, 600, 604_800, 43_200, 5, 1, 2 << 30];
+        let from_oidc_on =
+            [0, 0, 6, 5, 0, 0, 13, 3, 5, 1, 0, 600, 604_800, 43_200, 5, 1, 2 << 30, 1];
         let defaults = [&first[..], &[1 << 30, 1_209_600], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {

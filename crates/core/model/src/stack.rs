@@ -513,6 +513,21 @@ pub struct DeploymentStatus {
     /// Whether those keep their variables in Secrets, and no older revision has them in plain text.
     #[serde(skip_serializing_if = "is_default")]
     pub hides_variables: bool,
+    /// The copies of the volumes from before its steps. `None` unless it has come to run steps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copies: Option<Vec<DataCopy>>,
+}
+
+/// A copy of volumes that were paused together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataCopy {
+    pub name: String,
+    /// The claim of the first volume. Its restore brings back the others, too.
+    pub claim: String,
+    /// The names by which users know the volumes.
+    pub volumes: Vec<String>,
+    pub created: Timestamp,
 }
 
 /// What tells whether a service was changed after its deployment.

@@ -49,6 +49,8 @@ pub enum PlannedAction {
     Change,
     Remove,
     Run,
+    /// A copy that cannot be made.
+    Skip,
     #[default]
     Keep,
 }
@@ -57,6 +59,8 @@ pub enum PlannedAction {
 #[serde(rename_all = "camelCase")]
 pub enum PlannedKind {
     Source,
+    /// Of volumes, before the steps.
+    Copy,
     Step,
     #[default]
     Service,

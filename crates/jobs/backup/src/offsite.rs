@@ -1,12 +1,18 @@
 //! Backups off the cluster, in a repository of restic (decision 42). The crate's README has an
 //! overview, and `pontoon_volumes::backup_layout` says what the snapshots hold.
 
+mod clones;
 mod commands;
 mod coordinator;
+mod damage;
+mod isolation;
 mod jobs;
 mod maintenance;
 mod metrics;
 mod node;
+mod password;
+mod path_records;
+pub(crate) mod paths;
 mod plan;
 mod probe;
 mod records;
@@ -17,10 +23,14 @@ mod setup;
 pub(crate) mod staging;
 mod state;
 mod status;
+mod verify;
+mod witnesses;
 
+pub use clones::sweep::run as sweep_clones;
 pub use coordinator::BackupCoordinator;
 pub use metrics::write_metrics;
 pub use node::LocalBackups;
+pub use password::PasswordRequest;
 pub use requests::PREFIX;
 pub use schedule::run as run_schedule;
 pub use setup::SetupRequest;

@@ -9,6 +9,7 @@ pub mod containers;
 mod download;
 mod finish;
 mod images;
+mod lost;
 mod placement;
 mod pods;
 mod request;

@@ -27,6 +27,10 @@ services:
       MARIADB_DATABASE: wordpress
       MARIADB_USER: wordpress
       MARIADB_PASSWORD: ${DB_PASSWORD:?}
+    labels:
+      # The preset `mariadb` would need the password of root. Only the tables of InnoDB, the default, are of one moment.
+      pontoon.io/backup-dump: MYSQL_PWD=$$MARIADB_PASSWORD mariadb-dump --user wordpress --single-transaction --routines --events --hex-blob wordpress
+      pontoon.io/backup-load: MYSQL_PWD=$$MARIADB_PASSWORD mariadb --user wordpress wordpress
     volumes:
       - db:/var/lib/mysql
     healthcheck:

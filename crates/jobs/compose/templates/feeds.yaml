@@ -32,6 +32,8 @@ services:
     environment:
       POSTGRES_USER: miniflux
       POSTGRES_PASSWORD: ${DB_PASSWORD:?}
+    labels:
+      pontoon.io/backup-dump: postgres
     volumes:
       - db:/var/lib/postgresql/data
     healthcheck:

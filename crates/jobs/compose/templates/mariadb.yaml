@@ -15,6 +15,8 @@ services:
       MARIADB_USER: ${MARIADB_USER:?}
       MARIADB_PASSWORD: ${MARIADB_PASSWORD:?}
       MARIADB_ROOT_PASSWORD: ${MARIADB_ROOT_PASSWORD:?}
+    labels:
+      pontoon.io/backup-dump: mariadb
     volumes:
       - data:/var/lib/mysql
     healthcheck:

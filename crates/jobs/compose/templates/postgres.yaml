@@ -13,6 +13,8 @@ services:
     environment:
       POSTGRES_USER: ${POSTGRES_USER:?}
       POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?}
+    labels:
+      pontoon.io/backup-dump: postgres
     volumes:
       - data:/var/lib/postgresql/data
     healthcheck:

@@ -13,6 +13,8 @@ use k8s_openapi::api::core::v1::Secret;
 use pontoon_apiserver::ListOptions;
 use pontoon_index::problem::Problem;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::rehearsal::Outlet;
+use pontoon_model::resource::NAMESPACES;
 use pontoon_store::Read;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -133,6 +135,14 @@ impl Alarm {
 
 /// A manager that has started without a quorum has no view yet, but its own copy of the store.
 async fn cluster_channels(host: &NotifyHost) -> Vec<StoredChannel> {
+    let is_silent = match host.objects.get_local(NAMESPACES, None, NAMESPACE_SYSTEM).await {
+        Ok(system) => Outlet::Notifications.is_closed(Some(&system.meta.annotations)),
+        Err(_) => Outlet::Notifications.is_closed(host.view.read().setting_annotations()),
+    };
+    if is_silent {
+        return Vec::new();
+    }
+
     let local = ListOptions { resource_version: Some(0), ..ListOptions::default() };
     match host.objects.list_as::<Secret>(Some(NAMESPACE_SYSTEM), &local).await {
         Ok(secrets) => {

@@ -12,6 +12,7 @@ use pontoon_cache::{Cache, CachedObject};
 use pontoon_dial::tls::Trust;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Meta;
+use pontoon_model::rehearsal::Outlet;
 use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::seconds;
 use serde::{Deserialize, Serialize};
@@ -78,6 +79,14 @@ pub struct Channel {
 }
 
 impl Channel {
+    /// What a rehearsal has to allow before the channel hears of it.
+    pub(crate) fn outlet(&self) -> Outlet {
+        match self.kind {
+            ChannelType::Heartbeat => Outlet::Heartbeat,
+            _ => Outlet::Notifications,
+        }
+    }
+
     /// Reads the data of a Secret in this namespace.
     ///
     /// # Errors

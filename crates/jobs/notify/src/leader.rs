@@ -13,6 +13,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::cause::Topic;
 use pontoon_index::problem::{Change, Problem, Subject};
 use pontoon_index::{Need, Observer};
+use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_store::Read;
 use tokio::sync::watch;
@@ -61,7 +62,7 @@ pub(crate) async fn pause(backoff: &mut Backoff, began: Instant) {
     sleep(backoff.next_delay()).await;
 }
 
-/// A channel, and its courier unless it is invalid.
+/// A channel, and its courier unless it is invalid or a rehearsal keeps silent.
 struct Running {
     stored: StoredChannel,
     _task: Option<AbortOnDropHandle<()>>,
@@ -76,6 +77,7 @@ struct Leader<'m> {
     published: watch::Sender<Arc<Incidents>>,
     /// What `channels` was read from.
     secrets: Vec<Arc<CachedObject>>,
+    rehearsal: Option<Rehearsal>,
     /// By the uids of their Secrets.
     channels: BTreeMap<String, Running>,
     observer: Option<Observer>,
@@ -102,6 +104,7 @@ impl<'m> Leader<'m> {
             tracker: Tracker::new(incidents, head.value.max(1), now),
             saved: saved.iter().map(|change| (identity(change), change.at)).collect(),
             secrets: Vec::new(),
+            rehearsal: None,
             channels: BTreeMap::new(),
             observer: None,
             problems: None,
@@ -133,6 +136,13 @@ impl<'m> Leader<'m> {
     }
 
     fn follow_channels(&mut self) {
+        let rehearsal = Rehearsal::of(self.manager.view.read().setting_annotations());
+        if rehearsal != self.rehearsal {
+            self.rehearsal = rehearsal;
+            self.secrets.clear();
+            self.channels.clear();
+        }
+
         let secrets = StoredChannel::secrets(&self.manager.view.read());
         if secrets.iter().map(Arc::as_ptr).eq(self.secrets.iter().map(Arc::as_ptr)) {
             return;
@@ -149,7 +159,10 @@ impl<'m> Leader<'m> {
     }
 
     fn start(&self, stored: StoredChannel) -> Running {
-        let task = stored.channel.clone().ok().map(|channel| {
+        let allowed = stored.channel.clone().ok().filter(|channel| {
+            self.rehearsal.as_ref().is_none_or(|rehearsal| rehearsal.allows(channel.outlet()))
+        });
+        let task = allowed.map(|channel| {
             let courier = Courier {
                 manager: self.manager.clone(),
                 incidents: self.published.subscribe(),

@@ -13,6 +13,7 @@ use pontoon_dial::tls::{self, Trust};
 use pontoon_egress::{Route, retry_after, status_may_pass};
 use pontoon_http::{Body, client, full};
 use pontoon_manager::view::View;
+use pontoon_model::rehearsal::Rehearsal;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -47,6 +48,10 @@ impl From<String> for SendError {
 /// # Errors
 /// Why it has not arrived.
 pub async fn send_test(view: &View, channel: &Channel, page: Option<String>) -> Result<(), String> {
+    if channel.outlet().is_closed(view.read().setting_annotations()) {
+        return Err(channel.outlet().refusal());
+    }
+
     let message = Message::test(channel.namespace.as_deref(), page, Timestamp::now());
     let refused = send(view, channel, &message).await.map_err(|error| error.message)?;
     channel
@@ -60,6 +65,11 @@ pub(crate) fn send<'a>(
     message: &'a Message,
 ) -> BoxFuture<'a, Result<Refusals, SendError>> {
     let sending = async move {
+        let is_rehearsal = Rehearsal::of(view.read().setting_annotations()).is_some();
+        let marked = is_rehearsal
+            .then(|| Message { title: format!("Rehearsal: {}", message.title), ..message.clone() });
+        let message = marked.as_ref().unwrap_or(message);
+
         if channel.kind != ChannelType::Email {
             let route = address::route(view, channel).await?;
             return post(channel, &route, message).await.map(|()| Refusals::new());

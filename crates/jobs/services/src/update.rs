@@ -18,7 +18,7 @@ use crate::endpoint::EndpointChange;
 use crate::find::{FoundService, find};
 use crate::plan::{self, PlannedUpdate, WorkloadChange};
 use crate::port_warnings::port_warnings;
-use crate::{ClusterAccess, WrittenService, claims, credentials, previous, version};
+use crate::{ClusterAccess, WrittenService, claims, credentials, left_data, previous, version};
 
 /// Attempts to write a workload that controllers write at the same time.
 const ATTEMPTS: usize = 10;
@@ -96,6 +96,10 @@ async fn attempt(
     if let Some(spec) = change.spec() {
         let before = plan::read_spec(&found, &access.view.read())?;
         let namespace = found.workload.meta().namespace.as_deref().unwrap_or_default();
+        // A stack has a plan for this.
+        if matches!(change, ServiceChange::Update { .. }) {
+            left_data::check(namespace, Some(&before), spec, &access.view.read())?;
+        }
         claims::write(access, namespace, spec, Some(&before)).await?;
         warnings = spec::placement_warnings(&spec.task_template);
         warnings.extend(claim_warnings(&access.view.read(), namespace, spec));

@@ -27,7 +27,11 @@ use crate::plan::{obstacles, refusal};
 use crate::reader::StackReader;
 use crate::rollout::{self, Rollout};
 use crate::site::{self, RunningService};
+use crate::volumes::Copies;
 use crate::{drift, history, images, log};
+
+/// How long a node may take to measure the volumes that are copied before the steps.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Run<'r> {
     keeper: &'r Keeper,
@@ -252,6 +256,7 @@ impl Run<'_> {
         }
 
         self.check_plan(&desired).await?;
+        self.copy_volumes(&desired, report).await?;
 
         let mut services = history::services(self.earlier);
         services.extend(desired.declared.iter().map(String::as_str));
@@ -274,6 +279,25 @@ impl Run<'_> {
             Some(conflicts) => Err(refusal(&conflicts, "")),
             None => Ok(()),
         }
+    }
+
+    /// The copies are recorded before a step begins, so a new leader copies no half-migrated data.
+    async fn copy_volumes(
+        &self,
+        desired: &DesiredStack,
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        if desired.steps.is_empty() || self.status.borrow().copies.is_some() {
+            return Ok(());
+        }
+
+        let host = &self.keeper.host;
+        let copies = Copies::forecast(host, desired, self.earlier, MEASURE_TIMEOUT).await?;
+        self.status.send_modify(|status| copies.add_to(status.plan.get_or_insert_default()));
+
+        let made = copies.make(host, self.earlier, report).await?;
+        self.status.send_modify(|status| status.copies = Some(made));
+        self.save().await.map_err(|status| format!("record the copies: {}", status.message))
     }
 
     async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
@@ -309,6 +333,13 @@ impl Run<'_> {
         let Some(good) = history::current(self.earlier) else { return DeploymentPhase::Failed };
         let number = good.spec.number;
         report(StackEvent::Done(format!("going back to deployment {number}")));
+        if self.status.borrow().copies.as_ref().is_some_and(|copies| !copies.is_empty()) {
+            report(StackEvent::Notice(format!(
+                "the volumes keep what the steps have changed; `pontoon rollback {} --to {number} \
+                 --restore-data` undoes that, and all later writes",
+                self.keeper.name.argument()
+            )));
+        }
 
         // In the form that it had, so that the services which were not touched stay.
         let restore = async {

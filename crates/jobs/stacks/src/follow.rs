@@ -36,6 +36,8 @@ use crate::log::save_changes;
 use crate::source::{Source, SourceBuilder, SourceTree};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(300));
+/// How often a rehearsal checks whether Git is allowed by now.
+const REHEARSAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows whichever branch the stack names. Never returns.
 pub(crate) async fn run(keeper: &Keeper) {
@@ -69,6 +71,11 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
     let poll = poll_interval(git);
     let (mut backoff, mut failing_since) = (BACKOFF.start(), None);
     loop {
+        // A new request gets the rehearsal's refusal, because somebody waits for an answer.
+        while !keeper.host.reader.may_fetch() && is_answered(&keeper.stack.borrow(), git) {
+            tokio::time::sleep(REHEARSAL_INTERVAL).await;
+        }
+
         let stack = keeper.retry(|| keeper.newest()).await;
         let began = failing_since.unwrap_or_else(Instant::now);
         let pause = match check(keeper, git, &stack, began).await {
@@ -96,6 +103,10 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
         };
         drop(tokio::time::timeout(pause, keeper.wait_for(has_news)).await);
     }
+}
+
+fn is_answered(stack: &Stack, git: &GitSource) -> bool {
+    stack.status.git.as_ref().is_some_and(|status| status.request == git.request)
 }
 
 /// What tells the attempts to deploy a commit apart. One that has failed is repeated when the

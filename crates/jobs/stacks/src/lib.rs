@@ -30,6 +30,7 @@ use pontoon_builder::Builder;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_manager::view::View;
 use pontoon_services::tasks::Task;
+use pontoon_volumes::VolumeCoordinator;
 use tokio_util::sync::CancellationToken;
 
 pub use account::StackWrite;
@@ -56,6 +57,7 @@ pub struct StackHost {
     pub address: IpAddr,
     pub builder: Builder,
     pub images: Arc<dyn ImageNode>,
+    pub volumes: VolumeCoordinator,
     pub services: Box<dyn HostServices>,
     pub stop: CancellationToken,
 }

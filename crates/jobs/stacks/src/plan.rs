@@ -133,7 +133,7 @@ fn differences<'m, V: PartialEq>(
 }
 
 /// Sorts the lines, and keeps a plan small enough to be stored beside the largest version.
-fn shorten(mut changes: Vec<PlannedChange>) -> Vec<PlannedChange> {
+pub(crate) fn shorten(mut changes: Vec<PlannedChange>) -> Vec<PlannedChange> {
     changes.sort_by_key(|change| (change.kind, change.action));
 
     let mut lines = Vec::new();

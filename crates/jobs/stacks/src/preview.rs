@@ -14,6 +14,7 @@ use pontoon_model::stack_plan::DeploymentPlan;
 
 use crate::plan::Transition;
 use crate::reader::{StackReader, off_runtime};
+use crate::volumes::Copies;
 use crate::{StackHost, history, images, rollout};
 
 /// How long a preview waits for registries. Without them, a service keeps its digest.
@@ -30,7 +31,7 @@ pub struct Preview<'p> {
 }
 
 impl Preview<'_> {
-    /// Looks up the images if it gets a host. The harms do not depend on that.
+    /// With a host, looks up the images and measures the volumes. The harms depend on neither.
     ///
     /// # Errors
     /// If the files are invalid, or a registry refuses an image.
@@ -62,7 +63,12 @@ impl Preview<'_> {
             rollout::leave_out_ended(&mut desired, &self.reader.view.read());
         }
 
-        let plan = self.reader.plan(history, version, Arc::new(desired)).await?;
+        let desired = Arc::new(desired);
+        let mut plan = self.reader.plan(history, version, Arc::clone(&desired)).await?;
+        if let Some(host) = host {
+            Copies::forecast(host, &desired, history, LOOKUP_TIME).await?.add_to(&mut plan);
+        }
+
         let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);
         let warnings =
             warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect()).collect();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pontoon_compose::{DeploymentInputs, DesiredStack};
 use pontoon_manager::view::View;
 use pontoon_model::grant::{ANY, GrantKind, Grants};
+use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::STACK_GRANTS;
 use pontoon_model::stack::{StackName, StackVersion};
 use tokio::sync::Semaphore;
@@ -40,6 +41,11 @@ impl StackReader {
     #[must_use]
     pub fn enforces_grants(&self) -> bool {
         STACK_GRANTS.is_on(self.view.read().setting_annotations())
+    }
+
+    /// False in a rehearsal that does not allow Git.
+    pub(crate) fn may_fetch(&self) -> bool {
+        !Outlet::Git.is_closed(self.view.read().setting_annotations())
     }
 
     pub(crate) async fn desired(

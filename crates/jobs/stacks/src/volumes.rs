@@ -1,10 +1,10 @@
 //! A stack's volumes, which behave as they do under Compose on one machine, and their part of the
-//! plan. All but [`hand_over`] is pure.
+//! plan. All but [`hand_over`] and [`Copies`] is pure.
 
+mod copies;
 mod groups;
 mod handover;
 mod harms;
-mod mounted;
 #[cfg(test)]
 mod tests;
 mod unnamed;
@@ -18,8 +18,9 @@ use pontoon_controllers::volumes::{is_split, nodes_meeting, services_by_node};
 use pontoon_docker_types::spec::{self, DockerServiceSpec};
 use pontoon_image::ImageConfig;
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_services::{UpdateEffect, effect, named};
+use pontoon_services::{UpdateEffect, effect, mounted, named};
 
+pub(crate) use self::copies::Copies;
 pub(crate) use self::handover::hand_over;
 use self::mounted::{Mounted, Storage, constraints};
 use self::unnamed::Naming;
@@ -72,6 +73,7 @@ pub(crate) fn complete(
     for (position, original) in deferred {
         desired.services[position].spec = original;
     }
+    harms::release_nodes(desired, is_way_back, cache);
     groups::label(desired);
     Ok(notices)
 }

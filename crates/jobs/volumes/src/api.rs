@@ -55,7 +55,12 @@ impl LocalVolumes {
                 self.block(move |volumes| volumes.issue_ticket(&request)).await.map(|v| json(&v))
             }
             "transfer" => self.serve_transfer(read_json(body).await?),
+            "borrow" => Ok(self.serve_borrow(parts.uri.query().unwrap_or_default(), body)),
             "download" => self.serve_download(read_json(body).await?),
+            "bind" => {
+                let request = read_json(body).await?;
+                self.block(move |volumes| volumes.serve_bind(&request)).await.map(|v| json(&v))
+            }
             "unpack" => self.unpack_body(parts.uri.query(), body).await,
             "finish" => {
                 let request: FinishRequest = read_json(body).await?;
@@ -84,6 +89,11 @@ impl LocalVolumes {
             "pause" => {
                 let paused = self.pause(read_json(body).await?).await;
                 paused.map(|v| json(&v)).map_err(|e| self.explain(&e))
+            }
+            "deleted" => self.serve_deleted(read_json(body).await?).await.map(|v| json(&v)),
+            "measure" => {
+                let data: Vec<VolumeData> = read_json(body).await?;
+                self.block(move |volumes| volumes.measure(&data)).await.map(|v| json(&v))
             }
             "resume" => Ok(json(&self.resume(&read_json::<String, _>(body).await?))),
             "archive" => self.serve_archive(read_json(body).await?),

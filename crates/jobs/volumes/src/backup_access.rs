@@ -23,6 +23,10 @@ const REGION: &str = "AWS_DEFAULT_REGION";
 const CA_CERTIFICATE: &str = "ca.crt";
 const UPLOAD_LIMIT: &str = "upload-limit";
 const ID: &str = "repository-id";
+/// Present if the repository is a root with nested ones.
+const NESTED: &str = "nested-repositories";
+/// Present from a change of the password until the former one opens nothing.
+const FORMER_PASSWORD: &str = "former-password";
 
 /// The settings; `None` if backups were never set up.
 ///
@@ -72,8 +76,40 @@ pub async fn read_repository(objects: &Objects) -> Result<Repository, RpcError> 
 /// # Errors
 /// When the store cannot be written.
 pub async fn write_repository(objects: &Objects, repository: &Repository) -> Result<(), RpcError> {
-    let data = Some(to_entries(repository));
-    let secret = Secret { metadata: metadata(), data, ..Secret::default() };
+    write_entries(objects, to_entries(repository)).await
+}
+
+/// Replaces the Secret, and notes the password that has yet to be removed from the target.
+///
+/// # Errors
+/// When the store cannot be written.
+pub async fn write_password(
+    objects: &Objects,
+    repository: &Repository,
+    former: &pontoon_restic::Secret,
+) -> Result<(), RpcError> {
+    let mut entries = to_entries(repository);
+    entries.insert(FORMER_PASSWORD.to_owned(), ByteString(former.expose().into()));
+    write_entries(objects, entries).await
+}
+
+/// The password that [`write_password`] has noted.
+///
+/// # Errors
+/// When the Secret cannot be read.
+pub async fn read_former_password(
+    objects: &Objects,
+) -> Result<Option<pontoon_restic::Secret>, RpcError> {
+    let secret = objects.get_as::<Secret>(Some(NAMESPACE_SYSTEM), BACKUP_SETTINGS_NAME).await?;
+    let entry = secret.data.and_then(|mut entries| entries.remove(FORMER_PASSWORD));
+    Ok(entry.and_then(|entry| String::from_utf8(entry.0).ok()).map(Into::into))
+}
+
+async fn write_entries(
+    objects: &Objects,
+    entries: BTreeMap<String, ByteString>,
+) -> Result<(), RpcError> {
+    let secret = Secret { metadata: metadata(), data: Some(entries), ..Secret::default() };
 
     match objects.update_as(&secret).await {
         Err(status) if status.is_not_found() => objects.create_as(&secret).await?,
@@ -111,6 +147,7 @@ pub fn to_entries(repository: &Repository) -> BTreeMap<String, ByteString> {
         (CA_CERTIFICATE, repository.ca_certificate.clone()),
         (UPLOAD_LIMIT, repository.upload_limit.map(|limit| limit.to_string())),
         (ID, repository.id.clone()),
+        (NESTED, repository.is_root.then(|| "true".to_owned())),
     ];
     let entry = |(name, value): (&str, Option<String>)| {
         Some((name.to_owned(), ByteString(value?.into_bytes())))
@@ -143,6 +180,7 @@ pub fn from_entries(entries: &BTreeMap<String, ByteString>) -> Result<Repository
         ca_certificate: text(CA_CERTIFICATE),
         upload_limit: upload_limit.map_err(|_| format!("{UPLOAD_LIMIT} is not a number"))?,
         id: text(ID),
+        is_root: text(NESTED).is_some(),
         ..Repository::new(target, required(PASSWORD)?)
     })
 }
@@ -164,6 +202,7 @@ mod tests {
             ca_certificate: Some("PEM".to_owned()),
             upload_limit: Some(1 << 20),
             id: Some("abc".to_owned()),
+            is_root: true,
             ..plain.clone()
         };
 

@@ -6,6 +6,8 @@
 //! /cluster/cluster.json       a `ClusterDescription`
 //! /images                     the loaded images, as an OCI layout
 //! /volumes/NAMESPACE/CLAIM    a volume; those that pods link share one snapshot
+//! /dumps/NAMESPACE/CLAIM/dump a dump, in place of a volume
+//! /recipes/NAMESPACE/CLAIM    with a dump: how to start the container that loads it
 //! /nodes/NAME/docker-containers/ID, docker-networks, docker-volumes/NAME
 //!                             the records of a node's engine, as in its data directory, but
 //!                             without writable layers, logs and the data of volumes
@@ -19,8 +21,10 @@
 //! round=2026-01-31T03:00:00Z          the round of backups that it belongs to
 //! writer=ID                           changes when the cluster is restored
 //! node=NAME                           the node that saved it
-//! volume=NAMESPACE/CLAIM/UID[/NAME]   one for each volume; NAME is that in Docker
+//! volume=NAMESPACE/CLAIM/UID[/NAME]   one for each volume; NAME is that in Docker, or a bind's path
 //! unpaused                            the files are not of one moment
+//! dump                                the one volume is saved as a dump
+//! partial                             a hook's output, without the other volumes of its set
 //! images=DIGEST                       of the list of loaded images
 //! ```
 //!
@@ -45,6 +49,21 @@ pub const NODE_IMAGES_DIRECTORY: &str = "images";
 #[must_use]
 pub fn volume_path(claim: &ClaimName) -> String {
     format!("/volumes/{}/{}", claim.namespace, claim.name)
+}
+
+/// Not below [`volume_path`], which an older version would restore as the volume's files.
+#[must_use]
+pub fn dump_path(claim: &ClaimName) -> String {
+    format!("{}/dump", dump_directory(claim))
+}
+
+fn dump_directory(claim: &ClaimName) -> String {
+    format!("/dumps/{}/{}", claim.namespace, claim.name)
+}
+
+#[must_use]
+pub fn recipe_path(claim: &ClaimName) -> String {
+    format!("/recipes/{}/{}", claim.namespace, claim.name)
 }
 
 #[must_use]
@@ -97,6 +116,18 @@ pub struct SavedVolume {
 }
 
 impl SavedVolume {
+    /// The directory on the host, if this is a bind.
+    #[must_use]
+    pub fn bind_path(&self) -> Option<&str> {
+        self.docker_name.as_deref().filter(|name| name.starts_with('/'))
+    }
+
+    /// What users call the volume.
+    #[must_use]
+    pub fn title(&self) -> String {
+        self.docker_name.clone().unwrap_or_else(|| self.claim.to_string())
+    }
+
     fn tag(&self) -> String {
         let docker_name = self.docker_name.as_ref().map(|name| format!("/{name}"));
         format!("volume={}/{}{}", self.claim, self.uid, docker_name.unwrap_or_default())
@@ -122,6 +153,12 @@ pub struct BackupTags {
     pub volumes: Vec<SavedVolume>,
     /// Whether the files are of one moment.
     pub is_consistent: bool,
+    /// Whether its volume is saved as a dump, at [`dump_path`].
+    #[serde(default)]
+    pub is_dump: bool,
+    /// Whether it lacks volumes of its set, because their pause has failed.
+    #[serde(default)]
+    pub is_partial: bool,
     /// In a snapshot of images, the digest of their list.
     pub images: Option<String>,
 }
@@ -130,7 +167,23 @@ impl BackupTags {
     #[must_use]
     pub fn new(kind: BackupKind, round: Timestamp, writer: &str, node: &str) -> Self {
         let (writer, node) = (writer.to_owned(), node.to_owned());
-        Self { kind, round, writer, node, volumes: Vec::new(), is_consistent: true, images: None }
+        Self {
+            kind,
+            round,
+            writer,
+            node,
+            volumes: Vec::new(),
+            is_consistent: true,
+            is_dump: false,
+            is_partial: false,
+            images: None,
+        }
+    }
+
+    /// The directory with a volume's files, or with its dump.
+    #[must_use]
+    pub fn path_of(&self, claim: &ClaimName) -> String {
+        if self.is_dump { dump_directory(claim) } else { volume_path(claim) }
     }
 
     #[must_use]
@@ -143,6 +196,8 @@ impl BackupTags {
         ];
         tags.extend(self.volumes.iter().map(SavedVolume::tag));
         tags.extend((!self.is_consistent).then(|| "unpaused".to_owned()));
+        tags.extend(self.is_dump.then(|| "dump".to_owned()));
+        tags.extend(self.is_partial.then(|| "partial".to_owned()));
         tags.extend(self.images.as_ref().map(|digest| format!("images={digest}")));
         tags
     }
@@ -161,6 +216,8 @@ impl BackupTags {
             node: value("node")?.to_owned(),
             volumes: volumes.map(|(_, value)| SavedVolume::parse(value)).collect::<Option<_>>()?,
             is_consistent: !tags.iter().any(|tag| tag == "unpaused"),
+            is_dump: tags.iter().any(|tag| tag == "dump"),
+            is_partial: tags.iter().any(|tag| tag == "partial"),
             images: value("images").map(str::to_owned),
         })
     }

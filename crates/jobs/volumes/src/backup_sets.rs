@@ -1,5 +1,5 @@
 //! Which volumes are backed up together, and where a node finds their files. The volumes that pods
-//! link are one set, which is saved in one pause.
+//! link are one set, which is saved in one pause. A volume with a dump is a set of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,8 +9,11 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use pontoon_cache::Cache;
+use pontoon_controllers::volumes::binds::pods_saving;
 use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_model::backup_hooks::DumpOptions;
 use pontoon_model::backups::{ClaimOptions, JobRecord};
+use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP_STATUS};
 use pontoon_model::pod_state::{PodExt, PodPhase};
@@ -19,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup_layout::SavedVolume;
 use crate::coordinator::location;
+use crate::host_directory::HostDirectory;
 use crate::local::LocalVolumes;
 use crate::requests::{ClaimName, StoredTree, VolumeData};
 use crate::sets;
@@ -59,6 +63,17 @@ pub struct BackupSet {
     pub pause_seconds: i64,
     /// Whether the data of one of them is being moved or restored, so that the set has to wait.
     pub is_held: bool,
+    /// Present if the only volume is saved as a dump.
+    pub dump: Option<DumpSource>,
+    /// Whether these are only the volumes with a hook's output.
+    pub is_partial: bool,
+}
+
+/// The pod that dumps a volume, and the volume's name in that pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DumpSource {
+    pub pod: String,
+    pub volume: String,
 }
 
 /// All volumes that have not opted out.
@@ -80,8 +95,12 @@ enum Place {
     Kept(VolumeData),
     /// In a directory of the host that an administrator has named.
     Directory(PathBuf),
+    /// In a directory of the host that a pod with the label mounts.
+    Bind(HostDirectory),
     /// On other storage, which a pod on the node has mounted.
     Mounted,
+    /// In the claim with this name, which has a snapshot of the volume, and is mounted likewise.
+    Cloned(String),
 }
 
 /// A volume with what decides its set.
@@ -94,15 +113,27 @@ struct Candidate {
     /// The pause that applies to it alone.
     pause: i64,
     is_held: bool,
+    dump: Option<DumpSource>,
 }
 
 impl BackupVolumes {
     #[must_use]
     pub fn of(cache: &Cache) -> Self {
+        Self::survey(cache, true)
+    }
+
+    /// The set in which a volume is saved as files, when its dump cannot be made.
+    #[must_use]
+    pub fn set_without_dump(cache: &Cache, volume: &SavedVolume) -> Option<BackupSet> {
+        let mut sets = Self::survey(cache, false).sets.into_iter();
+        sets.find(|set| set.volumes.iter().any(|(member, _)| member.saved == *volume))
+    }
+
+    fn survey(cache: &Cache, allows_dumps: bool) -> Self {
         let mut unreachable = Vec::new();
         let mut candidates = BTreeMap::new();
         for claim in cache.list::<PersistentVolumeClaim>(None) {
-            match candidate(cache, claim) {
+            match candidate(cache, claim, allows_dumps) {
                 Some(Ok(found)) => drop(candidates.insert(found.volume.saved.claim.clone(), found)),
                 Some(Err(volume)) => unreachable.push(*volume),
                 None => {}
@@ -134,6 +165,7 @@ impl BackupVolumes {
 fn candidate(
     cache: &Cache,
     claim: &PersistentVolumeClaim,
+    allows_dumps: bool,
 ) -> Option<Result<Candidate, Box<(BackupVolume, &'static str)>>> {
     let (meta, options) = (&claim.metadata, ClaimOptions::of(claim));
     let persistent = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
@@ -146,7 +178,9 @@ fn candidate(
     let name = ClaimName { namespace: meta.namespace.clone()?, name: meta.name.clone()? };
     let mut pods = pods_using_claim(cache, &name.namespace, &name.name);
     pods.retain(|pod| !pod.is_finished());
-    let docker_name = recorded_name(persistent).map(str::to_owned);
+    pods.extend(pods_saving(cache, persistent));
+    let bind_path = SavedBind::of(persistent).map(|bind| bind.path);
+    let docker_name = recorded_name(persistent).map(str::to_owned).or(bind_path);
     let volume = BackupVolume {
         saved: SavedVolume { claim: name, uid: meta.uid.clone()?, docker_name },
         volume: persistent.metadata.name.clone()?,
@@ -164,6 +198,9 @@ fn candidate(
     let annotations = persistent.metadata.annotations.as_ref();
     let awaits_restore = annotations.is_some_and(|all| all.contains_key(ANNOTATION_AWAITS_RESTORE));
     let local_pods = pods.iter().filter(|pod| !is_shared && pod.node_name() == Some(node.as_str()));
+    let dump = local_pods.clone().find_map(|pod| dump_source(cache, pod, &volume.saved));
+    let dump = dump.filter(|_| allows_dumps);
+    let local_pods = local_pods.filter(|_| dump.is_none());
 
     Some(Ok(Candidate {
         volume,
@@ -172,13 +209,31 @@ fn candidate(
         files: VolumeFiles(place),
         pause,
         is_held: awaits_restore || hold(persistent).is_some(),
+        dump,
     }))
+}
+
+/// `None` also if the database has stopped. Its files are at rest then, and may be needed most.
+fn dump_source(cache: &Cache, pod: &Pod, volume: &SavedVolume) -> Option<DumpSource> {
+    let dump = DumpOptions::of(pod).ok()??;
+    let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
+    let state = containers.find(|container| container.name == dump.container)?.state.as_ref()?;
+
+    let node_uid = cache.node(pod.node_name()?).and_then(|node| node.metadata.uid.as_deref());
+    let is_dumped = state.running.is_some()
+        && dump.replaces(pod, node_uid, &volume.claim.name, volume.docker_name.as_deref());
+    is_dumped.then_some(DumpSource { pod: pod.metadata.name.clone()?, volume: dump.volume })
 }
 
 /// The node that saves a volume, and where it finds the files.
 fn place(volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Result<(String, Place), &'static str> {
     if let Some((node, data)) = location(volume) {
         return Ok((node.to_owned(), Place::Kept(data)));
+    }
+    if let Some((node, SavedBind { path, resolved, .. })) =
+        only_node(volume).zip(SavedBind::of(volume))
+    {
+        return Ok((node.to_owned(), Place::Bind(HostDirectory { path, resolved })));
     }
 
     let spec = volume.spec.as_ref().ok_or("it has no source")?;
@@ -214,6 +269,8 @@ fn into_set(mut members: Vec<Candidate>) -> Option<BackupSet> {
 
     Some(BackupSet {
         node: first.node.clone(),
+        dump: first.dump.clone(),
+        is_partial: false,
         pause_seconds: members.iter().map(|member| member.pause).max()?,
         is_held: members.iter().any(|member| member.is_held),
         volumes: members.into_iter().map(|member| (member.volume, member.files)).collect(),
@@ -222,21 +279,37 @@ fn into_set(mut members: Vec<Candidate>) -> Option<BackupSet> {
 
 impl BackupSet {
     /// The claims of the host's directories that had data at their last backup. If one of them is
-    /// empty now, its disk is probably not mounted.
+    /// empty now, its disk is probably not mounted. Nor is an empty clone trusted.
     #[must_use]
     pub fn filled_directories(&self) -> Vec<ClaimName> {
         let filled = self.volumes.iter().filter(|(volume, files)| {
-            matches!(files.0, Place::Directory(_)) && volume.record.bytes.is_some_and(|it| it > 0)
+            matches!(files.0, Place::Directory(_) | Place::Bind(_) | Place::Cloned(_))
+                && volume.record.bytes.is_some_and(|it| it > 0)
         });
         filled.map(|(volume, _)| volume.saved.claim.clone()).collect()
     }
 }
 
 impl VolumeFiles {
+    /// The files in a claim that was made from a snapshot of the volume.
+    #[must_use]
+    pub fn of_clone(claim: String) -> Self {
+        Self(Place::Cloned(claim))
+    }
+
+    /// The name by which pods have the files of `claim`.
+    #[must_use]
+    pub fn mounted_claim<'a>(&'a self, claim: &'a ClaimName) -> &'a str {
+        match &self.0 {
+            Place::Cloned(clone) => clone,
+            _ => &claim.name,
+        }
+    }
+
     /// Whether the files can only be read while a pod has them mounted.
     #[must_use]
     pub fn needs_pod(&self) -> bool {
-        self.0 == Place::Mounted
+        matches!(self.0, Place::Mounted | Place::Cloned(_))
     }
 }
 
@@ -249,6 +322,8 @@ impl LocalVolumes {
         Ok(match &files.0 {
             Place::Kept(data) => vec![self.directories.path(&StoredTree::Volume(data.clone()))?],
             Place::Directory(path) => vec![path.clone()],
+            Place::Bind(directory) => vec![self.path_of_bind(claim, directory)?],
+            Place::Cloned(clone) => self.agent.mounts_of_claim(&claim.namespace, clone),
             Place::Mounted => self.agent.mounts_of_claim(&claim.namespace, &claim.name),
         })
     }

@@ -96,6 +96,7 @@ impl VolumeCoordinator {
                 TransferReport::Progress { written, missing: None } => {
                     report(format!("copied {} so far", format_size(written)));
                 }
+                TransferReport::LeftOut(_) => {}
                 TransferReport::Done(totals) => return Ok(totals),
                 TransferReport::Failed(error) => return Err(error),
             }

@@ -262,6 +262,14 @@ impl VolumeCoordinator {
         Ok(copies.swap_remove(0))
     }
 
+    /// Ends a pause on a node. Returns whether it has held until now.
+    ///
+    /// # Errors
+    /// When the node does not respond.
+    pub async fn resume(&self, node: &str, pause: &str) -> Result<bool, RpcError> {
+        self.call(node, "resume", &pause).await
+    }
+
     /// Copies volumes. Their pods are paused during the last pass, so that the copies are
     /// consistent, each in itself and with the others.
     async fn copy_paused(
@@ -283,7 +291,7 @@ impl VolumeCoordinator {
             let passes = transfers.iter().map(|transfer| transfer.run(SourceUser::Paused));
             let copied = join_all(passes).await;
             // Otherwise the pause was too short. What was copied helps the next attempt.
-            if self.call(&first.node, "resume", &pause).await? {
+            if self.resume(&first.node, &pause).await? {
                 let with_totals = copies
                     .into_iter()
                     .zip(copied)

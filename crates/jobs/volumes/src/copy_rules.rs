@@ -23,6 +23,8 @@ pub enum CopyPurpose {
     Backup,
     /// The former data of a volume that was restored or moved.
     Former,
+    /// The data from before the steps of a stack's deployment, on the volume's own node.
+    Migration,
 }
 
 impl CopyPurpose {
@@ -33,7 +35,7 @@ impl CopyPurpose {
         match self {
             Self::Schedule => None,
             Self::Backup => Some(created + BACKUP_KEPT),
-            Self::Former => Some(created + UNNEEDED_KEPT),
+            Self::Former | Self::Migration => Some(created + UNNEEDED_KEPT),
         }
     }
 }

@@ -16,8 +16,10 @@ use pontoon_files::{remove_tree, write_private};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::replicated::{DATA_DIRECTORY, MOUNT_POINT, copy_directory, data_path};
+use pontoon_mounts::NamedVolumes;
+use pontoon_mounts::deleted::{DELETED, DeletedVolumes};
 use pontoon_tree::{BasisTree, FileTree};
-use rustix::fs::{statvfs, syncfs};
+use rustix::fs::{StatVfs, statvfs, syncfs};
 use uuid::Uuid;
 
 use crate::copy_rules::{CopyPurpose, VolumeCopy};
@@ -148,6 +150,7 @@ impl TreeDirectories {
     pub(crate) fn path(&self, tree: &StoredTree) -> io::Result<PathBuf> {
         match tree {
             StoredTree::Volume(data) => self.volume(data),
+            StoredTree::Deleted(id) => Ok(self.deleted().find(id)?.data()),
             StoredTree::Copy(claim, name) => {
                 Ok(self.claim(claim)?.join(component(name)?).join("data"))
             }
@@ -157,9 +160,21 @@ impl TreeDirectories {
     /// The free bytes that copies may use.
     pub(crate) fn free_bytes(&self) -> io::Result<u64> {
         let disk = statvfs(&self.data_dir)?;
-        let size = disk.f_blocks.saturating_mul(disk.f_frsize);
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        Ok(free.saturating_sub(FREE_BYTES_KEPT.min(size / 5)))
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserve(&disk)))
+    }
+
+    pub(crate) fn named(&self) -> NamedVolumes {
+        NamedVolumes::new(&self.data_dir)
+    }
+
+    pub(crate) fn deleted(&self) -> DeletedVolumes {
+        DeletedVolumes::new(&self.data_dir)
+    }
+
+    /// Erases the oldest deleted volumes if [`Self::free_bytes`] then exceeds `needed`.
+    pub(crate) fn make_room(&self, needed: u64) -> io::Result<()> {
+        let reserve = reserve(&statvfs(&self.data_dir)?);
+        self.deleted().make_room(&self.data_dir, needed.saturating_add(reserve + 1))
     }
 
     /// All complete copies.
@@ -181,7 +196,8 @@ impl TreeDirectories {
     /// The current and former data of PersistentVolumes on this node.
     pub(crate) fn list_volumes(&self) -> Vec<VolumeData> {
         let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
-        let directories = entries(&self.volumes()).into_iter().flat_map(|volume| entries(&volume));
+        let volumes = entries(&self.volumes()).into_iter().filter(|path| !path.ends_with(DELETED));
+        let directories = volumes.flat_map(|volume| entries(&volume));
         let data = directories.filter(|path| path.is_dir()).filter_map(|directory| {
             Some(VolumeData { volume: name(directory.parent()?)?, directory: name(&directory)? })
         });
@@ -223,6 +239,15 @@ impl TreeDirectories {
         let partial = self.prepare(claim, incoming)?;
         fs::create_dir(&partial.scratch)?;
         Ok(partial)
+    }
+
+    /// Removes an incoming tree that will not be continued.
+    pub(crate) fn discard_partial(
+        &self,
+        claim: &ClaimName,
+        incoming: IncomingTree,
+    ) -> io::Result<()> {
+        remove(&self.partial(claim, incoming)?.root)
     }
 
     /// Gives the root directory of a volume's new data the owner and mode of the present root. Not
@@ -388,6 +413,11 @@ impl TreeDirectories {
     pub(crate) fn is_of(&self, path: &Path, claim: &ClaimName) -> bool {
         self.claim(claim).is_ok_and(|claim| claim == path)
     }
+}
+
+/// The bytes that copies leave free on a disk.
+fn reserve(disk: &StatVfs) -> u64 {
+    FREE_BYTES_KEPT.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 5)
 }
 
 /// A name as a single component of a path.

@@ -5,8 +5,8 @@ use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -15,6 +15,7 @@ use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Peers;
 use pontoon_model::docker_volumes::is_record_name;
+use pontoon_restic::RemoteSigner;
 use pontoon_tree::{
     BasisTree, CopyJob, CopyTotals, FileTree, LocalSource, SourceUser, TreeSource, copy_tree,
     missing_bytes, unpack_volume,
@@ -61,6 +62,8 @@ pub struct LocalVolumes {
     has_removals: Notify,
     /// The claims for which a tree is incoming.
     busy: Mutex<HashSet<(ClaimName, IncomingTree)>>,
+    /// The ways to the managers that sign requests to the backups, by the ids of their loans.
+    pub(crate) signers: Mutex<HashMap<String, Weak<RemoteSigner>>>,
     tickets: Mutex<HashMap<String, Ticket>>,
     /// The pods that are paused for copies, by the id of the pause.
     paused: Mutex<HashMap<String, PausedPods>>,
@@ -119,6 +122,7 @@ impl LocalVolumes {
             stop,
             has_removals: Notify::new(),
             busy: Mutex::default(),
+            signers: Mutex::default(),
             tickets: Mutex::default(),
             paused: Mutex::default(),
         })
@@ -184,6 +188,7 @@ impl LocalVolumes {
         let path = self.directories.path(&request.tree)?;
         let tree = match (FileTree::open(&path)?, &request.tree) {
             (_, StoredTree::Volume(data)) if data.is_replicated() => TicketTree::Replicated(path),
+            (_, StoredTree::Deleted(_)) => TicketTree::Replicated(path),
             (tree, _) => TicketTree::Open(tree),
         };
         let ticket = Uuid::new_v4().simple().to_string();
@@ -244,10 +249,10 @@ impl LocalVolumes {
             let missing = missing_bytes(&mut *source, &job)?;
             progress.missing.store(missing, Ordering::Relaxed);
             // A replicated volume has its space already.
-            self.check_space(if request.volume.is_some() { 0 } else { missing })?;
+            self.find_space(request.incoming, if request.volume.is_some() { 0 } else { missing })?;
         }
         let mut limit = Throttle::new(request.rate);
-        let mut written = |bytes| self.account(bytes, progress, &mut limit);
+        let mut written = |bytes| self.account(request.incoming, bytes, progress, &mut limit);
         let totals = copy_tree(&mut *source, &job, &mut written)?;
         // Sync now, so that less has to be written while the application is stopped.
         if !request.is_quiesced {
@@ -260,6 +265,7 @@ impl LocalVolumes {
     /// Counts written bytes. Fails when the copy must end.
     fn account(
         &self,
+        incoming: IncomingTree,
         bytes: u64,
         progress: &TransferProgress,
         limit: &mut Throttle,
@@ -269,10 +275,18 @@ impl LocalVolumes {
         }
         let before = progress.written.fetch_add(bytes, Ordering::Relaxed);
         if before / SPACE_CHECK_BYTES != (before + bytes) / SPACE_CHECK_BYTES {
-            self.check_space(0)?;
+            self.find_space(incoming, 0)?;
         }
         limit.wait(bytes);
         Ok(())
+    }
+
+    /// Deleted volumes give way to the data of a volume, but not to one more copy of it.
+    fn find_space(&self, incoming: IncomingTree, needed: u64) -> io::Result<()> {
+        match incoming {
+            IncomingTree::Copy => self.check_space(needed),
+            IncomingTree::Volume | IncomingTree::Replicated => self.make_room(needed),
+        }
     }
 
     /// Fails unless the disk has this number of free bytes and the reserve.
@@ -306,7 +320,7 @@ impl LocalVolumes {
         self.directories.inherit_root(present, &partial.tree)?;
         let archive = pontoon_image::decompress(archive, ARCHIVE_BYTES_MAX)?;
         let (progress, mut limit) = (TransferProgress::default(), Throttle::new(None));
-        let mut written = |bytes| self.account(bytes, &progress, &mut limit);
+        let mut written = |bytes| self.account(IncomingTree::Volume, bytes, &progress, &mut limit);
         let totals = unpack_volume(archive, &partial.tree, &partial.scratch, &mut written)?;
         syncfs(&disk)?;
         partial.mark_complete(operation)?;
@@ -321,21 +335,26 @@ impl LocalVolumes {
     pub(crate) async fn pause(self: &Arc<Self>, request: PauseRequest) -> io::Result<String> {
         let volumes = std::iter::once(request.data).chain(request.others);
         let directories = volumes.map(|data| self.directories.path(&StoredTree::Volume(data)));
-        let paused = self.agent.pause_users(directories.collect::<io::Result<_>>()?).await?;
-        // If the application is not running, the copy can take its time.
-        let limit = match paused.is_empty() {
-            true => TICKET_LIFETIME,
-            false => Duration::from_secs(request.seconds),
-        };
+        let directories = directories.collect::<io::Result<_>>()?;
+        let limit = Duration::from_secs(request.seconds);
+        let paused = self.agent.pause_users(directories, limit).await?;
+
         let id = Uuid::new_v4().simple().to_string();
-        self.paused.lock().insert(id.clone(), paused);
-        let (volumes, pause) = (Arc::clone(self), id.clone());
+        self.keep_paused(id.clone(), paused, limit);
+        Ok(id)
+    }
+
+    /// Keeps pods paused until the limit, or until a manager ends the pause with this id.
+    pub fn keep_paused(self: &Arc<Self>, pause: String, paused: PausedPods, limit: Duration) {
+        // If the application is not running, the copy can take its time.
+        let limit = if paused.is_empty() { TICKET_LIFETIME } else { limit };
+        self.paused.lock().insert(pause.clone(), paused);
+        let volumes = Arc::clone(self);
         let resuming = async move {
             volumes.stop.run_until_cancelled(tokio::time::sleep(limit)).await;
             volumes.resume(&pause);
         };
         tokio::spawn(resuming.boxed());
-        Ok(id)
     }
 
     /// Ends a pause. Returns false if the pause had ended before, or the volume was used during the

@@ -30,6 +30,10 @@ impl VolumeCoordinator {
     /// # Errors
     /// When several nodes have a volume with the name.
     pub async fn resolve(&self, namespace: &str, typed: &str) -> Result<ClaimName, RpcError> {
+        if typed.starts_with('/') {
+            return self.resolve_bind(typed);
+        }
+
         let started = Instant::now();
         let name = loop {
             let found = resolve(&self.view.read(), namespace, typed)?;
@@ -124,14 +128,17 @@ fn resolve(cache: &Cache, namespace: &str, typed: &str) -> Result<Option<String>
     }
 
     // A service has named a StorageClass as the driver of this volume.
-    let of_class = || {
+    let of_class = {
         let mut claims = cache.list::<PersistentVolumeClaim>(Some(namespace));
         let has_name = |claim: &PersistentVolumeClaim| {
             docker::docker_name("", claim.metadata.annotations.as_ref()) == typed
         };
-        claims.find(|claim| has_name(claim))?.metadata.name.clone()
+        claims.find(|claim| has_name(claim)).and_then(|claim| claim.metadata.name.clone())
     };
-    Ok(claimed.pop().map(|(_, claim)| claim).or_else(of_class))
+    // After a change of the driver, the plain name means the volume in use.
+    let in_use =
+        of_class.clone().filter(|claim| !pods_using_claim(cache, namespace, claim).is_empty());
+    Ok(in_use.or(claimed.pop().map(|(_, claim)| claim)).or(of_class))
 }
 
 /// The name by which users know a claim's volume: Docker's, if it has one.

@@ -35,9 +35,9 @@ use crate::schedules::ANNOTATION;
 use crate::sets;
 
 /// How many nodes are asked for their copies at the same time.
-const NODES_ASKED: usize = 16;
+pub(crate) const NODES_ASKED: usize = 16;
 /// The timeout of the request for a node's copies.
-const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the application may be paused for a backup by default.
 /// Liveness probes tolerate this by default.
 const BACKUP_PAUSE: Duration = Duration::from_secs(20);

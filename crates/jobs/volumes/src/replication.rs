@@ -143,7 +143,7 @@ impl VolumeCoordinator {
         } else if is_record(found) {
             format!(
                 "{name} is a volume of Docker's driver `local`, which has no size and belongs to \
-                 its node; save it with `pontoon volume backup`, give it `driver: replicated` in \
+                 its node; save it with `pontoon volume export`, give it `driver: replicated` in \
                  the Compose file, and load the archive with `pontoon volume restore`"
             )
         } else if capacity(found) > BYTES_MAX {

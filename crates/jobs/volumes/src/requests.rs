@@ -53,6 +53,8 @@ pub(crate) enum StoredTree {
     Volume(VolumeData),
     /// The copy of this name of a claim's volume.
     Copy(ClaimName, String),
+    /// The deleted volume with this ID.
+    Deleted(String),
 }
 
 /// What an incoming tree becomes. Each has a directory of its own until it is complete: a volume
@@ -108,7 +110,7 @@ pub(crate) struct TransferRequest {
     pub rate: Option<u64>,
 }
 
-/// A line of the response to a [`TransferRequest`]; the last one is not `Progress`.
+/// A line of the response to a [`TransferRequest`]; the last one is `Done` or `Failed`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum TransferReport {
@@ -117,6 +119,8 @@ pub(crate) enum TransferReport {
         written: u64,
         missing: Option<u64>,
     },
+    /// A damaged file of a backup. Only a download that may skip those reports them.
+    LeftOut(String),
     Done(CopyTotals),
     Failed(RpcError),
 }

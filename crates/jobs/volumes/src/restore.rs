@@ -52,8 +52,9 @@ impl VolumeCoordinator {
                 }
                 let home = self.home_of(&volumes[0]).await?;
                 let target = self.choose_target(&volumes, node, &home).await?;
-                let operation = self.fetch_backup(&volumes, &backup, &target, report).await?;
-                used_backup = Some(backup);
+                let (operation, left_out) =
+                    self.fetch_backup(&volumes, &backup, &target, report).await?;
+                used_backup = Some((backup, left_out));
                 (target, operation, None)
             }
             RestoreSource::Copy { name, only } => {
@@ -77,7 +78,9 @@ impl VolumeCoordinator {
         self.end_holds(&holds, placed).await?;
         self.retire_now(&volumes).await;
         let unreplicated = self.replicate_again(&volumes, report).await;
-        let warnings = [unreplicated, uncopied, self.warning(&volumes, &target, passed_over)];
+        let binds = used_backup.as_ref().and_then(|(backup, _)| backup.note_on_binds());
+        let warnings =
+            [unreplicated, uncopied, binds, self.warning(&volumes, &target, passed_over)];
         let mut result = json!({
             "node": target,
             "copy": copy.as_ref().map(|copy| &copy.name),
@@ -86,8 +89,8 @@ impl VolumeCoordinator {
             "names": volumes.iter().map(|volume| self.shown(&volume.claim)).collect::<Vec<_>>(),
             "warning": joined(warnings),
         });
-        if let Some(backup) = used_backup {
-            backup.describe_in(&mut result);
+        if let Some((backup, left_out)) = used_backup {
+            backup.describe_in(&mut result, left_out);
         }
         Ok(result)
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
@@ -38,7 +39,13 @@ const COMMON_FIELDS: [&str; 6] = [
 #[serde(rename_all = "camelCase")]
 pub enum Awaited {
     /// Its files in this snapshot. `bytes` are those of all volumes in it.
-    Backup { snapshot: String, bytes: u64 },
+    Backup {
+        snapshot: String,
+        time: Option<Timestamp>,
+        bytes: u64,
+        #[serde(default)]
+        dump: bool,
+    },
     /// An empty directory: it lives only as long as its pod.
     Scratch,
     /// A person's decision: it has no backup.
@@ -148,8 +155,21 @@ impl AwaitedVolume {
     /// Its snapshot, and the size of that.
     #[must_use]
     pub fn backup(&self) -> Option<(&str, u64)> {
-        let Awaited::Backup { snapshot, bytes } = &self.awaited else { return None };
+        let Awaited::Backup { snapshot, bytes, .. } = &self.awaited else { return None };
         Some((snapshot, *bytes))
+    }
+
+    /// Completes "restored the volume" with the time of its data, if that is known.
+    #[must_use]
+    pub fn as_of(&self) -> String {
+        let Awaited::Backup { time: Some(time), .. } = self.awaited else { return String::new() };
+        format!(", as of {time:.0}")
+    }
+
+    /// Whether it is rebuilt from a dump, which takes the image of its container.
+    #[must_use]
+    pub fn is_dump(&self) -> bool {
+        matches!(self.awaited, Awaited::Backup { dump: true, .. })
     }
 
     /// Whether its data is to be on a node's disk. Otherwise its storage is an administrator's.
@@ -158,12 +178,18 @@ impl AwaitedVolume {
         self.data.is_some()
     }
 
-    fn files(&self, repository: &Repository) -> BackupFiles {
+    pub(crate) fn files(&self, repository: &Repository) -> BackupFiles {
         match self.backup() {
+            Some((snapshot, _)) if self.is_dump() => BackupFiles::Dump {
+                repository: Box::new(repository.clone()),
+                snapshot: snapshot.to_owned(),
+                saved: self.claim.clone(),
+            },
             Some((snapshot, _)) => BackupFiles::Saved {
                 repository: Box::new(repository.clone()),
                 snapshot: snapshot.to_owned(),
                 path: volume_path(&self.claim),
+                skips_damaged: false,
             },
             None => {
                 BackupFiles::Empty { mode: if self.docker_name.is_some() { 0o755 } else { 0o777 } }
@@ -232,9 +258,17 @@ impl VolumeCoordinator {
         for volume in set {
             let Some(data) = volume.data.clone() else { continue };
             let (claim, files) = (volume.claim.clone(), volume.files(repository));
-            let request =
-                DownloadRequest { claim: claim.clone(), operation: operation.clone(), files };
-            self.download(node, &request, &|size| report(format!("{volume}, {size}"))).await?;
+            let request = DownloadRequest {
+                claim: claim.clone(),
+                operation: operation.clone(),
+                files,
+                host: None,
+            };
+            let report = |size| report(format!("{volume}, {size}"));
+            if let Err(error) = self.download(node, &request, &report).await {
+                self.discard_downloads(node, &volumes).await;
+                return Err(error);
+            }
             volumes.push(ClaimedVolume { claim, data, node: volume.former_node.clone() });
         }
 

@@ -12,10 +12,10 @@ use crate::backup_layout::{SavedVolume, TaggedSnapshot, volume_path};
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
 use crate::requests::ClaimName;
 use crate::restore_choice::{Moment, history, short_id};
-use crate::restore_download::{BackupFiles, DownloadRequest};
+use crate::restore_download::{BackupFiles, DownloadRequest, describe_left_out};
 
 /// How long a person waits for a target that does not answer.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+pub(crate) const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// A backup of one volume.
 #[derive(Clone, Debug)]
@@ -25,6 +25,7 @@ pub struct VolumeBackup {
     pub(crate) volume: SavedVolume,
     /// The backup of the volume's node from that time, which has Docker's labels.
     pub(crate) node_snapshot: Option<String>,
+    pub(crate) skips_damaged: bool,
 }
 
 impl VolumeBackup {
@@ -35,25 +36,65 @@ impl VolumeBackup {
         claim: &ClaimName,
         operation: &str,
     ) -> DownloadRequest {
-        let files = BackupFiles::Saved {
-            repository: Box::new(self.repository.clone()),
-            snapshot: self.snapshot.snapshot.id.clone(),
-            path: volume_path(saved),
+        let repository = Box::new(self.repository.clone());
+        let snapshot = self.snapshot.snapshot.id.clone();
+        let files = if self.snapshot.tags.is_dump {
+            BackupFiles::Dump { repository, snapshot, saved: saved.clone() }
+        } else {
+            let (path, skips_damaged) = (volume_path(saved), self.skips_damaged);
+            BackupFiles::Saved { repository, snapshot, path, skips_damaged }
         };
-        DownloadRequest { claim: claim.clone(), operation: operation.to_owned(), files }
+        DownloadRequest { claim: claim.clone(), operation: operation.to_owned(), files, host: None }
     }
 
-    /// The claims that were saved at the same moment.
+    /// The directory on the host, if this is the backup of a bind.
+    #[must_use]
+    pub fn bind_path(&self) -> Option<&str> {
+        self.volume.bind_path()
+    }
+
+    /// The volumes that were saved at the same moment. Only a bind links several namespaces.
+    fn others(&self) -> impl Iterator<Item = &SavedVolume> {
+        self.snapshot.tags.volumes.iter().filter(|saved| saved.claim != self.volume.claim)
+    }
+
+    /// Those that are restored with this volume. A bind needs a consent of its own.
     pub(crate) fn other_claims(&self) -> Vec<ClaimName> {
-        let claims = self.snapshot.tags.volumes.iter().map(|saved| saved.claim.clone());
-        claims.filter(|claim| *claim != self.volume.claim).collect()
+        let claims = self.others().filter(|saved| saved.bind_path().is_none());
+        let claims = claims.map(|saved| saved.claim.clone());
+        claims.filter(|claim| claim.namespace == self.volume.claim.namespace).collect()
     }
 
-    /// Says in the result of a restore where the data has come from.
-    pub(crate) fn describe_in(&self, result: &mut Value) {
+    /// Names those that are not, because either is a bind.
+    pub(crate) fn note_on_binds(&self) -> Option<String> {
+        let left = self.others().filter(|saved| saved.bind_path().or(self.bind_path()).is_some());
+        let names = Vec::from_iter(left.map(SavedVolume::title)).join(", ");
+        let id = short_id(&self.snapshot.snapshot.id);
+        (!names.is_empty()).then(|| {
+            format!("the same backup also has {names}; for data of one moment, restore that with --backup {id}")
+        })
+    }
+
+    /// Lets a restore leave out the files whose data is lost.
+    ///
+    /// # Errors
+    /// When the backup is a dump.
+    pub fn skip_damaged(&mut self) -> Result<(), RpcError> {
+        if self.snapshot.tags.is_dump {
+            return Err(RpcError::conflict(
+                "this backup is a dump, which is loaded whole or not at all; drop --skip-damaged, or choose an earlier backup with --backup TIME",
+            ));
+        }
+        self.skips_damaged = true;
+        Ok(())
+    }
+
+    /// Says in the result of a restore where the data has come from, and what it lacks.
+    pub(crate) fn describe_in(&self, result: &mut Value, left_out: Vec<Value>) {
         let snapshot = &self.snapshot.snapshot;
         result["backup"] = json!(short_id(&snapshot.id));
         result["copied"] = json!(snapshot.time);
+        result["leftOut"] = left_out.into();
     }
 }
 
@@ -69,6 +110,19 @@ impl VolumeCoordinator {
         claim: &ClaimName,
         moment: &Moment,
     ) -> Result<VolumeBackup, RpcError> {
+        self.find_backup_among(claim, moment, false).await
+    }
+
+    /// Like [`Self::find_backup`], among all backups or only among dumps.
+    ///
+    /// # Errors
+    /// When the repository cannot be read, or has no such backup.
+    pub async fn find_backup_among(
+        &self,
+        claim: &ClaimName,
+        moment: &Moment,
+        only_dumps: bool,
+    ) -> Result<VolumeBackup, RpcError> {
         let repository = read_repository(&self.objects).await?;
         let listed = Client::new(repository.clone()).patience(PATIENCE).snapshots().await;
         let all = TaggedSnapshot::among(listed.map_err(|it| RpcError::unavailable(it.message))?);
@@ -76,11 +130,21 @@ impl VolumeCoordinator {
         let host = self.records.cluster().await?.id;
         let writer = ImageRecords(self.objects.store().clone()).restored().await?;
         let past = history(&all, &host, &writer);
-        let candidates = match moment {
+        let mut candidates = match moment {
             Moment::Snapshot(_) => all.iter().collect(),
             _ => past.clone(),
         };
-        let (snapshot, volume) = choose(&candidates, claim, &self.shown(claim), moment)?;
+        let shown = self.shown(claim);
+        let (mut snapshot, mut volume) = choose(&candidates, claim, &shown, moment)?;
+        if only_dumps {
+            candidates.retain(|candidate| candidate.tags.is_dump);
+            (snapshot, volume) = choose(&candidates, claim, &shown, moment).map_err(|_| {
+                RpcError::not_found(format!(
+                    "{shown} has no dump{}; `pontoon volume restore --backup` restores its files",
+                    moment.condition()
+                ))
+            })?;
+        }
 
         let is_of_node = |it: &&TaggedSnapshot| {
             it.tags.kind == crate::backup_layout::BackupKind::Node
@@ -89,24 +153,29 @@ impl VolumeCoordinator {
         };
         let node_snapshot = past.into_iter().find(is_of_node).map(|it| it.snapshot.id.clone());
         let (snapshot, volume) = (snapshot.clone(), volume.clone());
-        Ok(VolumeBackup { repository, snapshot, volume, node_snapshot })
+        Ok(VolumeBackup { repository, snapshot, volume, node_snapshot, skips_damaged: false })
     }
 
-    /// Brings the files of volumes from their backup to `target`. Returns the id of the operation.
+    /// Brings the files of volumes from their backup to `target`. Returns the id of the operation,
+    /// and the files that were left out.
     pub(crate) async fn fetch_backup(
         &self,
         volumes: &[ClaimedVolume],
         backup: &VolumeBackup,
         target: &str,
         report: &ReportStep,
-    ) -> Result<String, RpcError> {
-        let operation = new_operation();
+    ) -> Result<(String, Vec<Value>), RpcError> {
+        let (operation, mut left_out) = (new_operation(), Vec::new());
         for (index, ClaimedVolume { claim, .. }) in volumes.iter().enumerate() {
             let saved = if index == 0 { &backup.volume.claim } else { claim };
-            self.download_for_user(target, &backup.request(saved, claim, &operation), report)
-                .await?;
+            let request = backup.request(saved, claim, &operation);
+            let downloaded = self.download_for_user(target, &request, report).await;
+            if downloaded.is_err() {
+                self.discard_downloads(target, &volumes[..index]).await;
+            }
+            left_out.extend(describe_left_out(&self.shown(claim), &downloaded?));
         }
-        Ok(operation)
+        Ok((operation, left_out))
     }
 }
 

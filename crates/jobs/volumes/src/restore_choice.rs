@@ -3,7 +3,7 @@
 //! A repository can have the backups of several clusters. A cluster that was restored keeps its ID
 //! and gets a new *writer*, so each pair of the two is one *series* of backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -12,7 +12,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::backup_layout::{BackupKind, TaggedSnapshot};
+use crate::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
 
 /// How many digits of an ID people see, and have to type.
 const ID_DIGITS: usize = 8;
@@ -26,7 +26,7 @@ const SUCCESSION_MIN: SignedDuration = SignedDuration::from_hours(7 * 24);
 pub enum Moment {
     #[default]
     Newest,
-    /// The newest one that is not after this second.
+    /// The newest one that is not after this time. A whole second includes its fractions.
     Until(Timestamp),
     /// The snapshot whose ID begins so.
     Snapshot(String),
@@ -86,6 +86,7 @@ impl Moment {
     pub fn admits(&self, it: &TaggedSnapshot) -> bool {
         match self {
             Self::Newest => true,
+            Self::Until(time) if time.subsec_nanosecond() != 0 => it.snapshot.time <= *time,
             Self::Until(time) => it.snapshot.time.as_second() <= time.as_second(),
             Self::Snapshot(id) => it.snapshot.id.starts_with(id),
         }
@@ -109,6 +110,8 @@ pub fn short_id(id: &str) -> &str {
 
 /// The snapshots that are the past of one series, the newest first: its own, and those that its
 /// cluster had before. What another series of that cluster saves beside it is not.
+///
+/// Snapshots of a part of a set come last, so that a restore takes a set from one moment.
 #[must_use]
 pub fn history<'a>(all: &'a [TaggedSnapshot], host: &str, writer: &str) -> Vec<&'a TaggedSnapshot> {
     let mut found: Vec<_> = all.iter().filter(|it| it.snapshot.host == host).collect();
@@ -116,12 +119,30 @@ pub fn history<'a>(all: &'a [TaggedSnapshot], host: &str, writer: &str) -> Vec<&
     let first = own.map(|it| it.snapshot.time).min().unwrap_or(Timestamp::MAX);
 
     found.retain(|it| it.tags.writer == writer || it.snapshot.time < first);
-    found.sort_by_key(|it| std::cmp::Reverse(it.snapshot.time));
+    put_whole_sets_first(&mut found);
     found
 }
 
+/// A snapshot is a part if its tag says so, or if its round has saved a volume of it with more
+/// others, as after a dump that was refused.
+fn put_whole_sets_first(snapshots: &mut [&TaggedSnapshot]) {
+    let mut largest: BTreeMap<(Timestamp, &str), usize> = BTreeMap::new();
+    for TaggedSnapshot { tags, .. } in snapshots.iter().copied() {
+        for volume in &tags.volumes {
+            let count = largest.entry((tags.round, &volume.uid)).or_default();
+            *count = tags.volumes.len().max(*count);
+        }
+    }
+
+    snapshots.sort_by_cached_key(|TaggedSnapshot { snapshot, tags }| {
+        let mut counts = tags.volumes.iter().map(|volume| largest[&(tags.round, &*volume.uid)]);
+        let is_part = tags.is_partial || counts.any(|count| count > tags.volumes.len());
+        (is_part, std::cmp::Reverse(snapshot.time))
+    });
+}
+
 /// The snapshots from which the volumes and containers of a cluster's state come, the best first.
-/// A round saves them after the state, so they can be later than the wanted time.
+/// None is later than a wanted time. The ID of a state stands for its whole round.
 #[must_use]
 pub fn companions<'a>(
     all: &'a [TaggedSnapshot],
@@ -129,8 +150,40 @@ pub fn companions<'a>(
     moment: &Moment,
 ) -> Vec<&'a TaggedSnapshot> {
     let mut found = history(all, &state.snapshot.host, &state.tags.writer);
-    found.retain(|it| it.tags.round <= state.tags.round || moment.admits(it));
+    found.retain(|saved| match moment {
+        Moment::Snapshot(_) => saved.tags.round <= state.tags.round,
+        _ => moment.admits(saved),
+    });
     found
+}
+
+/// A note for all that the round of `state` has saved too late to be among its `companions`, and
+/// that has no earlier backup.
+#[must_use]
+pub fn notes_on_late_backups(
+    all: &[TaggedSnapshot],
+    state: &TaggedSnapshot,
+    companions: &[&TaggedSnapshot],
+) -> Vec<String> {
+    let subjects = |saved: &TaggedSnapshot| -> Vec<String> {
+        match saved.tags.kind {
+            BackupKind::Node => vec![format!("the containers of {}", saved.tags.node)],
+            _ => saved.tags.volumes.iter().map(SavedVolume::title).collect(),
+        }
+    };
+    let mut seen: BTreeSet<String> = companions.iter().copied().flat_map(subjects).collect();
+    let past = history(all, &state.snapshot.host, &state.tags.writer).into_iter().rev();
+
+    let (id, mut notes) = (short_id(&state.snapshot.id), Vec::new());
+    for saved in past.filter(|saved| saved.tags.round == state.tags.round) {
+        let time = saved.snapshot.time;
+        for subject in subjects(saved).into_iter().filter(|subject| seen.insert(subject.clone())) {
+            notes.push(format!(
+                "warning: the first backup of {subject} is of {time:.0}, which is too late; `--time {id} --replace` restores that whole round"
+            ));
+        }
+    }
+    notes
 }
 
 /// The snapshot of a cluster's state. `cluster` is the beginning of a cluster's ID, and may have a
@@ -239,6 +292,28 @@ mod tests {
     }
 
     #[test]
+    fn a_whole_set_goes_before_newer_parts_of_it() {
+        let with_volumes = |second, names: &[&str]| {
+            let mut snapshot = saved(BackupKind::Volumes, "c/w", second);
+            let mut tags = snapshot.tags.to_strings();
+            tags.extend(names.iter().map(|name| format!("volume=n/{name}/{name}")));
+            snapshot.tags = BackupTags::parse(&tags).unwrap();
+            snapshot
+        };
+        let mut all = [
+            with_volumes(110, &["data", "log"]),
+            with_volumes(120, &["log"]),
+            with_volumes(210, &["data"]),
+            with_volumes(310, &["data"]),
+        ];
+        all[2].tags.is_partial = true;
+
+        let past = history(&all, "c", "w");
+        let seconds = Vec::from_iter(past.iter().map(|saved| saved.snapshot.time.as_second()));
+        assert_eq!(seconds, [310, 110, 210, 120]);
+    }
+
+    #[test]
     fn moments_are_ids_days_or_times() {
         for (text, expected) in [
             ("latest", "latest"),
@@ -282,6 +357,19 @@ mod tests {
     }
 
     #[test]
+    fn what_was_first_saved_too_late_is_named() {
+        let all = [110, 210].map(|second| saved(BackupKind::Node, "c/0", second));
+        let notes = |second| {
+            let state = saved(BackupKind::Cluster, "c/0", second);
+            let found = companions(&all, &state, &Moment::Until(at(second)));
+            notes_on_late_backups(&all, &state, &found).concat()
+        };
+
+        assert!(notes(100).contains("the containers of a is of 1970-01-01T00:01:50Z"));
+        assert_eq!(notes(200), "");
+    }
+
+    #[test]
     fn volumes_come_from_the_past_of_their_own_series() {
         let volume = |series, second| saved(BackupKind::Volumes, series, second);
         let all = [
@@ -297,7 +385,9 @@ mod tests {
         };
 
         assert_eq!(times("c/0", 200, Moment::Newest), [410, 210, 110]);
-        assert_eq!(times("c/0", 200, Moment::Until(at(200))), [210, 110]);
+        assert_eq!(times("c/0", 200, Moment::Until(at(209))), [110]);
+        assert_eq!(times("c/0", 200, Moment::Until(at(210))), [210, 110]);
+        assert_eq!(times("c/0", 200, Moment::Snapshot("00000200".to_owned())), [210, 110]);
         assert_eq!(times("c/drill", 300, Moment::Newest), [310, 210, 110]);
     }
 }

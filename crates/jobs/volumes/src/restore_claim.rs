@@ -25,6 +25,7 @@ use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::requests::{ClaimName, PlaceRequest};
 use crate::restore_awaited::keep_on_node;
 use crate::restore_backup::VolumeBackup;
+use crate::restore_download::describe_left_out;
 
 /// How long the new volume may take to get its claim, and how often that is checked.
 const BINDING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +53,10 @@ impl VolumeCoordinator {
         Ok(self.claim(claim).await?.is_some_and(|found| volume_name(&found).is_some()))
     }
 
-    async fn claim(&self, claim: &ClaimName) -> Result<Option<PersistentVolumeClaim>, RpcError> {
+    pub(crate) async fn claim(
+        &self,
+        claim: &ClaimName,
+    ) -> Result<Option<PersistentVolumeClaim>, RpcError> {
         match self.objects.get_as(Some(&claim.namespace), &claim.name).await {
             Err(status) if status.is_not_found() => Ok(None),
             found => Ok(Some(found?)),
@@ -82,7 +86,7 @@ impl VolumeCoordinator {
 
         let operation = new_operation();
         let request = backup.request(&backup.volume.claim, &claim, &operation);
-        self.download_for_user(&node, &request, report).await?;
+        let left_out = self.download_for_user(&node, &request, report).await?;
         let request = PlaceRequest {
             claim: claim.clone(),
             operation,
@@ -97,13 +101,13 @@ impl VolumeCoordinator {
         self.bind(&claim, &name, new_claim).await?;
 
         let mut result = json!({"node": node, "claims": [claim.name], "created": shown});
-        backup.describe_in(&mut result);
+        backup.describe_in(&mut result, describe_left_out(&shown, &left_out));
         Ok(result)
     }
 
     /// Creates the claim if that is given, and waits until the claim has the volume. If another
     /// volume was faster, this one is deleted.
-    async fn bind(
+    pub(crate) async fn bind(
         &self,
         claim: &ClaimName,
         volume: &str,
@@ -165,8 +169,13 @@ impl VolumeCoordinator {
         let (wanted, new_claim) = match existing {
             Some(existing) => (existing, None),
             None => {
-                let mut new =
-                    default_claim(name, original.as_ref(), backup.snapshot.snapshot.bytes);
+                let TaggedSnapshot { snapshot, tags } = &backup.snapshot;
+                // A dump has neither the indexes nor the log of its database.
+                let bytes = match tags.is_dump && original.is_none() {
+                    true => snapshot.bytes.saturating_mul(2).saturating_add(GIB),
+                    false => snapshot.bytes,
+                };
+                let mut new = default_claim(name, original.as_ref(), bytes);
                 new["spec"]["volumeName"] = json!(volume);
                 // A quota or a wrong name shows before the download.
                 let dry_run = WriteOptions { dry_run: true, ..WriteOptions::default() };
@@ -304,7 +313,7 @@ fn default_claim(name: &str, original: Option<&PersistentVolumeClaim>, bytes: u6
     })
 }
 
-fn reference(claim: &ClaimName) -> Value {
+pub(crate) fn reference(claim: &ClaimName) -> Value {
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "namespace": claim.namespace, "name": claim.name,

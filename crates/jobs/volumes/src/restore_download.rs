@@ -12,18 +12,23 @@ use http::Response;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::{self, JsonLines};
 use pontoon_http::{Body, full};
-use pontoon_restic::{Client, Progress, Repository, Restore};
+use pontoon_restic::{Client, LEFT_OUT_MAX, Progress, Reason, Repository, Restore};
 use pontoon_tree::CopyTotals;
 use pontoon_units::format_progress;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 
-use crate::coordinator::{ReportStep, VolumeCoordinator};
+use crate::aside::Rebuild;
+use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
+use crate::host_directory::HostDirectory;
 use crate::local::LocalVolumes;
 use crate::requests::{ClaimName, IncomingTree, TransferReport};
 
 /// How often the progress is reported, and the free space checked.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a failed download's files are removed. Its process can write for some seconds more.
+const DISCARD_ATTEMPTS: usize = 7;
 
 /// `POST download`: fills an incoming tree. The response is a stream of [`TransferReport`]s.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -32,6 +37,8 @@ pub(crate) struct DownloadRequest {
     pub claim: ClaimName,
     pub operation: String,
     pub files: BackupFiles,
+    /// The tree is beside this directory of the host, instead of in the data directory.
+    pub host: Option<HostDirectory>,
 }
 
 /// What the tree gets.
@@ -42,33 +49,73 @@ pub(crate) enum BackupFiles {
         repository: Box<Repository>,
         snapshot: String,
         path: String,
+        /// An older node ignores this, and fails on damage.
+        #[serde(default)]
+        skips_damaged: bool,
     },
+    /// What a twin of its container makes of the dump of the claim `saved`.
+    Dump { repository: Box<Repository>, snapshot: String, saved: ClaimName },
     /// Nothing: the tree is a directory with this mode.
-    Empty {
-        mode: u32,
-    },
+    Empty { mode: u32 },
+}
+
+/// Describes the files that a download has left out of a volume, for the result of a restore.
+pub(crate) fn describe_left_out(volume: &str, paths: &[String]) -> Vec<Value> {
+    paths.iter().map(|path| json!({"volume": volume, "path": path})).collect()
 }
 
 impl VolumeCoordinator {
-    /// Has a node fill an incoming tree, and waits until it is complete.
+    /// Has a node fill an incoming tree, and waits until it is complete. Returns the paths of the
+    /// damaged files that it has left out.
     pub(crate) async fn download(
         &self,
         node: &str,
         request: &DownloadRequest,
         report: &(dyn Fn(String) + Send + Sync + '_),
-    ) -> Result<(), RpcError> {
-        let body = serde_json::to_vec(request).expect("plain data becomes JSON");
+    ) -> Result<Vec<String>, RpcError> {
+        let mut request = request.clone();
+        let _loan = match &mut request.files {
+            BackupFiles::Saved { repository, snapshot, .. }
+            | BackupFiles::Dump { repository, snapshot, .. } => {
+                let loan = Box::pin(self.lend_snapshot(node, repository, snapshot)).await?;
+                **repository = loan.repository.clone();
+                Some(loan)
+            }
+            BackupFiles::Empty { .. } => None,
+        };
+
+        let body = serde_json::to_vec(&request).expect("plain data becomes JSON");
         let mut lines = JsonLines::new(self.send(node, "download", full(body)).await?.into_body());
+        let mut left_out = Vec::new();
         while let Some(line) = lines.next::<TransferReport>().await? {
             match line {
                 TransferReport::Progress { written, missing } => {
                     report(format_progress(written, missing));
                 }
-                TransferReport::Done(_) => return Ok(()),
+                TransferReport::LeftOut(_) if left_out.len() >= LEFT_OUT_MAX => break,
+                TransferReport::LeftOut(path) => left_out.push(format!("{path:.4096}")),
+                TransferReport::Done(_) => return Ok(left_out),
                 TransferReport::Failed(error) => return Err(error),
             }
         }
         Err(RpcError::unavailable(format!("node {node} has stopped restoring; is it alive?")))
+    }
+
+    /// Frees the room of complete downloads, after another one of their set has failed.
+    pub(crate) async fn discard_downloads(&self, node: &str, volumes: &[ClaimedVolume]) {
+        for ClaimedVolume { claim, .. } in volumes {
+            let files = BackupFiles::Empty { mode: 0o700 };
+            let request = DownloadRequest {
+                claim: claim.clone(),
+                operation: new_operation(),
+                files,
+                host: None,
+            };
+            // Otherwise the node removes the trees when they expire.
+            if self.download(node, &request, &drop::<String>).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Like [`Self::download`], for a command that shows one step at a time.
@@ -77,7 +124,7 @@ impl VolumeCoordinator {
         node: &str,
         request: &DownloadRequest,
         report: &ReportStep,
-    ) -> Result<(), RpcError> {
+    ) -> Result<Vec<String>, RpcError> {
         let name = &request.claim.name;
         let report = |size: String| report(format!("restoring {name} on node {node}, {size}"));
         self.download(node, request, &report).await
@@ -94,6 +141,7 @@ impl LocalVolumes {
         let (volumes, (reports, receiver)) = (Arc::clone(self), mpsc::channel(1));
         let serving = async move {
             let (steps, step) = watch::channel(Progress::default());
+            let (claim, is_volume) = (request.claim.clone(), request.host.is_none());
             let mut work = volumes.download(request, steps).boxed();
             let mut interval = tokio::time::interval(REPORT_INTERVAL);
 
@@ -102,19 +150,31 @@ impl LocalVolumes {
                     result = &mut work => break result,
                     _ = interval.tick() => {
                         let Progress { bytes: written, total_bytes: missing, .. } = *step.borrow();
-                        if let Err(error) = volumes.check_space(0) && written > 0 {
-                            break Err(volumes.explain(&error));
+                        let takes_room = is_volume && written > 0 && Some(written) != missing;
+                        if takes_room && volumes.check_space(0).is_err() {
+                            break Err(volumes.explain(&filled_up(written, missing)));
                         }
                         drop(reports.try_send(TransferReport::Progress { written, missing }));
                     }
-                    () = reports.closed() => return,
+                    () = reports.closed() => break Err(RpcError::unavailable("nobody waits")),
                     () = volumes.stop.cancelled() => return,
                 }
             };
 
-            drop((work, busy));
-            let done = |()| TransferReport::Done(CopyTotals::default());
-            drop(reports.send(result.map_or_else(TransferReport::Failed, done)).await);
+            drop(work);
+            if result.is_err() {
+                volumes.discard_download(&claim).await;
+            }
+            drop(busy);
+
+            let (left_out, last) = match result {
+                Ok(left_out) => (left_out, TransferReport::Done(CopyTotals::default())),
+                Err(error) => (Vec::new(), TransferReport::Failed(error)),
+            };
+            for path in left_out {
+                drop(reports.send(TransferReport::LeftOut(path)).await);
+            }
+            drop(reports.send(last).await);
         };
         tokio::spawn(serving.boxed());
         Ok(lines::stream_response(receiver, std::future::pending()))
@@ -122,25 +182,107 @@ impl LocalVolumes {
 
     async fn download(
         self: &Arc<Self>,
-        DownloadRequest { claim, operation, files }: DownloadRequest,
+        DownloadRequest { claim, operation, files, host }: DownloadRequest,
         steps: watch::Sender<Progress>,
-    ) -> Result<(), RpcError> {
+    ) -> Result<Vec<String>, RpcError> {
+        if let Some(directory) = host {
+            return self.download_to_host(directory, operation, files, steps).await;
+        }
+
         let prepare =
             move |this: &Self| this.directories.prepare_empty(&claim, IncomingTree::Volume);
         let partial = self.block(prepare).await?;
 
         let written = match files {
-            BackupFiles::Saved { repository, snapshot, path } => {
-                let client = Client::new(*repository).on_progress(move |step| {
+            BackupFiles::Saved { repository, snapshot, path, skips_damaged } => {
+                let client = self.backup_client(*repository).on_progress(move |step| {
                     steps.send_replace(step);
                 });
                 let restore = Restore { snapshot, path, destination: partial.tree.clone() };
-                client.restore(&restore).await.map(drop).map_err(io::Error::other)
+                self.restore_within_room(client.skip_damaged(skips_damaged), &restore).await
+            }
+            BackupFiles::Dump { repository, snapshot, saved } => {
+                let client = &self.backup_client(*repository).on_progress(move |step| {
+                    steps.send_replace(step);
+                });
+                let (snapshot, saved, tree) = (&snapshot, &saved, &partial.tree);
+                let job =
+                    Rebuild { client, snapshot, saved, tree, is_test: false, is_background: false };
+                self.while_room_lasts(self.rebuild(&job).boxed()).await.map(|()| Vec::new())
             }
             BackupFiles::Empty { mode } => {
                 fs::set_permissions(&partial.tree, Permissions::from_mode(mode))
+                    .map(|()| Vec::new())
             }
         };
-        self.block(move |_| written.and_then(|()| partial.mark_complete(&operation))).await
+        let left_out = written.map_err(|error| self.explain(&error))?;
+        self.block(move |_| partial.mark_complete(&operation)).await?;
+        Ok(left_out)
     }
+
+    async fn download_to_host(
+        self: &Arc<Self>,
+        directory: HostDirectory,
+        operation: String,
+        files: BackupFiles,
+        steps: watch::Sender<Progress>,
+    ) -> Result<Vec<String>, RpcError> {
+        let BackupFiles::Saved { repository, snapshot, path, skips_damaged } = files else {
+            return Err(RpcError::bad_request("a bind is restored only from saved files"));
+        };
+        let prepare = move |this: &Self| this.replacement(&directory)?.prepare(&operation);
+        let restore = Restore { snapshot, path, destination: self.block(prepare).await? };
+
+        let client = self.backup_client(*repository).on_progress(move |step| {
+            steps.send_replace(step);
+        });
+        let restored = client.skip_damaged(skips_damaged).restore(&restore).await;
+        restored.map(|files| files.left_out).map_err(|error| self.explain(&restore_error(error)))
+    }
+
+    /// Restores to the disk of the data directory. Deleted volumes give way if that is enough.
+    async fn restore_within_room(
+        self: &Arc<Self>,
+        client: Client,
+        restore: &Restore,
+    ) -> io::Result<Vec<String>> {
+        let mut result = client.clone().room(self.directories.free_bytes()?).restore(restore).await;
+        if let Err(pontoon_restic::Error { reason: Reason::NoRoom { needed }, .. }) = result
+            && self.block(move |volumes| volumes.make_room(needed)).await.is_ok()
+        {
+            result = client.room(self.directories.free_bytes()?).restore(restore).await;
+        }
+        result.map(|restored| restored.left_out).map_err(restore_error)
+    }
+
+    async fn discard_download(self: &Arc<Self>, claim: &ClaimName) {
+        for attempt in 1..=DISCARD_ATTEMPTS {
+            let claim = claim.clone();
+            let discard =
+                move |this: &Self| this.directories.discard_partial(&claim, IncomingTree::Volume);
+            match self.block(discard).await {
+                Ok(()) => return,
+                Err(_) if attempt < DISCARD_ATTEMPTS => tokio::time::sleep(REPORT_INTERVAL).await,
+                Err(error) => tracing::warn!(error = error.message, "cannot remove a download"),
+            }
+        }
+    }
+}
+
+pub(crate) fn restore_error(error: pontoon_restic::Error) -> io::Error {
+    match error.reason {
+        Reason::NoRoom { .. } => io::Error::new(io::ErrorKind::StorageFull, error),
+        Reason::Damaged => io::Error::other(format!(
+            "{error}. `pontoon volume restore` takes an earlier backup with --backup TIME, or the intact files with --backup --skip-damaged"
+        )),
+        _ => io::Error::other(error),
+    }
+}
+
+fn filled_up(written: u64, total: Option<u64>) -> io::Error {
+    let progress = format_progress(written, total);
+    let message = format!(
+        "the disk has filled up after {progress}; the restored files are removed. Make room, or restore to another node"
+    );
+    io::Error::new(io::ErrorKind::StorageFull, message)
 }

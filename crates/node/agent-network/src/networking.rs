@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use ipnet::Ipv4Net;
-use pontoon_agent_state::{Assignments, Problems, ReportQueue};
+use pontoon_agent_state::{Assignments, ProblemKind, Problems, ReportQueue};
 use pontoon_ip_family::IpFamily;
 use pontoon_metrics::hosts::HostSteps;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
@@ -28,6 +28,7 @@ use crate::network::NodeNetwork;
 use crate::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
 use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
 use crate::policies::{PolicyEnforcer, stored};
+use crate::rehearsal::{RehearsalKeeper, RehearsalState};
 use crate::services::{ServiceUpdater, empty_zone};
 use crate::tunnel::{self, TunnelKeeper};
 
@@ -51,6 +52,7 @@ pub struct Networking {
     service_rules: ServiceRules,
     ipv6_rules: ServiceRules,
     policy_guard: PolicyGuard,
+    rehearsal: RehearsalKeeper,
     tunnel: Arc<Tunnel>,
     traffic: IngressTraffic,
     problems: Arc<Problems>,
@@ -70,6 +72,7 @@ impl Networking {
         let service_rules = ServiceRules::new(&config.table).map_err(Tables)?;
         let ipv6_rules = ServiceRules::in_family(&config.table, IpFamily::V6).map_err(Tables)?;
         let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table)).map_err(Tables)?;
+        let rehearsal = RehearsalKeeper::new(&config).map_err(Tables)?;
         let tunnel = Tunnel::new(tunnel::config(&config), network.clone()).map_err(Tables)?;
         let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
         let segments = KernelSegments::new(network.config()).map_err(Networks)?;
@@ -82,6 +85,7 @@ impl Networking {
             service_rules,
             ipv6_rules,
             policy_guard,
+            rehearsal,
             tunnel: Arc::new(tunnel),
             traffic: IngressTraffic::default(),
             problems,
@@ -125,6 +129,17 @@ impl Networking {
         let (membership, traffic) = (Arc::new(membership), self.traffic.clone());
         let tunnel = self.tunnel.clone();
         NetworkRun { services, policies, membership, bridges, tunnel, traffic, pod_ports }
+    }
+
+    /// Applies the rules of a rehearsal. Call it before pods see the assignments, and every few
+    /// seconds. Outside of a rehearsal it does nothing.
+    pub async fn follow_rehearsal(&self, assignments: &Assignments) {
+        self.problems.set(ProblemKind::Rehearsal, self.rehearsal.follow(assignments).await);
+    }
+
+    /// The result of [`Self::follow_rehearsal`].
+    pub fn rehearsal(&self) -> watch::Receiver<RehearsalState> {
+        self.rehearsal.state.subscribe()
     }
 
     /// The state of the tunnel. Notifies of changes.
@@ -194,6 +209,11 @@ impl Networking {
         with_bridges: bool,
         note_failure: &mut (impl FnMut(&str, Option<String>) + Send),
     ) {
+        if with_bridges || !self.rehearsal.has_containers() {
+            let removed = self.rehearsal.remove().await;
+            note_failure("the rules of the rehearsal", removed.err().map(|e| e.to_string()));
+        }
+
         let removed = self.policy_guard.remove().await;
         note_failure("the tables of NetworkPolicies", removed.err().map(|e| e.to_string()));
         let removed = stored::remove(&stored::path(&self.network.config().run_dir));

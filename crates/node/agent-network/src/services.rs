@@ -23,6 +23,7 @@ use pontoon_ip_family::IpFamily;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::node_state::internal_address;
+use pontoon_model::rehearsal::Outlet;
 use pontoon_network::{
     HostPortForward, OverlayPeer, ServiceRules, ServiceTable, TransportProtocol,
 };
@@ -203,7 +204,8 @@ impl ServiceUpdater {
     ) -> HeldAddresses {
         let is_served = has_succeeded && self.network.gateway().is_some();
         let mut addresses = BTreeMap::new();
-        if is_served || self.service_rules.exists().await.unwrap_or(false) {
+        let may_announce = !Outlet::LoadBalancers.is_closed(assignments.settings());
+        if may_announce && (is_served || self.service_rules.exists().await.unwrap_or(false)) {
             let held = applied.service_ports.held_addresses().iter();
             addresses.extend(held.map(|(key, address)| (*address, applied.reference(key))));
         }

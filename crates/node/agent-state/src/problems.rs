@@ -47,6 +47,8 @@ pub enum ProblemKind {
     PoolAddresses,
     /// NetworkPolicies cannot be enforced.
     Policies,
+    /// The pods of a rehearsal cannot be kept inside the cluster.
+    Rehearsal,
     /// The kernel lacks source address filtering (anti-spoofing).
     SourceFilter,
     /// The kernel cannot limit the number of a pod's processes.
@@ -57,6 +59,10 @@ pub enum ProblemKind {
     KubeletDir,
     /// Some of Docker's named volumes have no claim, and so no copies or backups.
     NamedVolumes,
+    /// The DRBD module that the node would load is not supported.
+    DrbdModule,
+    /// The same on a node with copies of replicated volumes.
+    Replication,
     /// Memory is low, or was lately.
     MemoryPressure,
     /// The same for disk space or inodes.
@@ -72,6 +78,7 @@ impl ProblemKind {
     /// Whether the node works in spite of it.
     pub fn is_warning(self) -> bool {
         self.is_protection()
+            || matches!(self, Self::DrbdModule | Self::Replication)
             || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(
                 self,

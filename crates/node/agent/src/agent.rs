@@ -2,6 +2,7 @@
 //! Also provides the state of the pods to the rest of the agent.
 
 mod adoption;
+mod binds;
 pub(crate) mod containers;
 mod csi;
 mod devices;
@@ -45,6 +46,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use crate::aside::twin::TwinLayers;
 use crate::config::AgentConfig;
 use crate::images::{ImageManager, ImageSource, NodeImages};
 use crate::node::facts::Facts;
@@ -124,6 +126,7 @@ struct AgentInner {
     /// How many requests to stop the pods are in force. No pod is started while there is one.
     shutdowns: AtomicUsize,
     pauses: pause::Pauses,
+    twin_layers: TwinLayers,
 }
 
 impl Agent {
@@ -181,6 +184,7 @@ impl Agent {
                 stopped_pods: AtomicUsize::new(0),
                 shutdowns: AtomicUsize::new(0),
                 pauses: pause::Pauses::default(),
+                twin_layers: TwinLayers::default(),
             }),
         })
     }
@@ -225,7 +229,9 @@ impl Agent {
         let network_run = self.inner.networking.prepare(assignments.clone());
         let shared = self.create_shared(assignments, &network_run);
         let serves_csi = self.load_csi_volumes(&shared.assignments).await;
+        self.inner.networking.follow_rehearsal(&inputs.0).await;
         self.adopt(sandboxes, &shared, shutdown).await;
+        crate::aside::directory::remove_leftovers(&self.inner.config.data_dir);
         self.inner.adopted.store(true, Ordering::Release);
         self.inner.problems.set(ProblemKind::Agent, None);
         let mut network_up = self.inner.networking.up();
@@ -242,6 +248,7 @@ impl Agent {
             self.forget_removed_local_pods();
             let (of_cluster, of_node) =
                 (assigned.borrow_and_update().clone(), local.borrow_and_update().clone());
+            self.inner.networking.follow_rehearsal(&of_cluster).await;
             if !Arc::ptr_eq(&of_cluster, &inputs.0) || !of_node.ptr_eq(&inputs.1) {
                 merged.send_replace(local::merge(&of_cluster, &of_node));
                 inputs = (of_cluster, of_node);
@@ -262,14 +269,12 @@ impl Agent {
                 changed = assigned.changed() => if changed.is_err() { break Ok(()) },
                 _ = local.changed() => {}
                 // Tasks end only at the shutdown or with a panic.
-                ended = tasks.join_next(), if !shutdown.is_cancelled() => {
-                    break match ended {
-                        // The shutdown began while `join_next` returned.
-                        Some(Ok(())) if shutdown.is_cancelled() => Ok(()),
-                        Some(Err(fault)) => Err(AgentError::Fault(fault.to_string())),
-                        _ => Err(AgentError::Fault("a task ended unexpectedly".to_owned())),
-                    };
-                }
+                ended = tasks.join_next(), if !shutdown.is_cancelled() => break match ended {
+                    // The shutdown began while `join_next` returned.
+                    Some(Ok(())) if shutdown.is_cancelled() => Ok(()),
+                    Some(Err(fault)) => Err(AgentError::Fault(fault.to_string())),
+                    _ => Err(AgentError::Fault("a task ended unexpectedly".to_owned())),
+                },
                 // Pods can be connected now. This cannot fail: the agent owns the sender.
                 _ = network_up.changed() => {}
                 // Finished workers are dropped, so that their pod names can be reused.
@@ -297,6 +302,7 @@ impl Agent {
             images,
             pod_network: network_run.pod_network(),
             networks: network_run.membership(),
+            rehearsal: inner.networking.rehearsal(),
             report_queue: inner.report_queue.clone(),
             assignments,
             pod_ports: network_run.pod_ports(),
@@ -511,7 +517,7 @@ impl Agent {
     }
 
     /// A sandbox's id is its pod's uid. The pod's worker may have ended already.
-    fn send_pod_event(&self, sandbox: &str, pod_event: PodEvent) {
+    pub(crate) fn send_pod_event(&self, sandbox: &str, pod_event: PodEvent) {
         if let Some(handle) = self.lock().get(sandbox) {
             drop(handle.pod_events.send(pod_event));
         }
@@ -556,6 +562,10 @@ impl Agent {
     /// Sets or clears a problem of this node.
     pub fn set_problem(&self, kind: ProblemKind, problem: Option<String>) {
         self.inner.problems.set(kind, problem);
+    }
+
+    pub(crate) fn report_event(&self, event: pontoon_agent_state::NodeEvent) {
+        self.inner.report_queue.put(pontoon_agent_state::Report::Event(Box::new(event)));
     }
 
     pub(crate) fn images(&self) -> &ImageStore {

@@ -5,6 +5,7 @@
 mod access;
 mod agent;
 pub mod api;
+pub mod aside;
 mod config;
 mod container;
 mod docker_root;

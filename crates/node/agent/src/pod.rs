@@ -8,6 +8,7 @@ pub(crate) mod plan;
 pub(crate) mod pull_secrets;
 pub(crate) mod qos;
 pub(crate) mod record;
+mod rehearsal;
 pub(crate) mod restart;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -1,7 +1,8 @@
 //! Keeps the node from running out of memory, disk space and inodes, as kubelet does: reports
-//! pressure, removes unused images and old logs, and evicts pods. Also enforces the pods' limits of
-//! storage.
+//! pressure, removes unused images, old logs and deleted volumes, and evicts pods. Also enforces
+//! the pods' limits of storage.
 
+mod deleted_volumes;
 mod eviction;
 mod images;
 mod limits;
@@ -22,6 +23,8 @@ use signals::{Conditions, Resource};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often images and the storage of pods are.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the disks with deleted volumes are.
+const ROOM_INTERVAL: Duration = Duration::from_secs(3);
 /// The pause after no pod was worth evicting. Measuring all pods is costly.
 const NO_VICTIM_PAUSE: Duration = Duration::from_secs(3);
 
@@ -48,6 +51,7 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
             if resources.contains(&Resource::Space) {
                 collect_images(&agent, &images).await;
                 agent.shrink_old_logs().await;
+                deleted_volumes::relieve(&agent).await;
             }
             if !eviction::relieve(&agent, resources).await {
                 tokio::time::sleep(NO_VICTIM_PAUSE).await;
@@ -59,6 +63,10 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
     let disk = [Resource::Space, Resource::Inodes];
     let disk = if config.evicts_for_inodes { &disk[..] } else { &disk[..1] };
     tokio::select! {
+        biased;
+        // First, so that it hears of the first erasure.
+        () = deleted_volumes::keep(&agent) => {}
+        () = make_room(&agent, &images) => {}
         () = report => {}
         () = relieve(memory) => {}
         () = relieve(disk) => {}
@@ -73,6 +81,18 @@ async fn keep_house(agent: &Agent, images: &Mutex<ImageGc>) {
         collect_images(agent, images).await;
         limits::enforce(agent).await;
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
+    }
+}
+
+/// Keeps deleted volumes from causing pressure. Images go first, because they can be pulled again.
+/// Never returns.
+async fn make_room(agent: &Agent, images: &Mutex<ImageGc>) {
+    loop {
+        tokio::time::sleep(ROOM_INTERVAL).await;
+        if deleted_volumes::lack_room(agent).await {
+            collect_images(agent, images).await;
+            deleted_volumes::relieve(agent).await;
+        }
     }
 }
 

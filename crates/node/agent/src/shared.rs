@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_network::{PodMembership, PodNetwork, PodPort, PodPorts, resolv_conf};
+use pontoon_agent_network::{
+    PodMembership, PodNetwork, PodPort, PodPorts, RehearsalState, resolv_conf,
+};
 use pontoon_agent_state::pod_spec::is_docker_container;
 use pontoon_agent_state::{Assignments, Report, ReportQueue};
 use pontoon_devices::DeviceManager;
@@ -35,6 +37,7 @@ pub(crate) struct WorkerContext {
     pub pod_network: Arc<dyn PodNetwork>,
     /// The additional networks of pods.
     pub networks: Arc<dyn PodMembership>,
+    pub rehearsal: watch::Receiver<RehearsalState>,
     pub volumes: VolumeManager,
     pub devices: DeviceManager,
     pub log_archive: LogArchive,

@@ -118,6 +118,8 @@ pub struct DaemonConfig {
     pub allow_spoofing: bool,
     /// Whether containers get writable copies of files from ConfigMaps and Secrets.
     pub writable_config_volumes: bool,
+    /// Whether the data of a deleted volume is erased at once.
+    pub erase_deleted_volumes: bool,
     /// Whether containers get an AppArmor profile, if the host has AppArmor.
     pub apparmor: bool,
     /// Whether containers of `docker run` are in the pod network by default.
@@ -411,6 +413,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         allow_metadata: false,
         allow_spoofing: false,
         writable_config_volumes: false,
+        erase_deleted_volumes: false,
         apparmor: true,
         docker_pod_network: false,
         ipv6_ports: true,

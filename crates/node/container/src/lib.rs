@@ -18,6 +18,7 @@ pub mod json_log;
 mod kernel;
 pub mod lease;
 pub mod loop_device;
+mod pause_timer;
 mod protocol;
 pub mod quota;
 pub mod runtime;
@@ -37,6 +38,7 @@ pub use exec::{
 };
 pub use info::{ContainerInfo, ContainerPhase, ContainerUsage, ProgramExit, RuntimeEvent, Stats};
 pub use kernel::{next_signal, set_signals_blocked, unshare};
+pub use pause_timer::PauseTimer;
 pub use runtime::{RuntimeConfig, SandboxRuntime};
 pub use sandbox::Sandbox;
 pub use shim::{StoppedContainer, mount_image, resolve_targets};

@@ -33,6 +33,8 @@ mod volumes;
 
 use std::io::Write as _;
 
+use crate::pause_timer;
+
 pub use mounts::resolve_targets;
 pub use rootfs::mount_image;
 pub use stopped::StoppedContainer;
@@ -42,16 +44,18 @@ pub const NAME: &str = "pontoon-shim";
 /// What a shim sends once it listens. Anything else is an error message.
 pub(crate) const READY: &str = "ready\n";
 
-/// If this process was started as the shim spawner, forks shims and never returns. Call it first in
-/// `main`, before any thread is started.
+/// If this process was started as the shim spawner or as the timer of a pause, does that job and
+/// never returns. Call it first in `main`, before any thread is started.
 pub fn run_if_shim() {
-    if std::env::args_os().next().is_none_or(|name| name != NAME) {
-        return;
-    }
-    std::process::exit(match spawner::run() {
+    let (role, result) = match std::env::args_os().next() {
+        Some(name) if name == NAME => ("shim spawner", spawner::run()),
+        Some(name) if name == pause_timer::NAME => ("timer of a pause", pause_timer::run()),
+        _ => return,
+    };
+    std::process::exit(match result {
         Ok(()) => 0,
         Err(error) => {
-            log_error(&format!("the shim spawner exits: {error}"));
+            log_error(&format!("the {role} exits: {error}"));
             1
         }
     });

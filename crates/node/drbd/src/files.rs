@@ -11,8 +11,10 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use pontoon_files::{remove_tree, sync_dir};
+use pontoon_files::sync_dir;
 use pontoon_model::replicated::{MOUNT_POINT, Note};
+use pontoon_mounts::deleted::{DeletedVolumes, RETIRED};
+use pontoon_mounts::host_mounts::remove_tree;
 use pontoon_units::format_size;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags, statvfs};
 use serde::{Deserialize, Serialize};
@@ -27,8 +29,7 @@ const OTHER_METADATA_BYTES: u64 = 1 << 20;
 /// What a new or growing copy leaves free on the disk.
 const FREE_BYTES_KEPT: u64 = 256 << 20;
 const SLOT_BYTES: usize = 4096;
-/// The directory with the copies that were given up, and how long they stay.
-const RETIRED: &str = ".retired";
+/// How long the copies stay that were given up.
 const RETIRED_SECONDS: i64 = 7 * 24 * 60 * 60;
 
 /// The content of a slot.
@@ -49,6 +50,10 @@ pub(crate) struct CopyFiles {
 impl CopyFiles {
     pub(crate) fn new(copies_dir: &Path, volume: &str) -> Self {
         Self { directory: copies_dir.join(volume) }
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     pub(crate) fn image(&self) -> PathBuf {
@@ -201,9 +206,14 @@ pub(crate) fn make_synchronous(image: &Path) -> io::Result<()> {
 /// Reserves the space first, so that the file never has a size that the disk cannot back.
 fn allocate(image: &File, directory: &Path, bytes: u64) -> io::Result<()> {
     let present = image.metadata()?.len().saturating_sub(DATA_OFFSET);
+    let needed = bytes.saturating_sub(present);
+    if let Some(data_dir) = directory.ancestors().nth(2) {
+        DeletedVolumes::new(data_dir)
+            .make_room(directory, needed.saturating_add(FREE_BYTES_KEPT))?;
+    }
+
     let disk = statvfs(directory)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(FREE_BYTES_KEPT);
-    let needed = bytes.saturating_sub(present);
     if free < needed {
         let (free, needed) = (format_size(free), format_size(needed));
         let message = format!("the disk has {free} of free space and not {needed}");

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use crate::config::ReplicaConfig;
-use crate::{program, status};
+use crate::{module, program, status};
 
 /// The kernel asks `drbdadm` before each resync, and that refuses devices which it does not know.
 const INCLUDE: &str = "/etc/drbd.d/pontoon.res";
@@ -30,12 +30,12 @@ const PROGRAMS: [(&str, &str); 9] = [
 /// # Errors
 /// What the server lacks.
 pub fn check_host() -> Result<(), String> {
-    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let release = module::running_kernel();
     check_kernel(&release)?;
 
     match fs::read_to_string(status::PATH) {
         Ok(text) => check_version(&text)?,
-        Err(_) if has_module(&release) => {}
+        Err(_) if has_module(&release) => module::faults().running.map_or(Ok(()), Err)?,
         Err(_) => return Err("the kernel has no module drbd".to_owned()),
     }
 
@@ -45,23 +45,33 @@ pub fn check_host() -> Result<(), String> {
     }
 }
 
+/// Says if the DRBD module that the server would load, now or after its next boot, is not
+/// supported. Blocking.
+pub fn module_warning() -> Option<String> {
+    let faults = module::faults();
+    faults.running.or(faults.next)
+}
+
+/// Whether this server keeps copies of replicated volumes.
+pub fn has_copies() -> bool {
+    Path::new(INCLUDE).exists()
+}
+
 fn check_kernel(release: &str) -> Result<(), String> {
-    let numbers = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
     let [major, minor] = OLDEST_KERNEL;
-    match numbers.ge(OLDEST_KERNEL) {
+    match module::numbers(release).into_iter().ge(OLDEST_KERNEL) {
         true => Ok(()),
         false => Err(format!("Linux {release} is too old: boot {major}.{minor} or newer")),
     }
 }
 
 fn has_module(release: &str) -> bool {
-    Path::new("/lib/modules").join(release).join("kernel/drivers/block/drbd").exists()
+    Path::new(module::KERNELS).join(release).join("kernel/drivers/block/drbd").exists()
 }
 
-/// LINBIT's own module, DRBD 9, has other commands and other rules.
 fn check_version(status: &str) -> Result<(), String> {
     match status.split_whitespace().nth(1).unwrap_or_default() {
-        version if version.starts_with("8.4.") => Ok(()),
+        version if module::is_supported(version) => Ok(()),
         version => {
             Err(format!("DRBD {version} is loaded, and only the kernel's own 8.4 is supported"))
         }

@@ -2,12 +2,14 @@
 //! [`pontoon_replication`], and is never in the path of the data.
 
 mod config;
+mod deleted;
 mod device;
 mod file_system;
 mod files;
 mod host;
 mod link_key;
 mod loops;
+mod module;
 mod node;
 mod program;
 mod replicas;
@@ -15,7 +17,8 @@ mod status;
 mod task;
 
 pub use config::{PORTS, ReplicaConfig};
-pub use host::check_host;
+pub use deleted::{mount_retired, unmount_retired};
+pub use host::{check_host, has_copies, module_warning};
 pub use replicas::Replicas;
 
 /// Runs work that waits for a disk.

@@ -4,6 +4,9 @@
 mod cluster;
 mod host;
 pub mod probe;
+mod reflinks;
+
+use std::path::PathBuf;
 
 use pontoon_cluster::identity::NodeRole;
 use pontoon_config::{ClusterPorts, Ports};
@@ -13,6 +16,8 @@ use serde::Serialize;
 /// What to check.
 #[derive(Debug)]
 pub struct DoctorOptions {
+    /// The node's data directory, which need not exist yet.
+    pub data_dir: PathBuf,
     /// The ports that the node would use.
     pub ports: Ports,
     /// Those of a new cluster. A manager's answer replaces them.
@@ -102,6 +107,7 @@ pub async fn examine(mut options: DoctorOptions) -> Vec<Finding> {
         (role, options.cluster_ports) = (contact.answer.role, contact.answer.cluster_ports);
     }
     let mut findings = host::examine(&options, role).await;
+    findings.extend(reflinks::examine(&options.data_dir));
     match options.clock_fault.take() {
         Some(fault) => findings.push(Finding::new("clock", Verdict::Warning, fault)),
         None if options.is_member && options.join.is_none() => {

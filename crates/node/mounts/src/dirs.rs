@@ -1,4 +1,5 @@
-//! The layout of a pod's directories. Running pods outlive an upgrade, so these paths never change.
+//! The layout of the directories of pods and volumes. Running pods outlive an upgrade, so these
+//! paths never change.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -73,4 +74,14 @@ pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     temporary.into()
+}
+
+/// The directory with a node's volumes. PersistentVolumes have its path, which must stay the same.
+pub fn volumes_dir(data_dir: &Path) -> PathBuf {
+    std::fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join("volumes")
+}
+
+/// Whether a path is a directory, and not a link to one.
+pub(crate) fn is_real_directory(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir())
 }

@@ -4,6 +4,7 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use jiff::Timestamp;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat};
 
 /// The maximum number of entries that are counted.
@@ -33,9 +34,22 @@ const FLAGS: OFlags =
 pub struct DiskUsage {
     pub bytes: u64,
     pub entries: u64,
+    /// The part of `bytes` in files that were modified since `changed_since`.
+    pub changed_bytes: u64,
+    changed_since: Option<Timestamp>,
 }
 
 impl DiskUsage {
+    /// The usage of a directory, with that of the files that were modified since a time. Blocking.
+    #[must_use]
+    pub fn with_changes(path: &Path, since: Timestamp) -> Self {
+        let mut usage = Self { changed_since: Some(since), ..Self::default() };
+        if let Ok(dir) = rustix::fs::open(path, FLAGS, Mode::empty()) {
+            usage.add(&dir, 0);
+        }
+        usage
+    }
+
     /// Adds the contents of `dir`. `depth` is the number of levels below the first directory.
     fn add(&mut self, dir: &OwnedFd, depth: usize) {
         let Ok(entries) = Dir::read_from(dir) else { return };
@@ -54,7 +68,11 @@ impl DiskUsage {
             let is_dir = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
             let shares = if is_dir { 1 } else { links };
             let blocks = u64::try_from(stat.st_blocks).unwrap_or(0);
-            self.bytes = self.bytes.saturating_add(blocks * BLOCK_BYTES / shares);
+            let bytes = blocks * BLOCK_BYTES / shares;
+            self.bytes = self.bytes.saturating_add(bytes);
+            if self.changed_since.is_some_and(|since| stat.st_mtime >= since.as_second()) {
+                self.changed_bytes = self.changed_bytes.saturating_add(bytes);
+            }
             if is_dir
                 && depth < MAX_DEPTH
                 && let Ok(inner) = openat(dir, name, FLAGS, Mode::empty())

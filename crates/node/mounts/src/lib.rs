@@ -7,6 +7,7 @@
 
 mod anonymous;
 mod atomic_writer;
+pub mod deleted;
 mod dirs;
 mod disk_check;
 pub mod disk_usage;
@@ -33,7 +34,7 @@ mod spec;
 mod sub_path;
 
 pub use atomic_writer::in_current_version;
-pub use dirs::PodDirs;
+pub use dirs::{PodDirs, volumes_dir};
 pub use disk_check::DISK_TIMEOUT;
 pub use driver::csi::{
     Attachment, ClaimSize, Csi, CsiCluster, CsiDrivers, CsiPod, CsiUsage, CsiVolume,
@@ -47,7 +48,7 @@ pub use manager::VolumeManager;
 pub use named::{NamedVolume, NamedVolumes, is_name as is_volume_name};
 pub use pod_volumes::{PodVolumes, RenderFiles};
 pub use prepared::{Medium, PreparedVolume};
-pub use provisioned::{VolumeStore, volumes_dir};
+pub use provisioned::VolumeStore;
 pub use recorded::{Standing, VolumeMark, missing};
 pub use sandbox_mounts::bind_sub_paths;
 pub use spec::{

@@ -11,17 +11,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_files::{sync_dir, write_private};
-use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
+use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, LABEL_ANONYMOUS_VOLUME};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::warn;
 
+use crate::deleted::{self, DeletedVolume, DeletedVolumes};
 use crate::disk_usage::disk_usage;
 use crate::host_mounts::remove_tree;
 
 pub(crate) const DATA: &str = "_data";
 /// Marks a volume whose data is being taken away, because the volume is on another node now.
 pub(crate) const LEAVING: &str = "leaving";
+/// The file that ties a volume to its record.
+pub(crate) const MARK: &str = "record.json";
 const DESCRIPTION: &str = "volume.json";
 /// The prefix of the directories of volumes that are being created or removed.
 const TEMPORARY: &str = ".temporary-";
@@ -222,27 +225,78 @@ impl NamedVolumes {
         Ok(volumes)
     }
 
-    /// Removes a volume with its files. Nothing may use it. Returns whether it existed.
+    /// Removes a volume, and keeps its files among the [`deleted`] volumes. Nothing may use it.
+    /// Returns whether it existed.
+    ///
+    /// # Errors
+    /// If something cannot be renamed or removed.
+    pub fn remove(&self, name: &str) -> io::Result<bool> {
+        let Some(volume) = self.get(name)? else { return Ok(false) };
+        let record = self.mark(name)?.map(|mark| mark.record);
+        let described = DeletedVolume::of_named(name, &volume.labels, record, DATA);
+        let described = described.filter(|_| volume.options.is_empty());
+        let kept = described.map(|described| deleted::prepare(&self.directory(name), described));
+        match kept.transpose()?.flatten() {
+            Some(kept) => self.move_away(name, &kept).map(|()| true),
+            None => self.erase(name),
+        }
+    }
+
+    /// Like [`Self::remove`], but the files are gone for good.
     ///
     /// # Errors
     /// If something cannot be removed.
-    pub fn remove(&self, name: &str) -> io::Result<bool> {
+    pub fn erase(&self, name: &str) -> io::Result<bool> {
         if self.get(name)?.is_none() {
             return Ok(false);
         }
         let removed = self.temporary();
+        self.move_away(name, &removed)?;
+        remove_tree(&removed).map(|()| true)
+    }
+
+    /// Durably renames a volume's directory, and gives up its record.
+    fn move_away(&self, name: &str, target: &Path) -> io::Result<()> {
         {
             let _lock = lock_directories();
             // A full disk must not keep a volume. Its record then says that the data is missing.
             if let Err(error) = self.give_up_record_locked(name) {
                 warn!(volume = name, %error, "cannot note the removal of a volume");
             }
-            fs::rename(self.0.join(name), &removed)?;
+            fs::rename(self.0.join(name), target)?;
         }
         Self::note_change();
+        target.parent().into_iter().chain([&*self.0]).try_for_each(sync_dir)
+    }
+
+    /// Makes a deleted volume a volume again, which gets a new record. Under another name it loses
+    /// its labels: Compose would take it for the original. Durable when this returns.
+    ///
+    /// # Errors
+    /// If the name is taken, or the disk cannot be written.
+    pub fn undelete(&self, id: &str, name: &str) -> io::Result<()> {
+        DeletedVolumes::new(self.data_dir()).release(id, |kept| {
+            self.adopt(&kept.path, name, name == kept.volume.name).map(|()| self.directory(name))
+        })
+    }
+
+    fn adopt(&self, directory: &Path, name: &str, keeps_labels: bool) -> io::Result<()> {
+        if !is_name(name) {
+            return Err(io::Error::other(format!("{name:?} cannot be the name of a volume")));
+        }
+        let mut labels = Description::read(&directory.join(DESCRIPTION))?.labels;
+        // Without its container, an anonymous volume would go with the next prune.
+        labels.retain(|key, _| keeps_labels && key != LABEL_ANONYMOUS_VOLUME);
+        fs::remove_file(directory.join(MARK)).ok();
+
+        fs::rename(directory, self.directory(name)).map_err(|error| match error.kind() {
+            io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists => {
+                io::Error::other(format!("a volume {name} exists; --as NAME makes another volume"))
+            }
+            _ => error,
+        })?;
         sync_dir(&self.0)?;
-        remove_tree(&removed)?;
-        Ok(true)
+        self.set_labels(name, &labels)
     }
 
     /// Removes what was being created or removed when an earlier daemon ended.
@@ -293,7 +347,7 @@ mod tests {
         let again = volumes.ensure("data", &labels, &none).unwrap();
         assert_eq!(again, NamedVolume { is_new: false, ..volume });
         assert_eq!(volumes.list().unwrap(), [again]);
-        assert!(volumes.remove("data").unwrap() && !volumes.remove("data").unwrap());
+        assert!(volumes.erase("data").unwrap() && !volumes.remove("data").unwrap());
         assert_eq!(fs::read_dir(dir.path().join("docker-volumes")).unwrap().count(), 0);
     }
 

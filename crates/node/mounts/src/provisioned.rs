@@ -17,16 +17,13 @@ use pontoon_model::volumes::{VolumeState, capacity, must_be_removed};
 use pontoon_units::format_size;
 use tracing::{info, warn};
 
+use crate::deleted::{self, DeletedKind, DeletedVolume, DeletedVolumes};
+use crate::dirs::volumes_dir;
 use crate::host_mounts::remove_tree;
 use crate::links::users;
 
 /// The prefix of directories whose deletion has begun. Names of volumes do not begin with a dot.
 const REMOVING: &str = ".removing-";
-
-/// The directory with a node's volumes. PersistentVolumes have its path, which must stay the same.
-pub fn volumes_dir(data_dir: &Path) -> PathBuf {
-    fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join("volumes")
-}
 
 /// The volumes on the node's disk.
 #[derive(Clone, Debug)]
@@ -108,14 +105,16 @@ impl VolumeStore {
         })
     }
 
-    /// Fails if the disk does not have this number of free bytes.
+    /// Fails if the disk does not have this number of free bytes. Those of deleted volumes count,
+    /// because they give way when the new volume grows.
     fn check_space(&self, wanted: u64) -> Result<(), String> {
         fs::create_dir_all(&self.directory)
             .map_err(|error| format!("create {}: {error}", self.directory.display()))?;
         let disk = rustix::fs::statvfs(&self.directory)
             .map_err(|error| format!("read the free space: {error}"))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if free >= wanted {
+        let deleted = DeletedVolumes::new(self.directory.parent().unwrap_or(&self.directory));
+        if free >= wanted || free.saturating_add(deleted.bytes_on(&self.directory)) >= wanted {
             return Ok(());
         }
         Err(format!(
@@ -132,14 +131,23 @@ impl VolumeStore {
         quota::limit(data, if is_own { present } else { quota::new_project() }, size)
     }
 
-    /// Deletes the volume. The directory is renamed first, so that a crash leaves no part of it in
-    /// the place of a volume.
+    /// Moves the volume to the [`deleted`] volumes, or erases it. The directory is renamed
+    /// first, so that a crash leaves no part of it in the place of a volume.
     fn remove(&self, volume: &PersistentVolume) -> Result<(), String> {
         let data = self.data_of(volume)?;
         let failed = |error: io::Error| format!("delete {}: {error}", data.display());
         let name = volume.metadata.name.as_deref().unwrap_or_default();
+        let directory = self.directory.join(name);
+        if let Some(described) = DeletedVolume::of_claim(volume, DeletedKind::Local)
+            && let Some(kept) = deleted::prepare(&directory, described).map_err(failed)?
+        {
+            fs::rename(&directory, &kept).map_err(failed)?;
+            info!(path = %kept.display(), "kept the data of a deleted volume for 7 days");
+            return kept.ancestors().take(3).try_for_each(pontoon_files::sync_dir).map_err(failed);
+        }
+
         let removing = self.directory.join(format!("{REMOVING}{name}"));
-        match fs::rename(self.directory.join(name), &removing) {
+        match fs::rename(directory, &removing) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
             _ => {}
         }
@@ -229,6 +237,20 @@ mod tests {
         assert_eq!(store.sync(&volume(&store, deleted(&[PROVISIONER]))), None);
         fs::remove_file(links.join("x")).unwrap();
         assert!(store.sync(&volume(&store, deleted(&[PROVISIONER]))).unwrap().removed);
+        let kept = DeletedVolumes::new(dir.path()).list();
+        assert!(!data.exists() && kept[0].data().join("file").exists());
+    }
+
+    #[test]
+    fn a_volume_can_ask_to_be_erased_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store(&dir);
+        store.sync(&volume(&store, json!({})));
+        fs::write(store.directory.join("v/data/file"), "x").unwrap();
+
+        let mut metadata = deleted(&[PROVISIONER]);
+        metadata["annotations"] = json!({"pontoon.io/erase-on-delete": "true"});
+        assert!(store.sync(&volume(&store, metadata)).unwrap().removed);
         assert_eq!(fs::read_dir(&store.directory).unwrap().count(), 0);
     }
 

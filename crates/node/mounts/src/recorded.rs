@@ -13,7 +13,7 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_files::{is_safe_file_name, sync_dir, write_private};
@@ -23,12 +23,11 @@ use pontoon_model::docker_volumes::{
 use pontoon_model::volumes::{hold, only_node};
 use serde::{Deserialize, Serialize};
 
+use crate::dirs::{is_real_directory, volumes_dir};
 use crate::host_mounts::remove_tree;
 use crate::links::replace_link;
-use crate::named::{DATA, LEAVING, NamedVolumes, lock_directories};
-use crate::provisioned::volumes_dir;
+use crate::named::{DATA, LEAVING, MARK, NamedVolumes, lock_directories};
 
-const MARK: &str = "record.json";
 const REMOVED: &str = "removed";
 
 /// Which record a named volume belongs to.
@@ -299,10 +298,6 @@ impl VolumeMark {
     fn is_valid(&self) -> bool {
         is_record_name(&self.record) && is_safe_file_name(&self.directory)
     }
-}
-
-fn is_real_directory(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir())
 }
 
 #[cfg(test)]

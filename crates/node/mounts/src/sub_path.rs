@@ -27,8 +27,8 @@ pub struct SubPath {
     /// The volume's root.
     pub volume: PathBuf,
     /// The path below the root.
-    path: PathBuf,
-    target: PathBuf,
+    pub path: PathBuf,
+    pub target: PathBuf,
     /// Until when the node ran a version that made directories with [`OLD_MODE`].
     pub upgraded: Option<SystemTime>,
 }

@@ -39,9 +39,10 @@ pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;
 pub use network::Network;
 pub use nft::{
-    DockerUser, ExternalAccess, ForwardGuard, ForwardingSettings, HostPortForward, Masquerade,
-    OverlayGuard, Partitions, PortGuard, ReplicationGuard, ServicePortKey, ServiceRules,
-    ServiceTable, SyncResult, TransportProtocol, TunnelGuard, TunnelRules, VirtualService,
+    DockerUser, Enclosure, ExternalAccess, ForwardGuard, ForwardingSettings, HostPortForward,
+    Masquerade, OverlayGuard, Partitions, PortGuard, ReplicationGuard, ServicePortKey,
+    ServiceRules, ServiceTable, SyncResult, TransportProtocol, TunnelGuard, TunnelRules,
+    VirtualService,
 };
 pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub use source_address::bind_source;

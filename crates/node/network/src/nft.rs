@@ -7,6 +7,7 @@ mod bridges;
 mod docker;
 mod element;
 mod embedded_dns;
+mod enclosure;
 mod filter;
 mod forward;
 mod guard;
@@ -36,6 +37,7 @@ pub(crate) fn is_marker_chain(chain: &str) -> bool {
 pub(crate) use bridges::BridgeRules;
 pub use docker::DockerUser;
 pub(crate) use embedded_dns::redirect_dns;
+pub use enclosure::Enclosure;
 pub use forward::{ForwardGuard, ForwardingSettings};
 pub use guard::OverlayGuard;
 pub(crate) use guard::{GuardedSegment, SegmentGuard};

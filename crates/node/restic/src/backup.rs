@@ -2,6 +2,7 @@
 
 mod passes;
 mod spool;
+mod streamed;
 mod walk;
 
 use std::path::Path;
@@ -33,6 +34,8 @@ use crate::store::Kind;
 use crate::trees::{Listing, TreeBuilder};
 
 const PAUSES_MAX: usize = 3;
+/// A pause that needs so many times its limit is not repeated.
+const HOPELESS_FACTOR: u32 = 3;
 /// After a live pass that took longer and uploaded more, another one catches up before the pause.
 const LONG_PASS: Duration = Duration::from_mins(1);
 const LONG_PASS_BYTES: u64 = 64 << 20;
@@ -45,6 +48,7 @@ struct Tally {
     files: u64,
     /// For each source, in the order of their paths.
     bytes: Vec<u64>,
+    streamed_bytes: u64,
     paused: Duration,
 }
 
@@ -58,6 +62,13 @@ pub(crate) fn validate(backup: &Backup, pauses: bool) -> Result<()> {
     }
     if sources.windows(2).any(|pair| Path::new(&pair[1].path).starts_with(&pair[0].path)) {
         return invalid("the path of one source of the backup lies within that of another");
+    }
+    if let Some(path) = &backup.stream {
+        check_path(path)?;
+        let first = Path::new(&sources[0].path);
+        if pauses || first <= Path::new(path) || first.starts_with(path) {
+            return invalid("a stream takes no pause, and its path must sort before the sources'");
+        }
     }
     if backup.tags.iter().any(|tag| tag.is_empty() || tag.contains(',')) {
         return invalid("a tag of the backup is empty, or has a comma");
@@ -100,8 +111,10 @@ pub(crate) fn run(session: &Arc<Session>, backup: &Backup, pauses: bool) -> Resu
     let mut earlier = parent.iter().flat_map(|parent| entries_of(&blobs, parent, &roots));
     session.meter.begin(Phase::Saving, None);
     let tally = match backup.spool.as_deref().filter(|_| pauses) {
-        Some(spool) => save_one_moment(&passes, &mut earlier, spool),
-        None => save_trees(&passes, started, |sink| passes.save_live(&mut earlier, sink)),
+        Some(spool) => save_one_moment(&passes, &mut earlier, spool, backup.pause_limit),
+        None => save_trees(&passes, started, backup.stream.as_deref(), |sink| {
+            passes.save_live(&mut earlier, sink)
+        }),
     };
     let tally = tally.and_then(|tally| packer.finish().map(|()| tally)).inspect_err(|error| {
         if error.reason == Reason::Full {
@@ -139,6 +152,7 @@ fn new_snapshot(backup: &Backup) -> SnapshotFile {
     };
     backup.tags.iter().for_each(|tag| snapshot.tags.add(tag.clone()));
     backup.sources.iter().for_each(|source| snapshot.paths.add(source.path.clone()));
+    backup.stream.iter().for_each(|path| snapshot.paths.add(path.clone()));
     snapshot
 }
 
@@ -146,7 +160,7 @@ fn summary(tally: &Tally, started: Timestamp, added_bytes: u64) -> SnapshotSumma
     let mut summary = SnapshotSummary::default();
     summary.backup_start = started.to_zoned(TimeZone::UTC);
     summary.total_files_processed = tally.files;
-    summary.total_bytes_processed = tally.bytes.iter().sum();
+    summary.total_bytes_processed = tally.bytes.iter().sum::<u64>() + tally.streamed_bytes;
     summary.data_added_packed = added_bytes;
     summary
 }
@@ -178,26 +192,42 @@ fn entries_of<'a>(
     roots.iter().enumerate().flat_map(listing)
 }
 
-/// Saves the trees of the entries that `pass` produces.
+/// Saves the trees of the stream, if it has a path, and of the entries that `pass` produces.
 fn save_trees(
     passes: &Passes<'_>,
     moment: Timestamp,
+    stream: Option<&str>,
     pass: impl FnOnce(&mut dyn FnMut(Entry) -> Result<()>) -> Result<()>,
 ) -> Result<Tally> {
     let mut trees = TreeBuilder::new(passes.packer, moment);
     let (mut files, mut bytes) = (0, vec![0; passes.roots.len()]);
+    let mut streamed_bytes = 0;
+    if let Some(path) = stream {
+        let file = streamed::save(passes, moment)?;
+        (files, streamed_bytes) = (1, file.file_size().unwrap_or(0));
+        trees.add(path, &file)?;
+    }
+
     pass(&mut |entry| {
         files += u64::from(!entry.is_directory());
         bytes[entry.source] += entry.file_size().unwrap_or(0);
         trees.add(&passes.roots[entry.source].source.path, &entry)
     })?;
-    Ok(Tally { tree: trees.finish()?, moment, files, bytes, paused: Duration::ZERO })
+    Ok(Tally {
+        tree: trees.finish()?,
+        moment,
+        files,
+        bytes,
+        streamed_bytes,
+        paused: Duration::ZERO,
+    })
 }
 
 fn save_one_moment(
     passes: &Passes<'_>,
     parent: &mut dyn Iterator<Item = Result<Entry>>,
     directory: &Path,
+    limit: Option<Duration>,
 ) -> Result<Tally> {
     let meter = &passes.session.meter;
     let mut saved = save_ahead(passes, parent, directory)?;
@@ -226,14 +256,18 @@ fn save_one_moment(
         if has_held? && !spool.is_spoilt() {
             meter.begin(Phase::Saving, Some(total));
             let mut list = captured.entries()?;
-            let tally =
-                save_trees(passes, moment, |sink| passes.save_spooled(&mut list, &spool, sink));
+            let tally = save_trees(passes, moment, None, |sink| {
+                passes.save_spooled(&mut list, &spool, sink)
+            });
             return Ok(Tally { paused: longest, ..tally? });
+        }
+        if limit.is_some_and(|limit| longest > limit * HOPELESS_FACTOR) {
+            break;
         }
     }
 
     let message = format!(
-        "none of {PAUSES_MAX} pauses lasted until the changed files were read, which needs a \
+        "no pause lasted until the changed files were read, which needs a \
          pause of {} s; allow that, or back up when less is written",
         longest.as_secs() + 1
     );

@@ -1,4 +1,4 @@
-//! Reads blobs from packs, and verifies them.
+//! Reads blobs from packs, and verifies them. If a copy is bad, the next one is tried.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -8,23 +8,25 @@ use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
-use crate::cipher::hash;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, unless_damaged};
 use crate::index::{Index, Location};
-use crate::session::{Damage, Session};
+use crate::session::Session;
 use crate::store::Store;
 
 /// Trees are small, and those of a snapshot lie together. So reads are widened to this grid.
 const WINDOW: u64 = 1 << 20;
 const CACHE_BYTES: usize = 16 << 20;
 const CACHE_WINDOWS: usize = 1000;
+/// A request fetches at most so much, and spans no larger gaps than this.
+const REQUEST_BYTES: u64 = 8 << 20;
+const GAP_BYTES: u64 = 256 << 10;
 
 /// Parts of packs with their offsets, the last used one first.
 #[derive(Default)]
-pub(crate) struct PackCache(Mutex<VecDeque<(Id, u64, Bytes)>>);
+struct PackCache(Mutex<VecDeque<(Id, u64, Bytes)>>);
 
 impl PackCache {
-    pub(crate) fn read(&self, store: &Store, pack: Id, range: Range<u64>) -> Result<Bytes> {
+    fn read(&self, store: &Store, pack: Id, range: Range<u64>) -> Result<Bytes> {
         let covers = |(id, start, content): &(Id, u64, Bytes)| {
             *id == pack && *start <= range.start && range.end <= start + content.len() as u64
         };
@@ -59,36 +61,99 @@ pub(crate) struct Blobs<'a> {
 }
 
 impl<'a> Blobs<'a> {
-    pub(crate) fn load(session: &'a Session) -> Result<Self> {
-        Ok(Self {
-            session,
-            index: Index::load(session, Damage::Skip)?,
-            cache: PackCache::default(),
-        })
+    pub(crate) fn new(session: &'a Session, index: Index) -> Self {
+        Self { session, index, cache: PackCache::default() }
     }
 
+    pub(crate) fn load(session: &'a Session) -> Result<Self> {
+        Ok(Self::new(session, Index::load(session)?))
+    }
+
+    /// A place of a blob. It has the right length if any copy is intact.
     pub(crate) fn locate(&self, kind: BlobType, id: Id) -> Result<Location> {
-        self.index.find(kind, id).ok_or_else(|| Error::damaged(format!("the blob {id} is missing")))
+        let copies = self.index.copies(kind, id);
+        let agree = copies.windows(2).all(|pair| pair[0].plain_length() == pair[1].plain_length());
+        let found = match agree {
+            true => copies.first().copied(),
+            false => self.first_intact(copies)?.map(|(at, _)| at),
+        };
+        found.ok_or_else(|| self.lost(kind, id))
     }
 
     pub(crate) fn read(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
-        let at = self.locate(kind, id)?;
-        let pack = self.index.pack_of(&at);
-        self.decode(&at, &self.cache.read(&self.session.store, pack, at.start()..at.end())?)
+        let found = self.first_intact(self.index.copies(kind, id))?;
+        found.map(|(_, content)| content).ok_or_else(|| self.lost(kind, id))
     }
 
-    /// The content of a blob, from its bytes in a pack.
-    pub(crate) fn decode(&self, at: &Location, sealed: &[u8]) -> Result<Vec<u8>> {
-        let content = self.session.cipher.open_blob(sealed, at.uncompressed_length);
-        let is_right = |content: &Vec<u8>| {
-            content.len() == at.plain_length() as usize && hash(content) == at.id
-        };
-        content.filter(is_right).ok_or_else(|| {
-            Error::damaged(format!(
-                "the blob {} in the pack {} is corrupt",
-                at.id,
-                self.index.pack_of(at)
-            ))
+    /// Like [`Self::read`], but past the cache, so that threads do not wait for each other.
+    pub(crate) fn read_alone(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
+        let at = self.locate(kind, id)?;
+        self.fetch([at])?.read(kind, &at)
+    }
+
+    /// The first of these copies that is intact, with its content.
+    pub(crate) fn first_intact<'c>(
+        &self,
+        copies: impl IntoIterator<Item = &'c Location>,
+    ) -> Result<Option<(Location, Vec<u8>)>> {
+        let Session { store, cipher, .. } = self.session;
+        for at in copies {
+            let read = self.cache.read(store, self.index.pack_of(at), at.start()..at.end());
+            if let Some(content) = unless_damaged(read)?.and_then(|read| at.open(cipher, &read)) {
+                return Ok(Some((*at, content)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fetches one of the [`runs`] with a single request.
+    pub(crate) fn fetch(&self, run: impl IntoIterator<Item = Location>) -> Result<Span<'_>> {
+        let mut run = run.into_iter();
+        let first = run.next().ok_or_else(|| Error::crashed("a request has no blobs"))?;
+        let (start, end) = (first.start(), run.map(|at| at.end()).fold(first.end(), u64::max));
+
+        let read = self.session.store.read_pack(self.index.pack_of(&first), start..end, end);
+        Ok(Span { blobs: self, start, content: unless_damaged(read)?.unwrap_or_default() })
+    }
+
+    fn lost(&self, kind: BlobType, id: Id) -> Error {
+        Error::damaged(match self.index.copies(kind, id).first() {
+            Some(at) => format!("the blob {id} in the pack {} is corrupt", self.index.pack_of(at)),
+            None => format!("the blob {id} is missing"),
         })
     }
+}
+
+/// A part of a pack.
+pub(crate) struct Span<'a> {
+    blobs: &'a Blobs<'a>,
+    start: u64,
+    content: Bytes,
+}
+
+impl Span<'_> {
+    /// The content of a blob that was fetched, or else that of another copy.
+    pub(crate) fn read(&self, kind: BlobType, at: &Location) -> Result<Vec<u8>> {
+        let range = (at.start() - self.start) as usize..(at.end() - self.start) as usize;
+        let cipher = &self.blobs.session.cipher;
+        let content = self.content.get(range).and_then(|sealed| at.open(cipher, sealed));
+        content.map_or_else(|| self.blobs.read(kind, at.id), Ok)
+    }
+}
+
+/// Groups items into runs whose blobs follow each other closely in one pack.
+pub(crate) fn runs<T>(
+    mut items: &[T],
+    place: impl Fn(&T) -> Location,
+) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let first = place(items.first()?);
+        let goes_on = |pair: &&[T]| {
+            let (last, next) = (place(&pair[0]), place(&pair[1]));
+            next.pack == first.pack
+                && (last.start()..=last.end() + GAP_BYTES).contains(&next.start())
+                && (next == last || next.end() <= first.start() + REQUEST_BYTES)
+        };
+        items.split_off(..=items.windows(2).take_while(goes_on).count())
+    })
 }

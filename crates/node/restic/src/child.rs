@@ -1,4 +1,5 @@
-//! The process that does one job. Its standard input is a socket to the client.
+//! The process that does one job. Its standard input is a socket to the client, and its standard
+//! output is that of the [stream](crate::stream).
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
@@ -15,6 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Error, Result};
 use crate::halt::{Halt, catching};
+use crate::loan::RemoteSigner;
 use crate::meter::Caller;
 use crate::protocol::{Answer, Event, Job, line};
 use crate::results::Progress;
@@ -43,7 +45,10 @@ pub fn run_if_restic() {
 
     let halt = Arc::new(Halt::default());
     let socket = watch_signals(&halt).and_then(|()| io::stdin().as_fd().try_clone_to_owned());
-    let served = socket.and_then(|socket| serve(socket.into(), &halt, exit_soon));
+    let served = socket.and_then(|socket| {
+        let stream = io::stdout().as_fd().try_clone_to_owned()?;
+        serve(socket.into(), stream.into(), &halt, exit_soon)
+    });
     process::exit(i32::from(served.is_err()));
 }
 
@@ -75,31 +80,49 @@ fn watch_signals(halt: &Arc<Halt>) -> io::Result<()> {
 }
 
 /// Does the job that the client sends. Calls `on_hang_up`, on another thread, if the client leaves.
-pub(crate) fn serve(socket: UnixStream, halt: &Arc<Halt>, on_hang_up: fn()) -> io::Result<()> {
+pub(crate) fn serve(
+    socket: UnixStream,
+    stream: UnixStream,
+    halt: &Arc<Halt>,
+    on_hang_up: fn(),
+) -> io::Result<()> {
     let mut lines = BufReader::new(socket.try_clone()?).lines();
     let first = lines.next().ok_or(io::ErrorKind::UnexpectedEof)??;
     let job: Job = serde_json::from_str(&first)?;
 
     let (sender, answers) = mpsc::channel();
-    let hung_up = Arc::clone(halt);
+    let normal = getpriority_process(None).ok().filter(|_| job.settings.background);
+    let client =
+        Arc::new(Peer { socket: Mutex::new(socket), stream, answers: Mutex::new(answers), normal });
+    // Weak, so that the stream ends with the job.
+    let asked = Arc::downgrade(&client);
+    let signer = Arc::new(RemoteSigner::new(move |question| {
+        asked.upgrade().is_some_and(|client| client.send(&Event::Sign(question)).is_ok())
+    }));
+
+    let (hung_up, replies) = (Arc::clone(halt), Arc::clone(&signer));
     thread::Builder::new().spawn(move || {
-        let parsed = lines.map_while(|line| serde_json::from_str::<Answer>(&line.ok()?).ok());
-        parsed.map_while(|answer| sender.send(answer).ok()).for_each(drop);
+        let deliver = |line: io::Result<String>| {
+            let line = line.ok()?;
+            match serde_json::from_str::<Answer>(&line) {
+                Ok(answer) => sender.send(answer).ok(),
+                Err(_) => serde_json::from_str(&line).map(|reply| replies.receive(reply)).ok(),
+            }
+        };
+        lines.map_while(deliver).for_each(drop);
         hung_up.cancel();
+        replies.close();
         drop(sender);
         on_hang_up();
     })?;
 
-    let normal = getpriority_process(None).ok().filter(|_| job.settings.background);
-    let client =
-        Arc::new(Peer { socket: Mutex::new(socket), answers: Mutex::new(answers), normal });
     client.set_urgent(false);
-    let result = catching(|| run(&job, halt, Arc::clone(&client)));
+    let result = catching(|| run(&job, halt, Arc::clone(&client), signer));
     client.send(&Event::Done(result)).map_err(io::Error::other)
 }
 
-fn run(job: &Job, halt: &Arc<Halt>, client: Arc<Peer>) -> Result<Value> {
-    let storage = storage::connect(&job.repository, job.settings.stall_time())?;
+fn run(job: &Job, halt: &Arc<Halt>, client: Arc<Peer>, signer: Arc<RemoteSigner>) -> Result<Value> {
+    let storage = storage::connect_through(&job.repository, signer, job.settings.stall_time())?;
     let store = Store { storage, halt: Arc::clone(halt), settings: job.settings.clone() };
     job::run(&job.repository, &job.task, &store, client)
 }
@@ -107,6 +130,7 @@ fn run(job: &Job, halt: &Arc<Halt>, client: Arc<Peer>) -> Result<Value> {
 /// The client, as the job sees it.
 struct Peer {
     socket: Mutex<UnixStream>,
+    stream: UnixStream,
     answers: Mutex<Receiver<Answer>>,
     /// The niceness that the job began with, if it is to work in the background.
     normal: Option<i32>,
@@ -148,6 +172,14 @@ impl Caller for Peer {
         self.set_urgent(false);
         has_held
     }
+
+    fn stream(&self) -> Result<&UnixStream> {
+        Ok(&self.stream)
+    }
+
+    fn confirm_end(&self) -> Result<()> {
+        self.ask(&Event::StreamEnded).map(drop)
+    }
 }
 
 #[cfg(test)]
@@ -160,10 +192,11 @@ mod tests {
             return;
         }
         let niceness = || thread::spawn(|| getpriority_process(None).unwrap()).join().unwrap();
-        let ((socket, _client), (sender, answers)) = (UnixStream::pair().unwrap(), mpsc::channel());
+        let ((socket, stream), (sender, answers)) = (UnixStream::pair().unwrap(), mpsc::channel());
         (0..2).for_each(|_| sender.send(Answer(true)).unwrap());
         let normal = niceness();
-        let peer = Peer { socket: socket.into(), answers: answers.into(), normal: Some(normal) };
+        let peer =
+            Peer { socket: socket.into(), stream, answers: answers.into(), normal: Some(normal) };
 
         peer.set_urgent(false);
         peer.pause().unwrap();

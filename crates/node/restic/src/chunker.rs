@@ -100,9 +100,14 @@ impl<R: Read> Iterator for Chunks<'_, R> {
 
 /// The hash of a chunk. A hole is cut into equal chunks, which are hashed only once.
 pub(crate) fn chunk_id(chunk: &[u8]) -> Id {
-    static HOLE: OnceLock<Id> = OnceLock::new();
     let is_hole = chunk.len() == CHUNK_MIN && is_zero(chunk);
-    if is_hole { *HOLE.get_or_init(|| hash(chunk)) } else { hash(chunk) }
+    if is_hole { hole_id() } else { hash(chunk) }
+}
+
+/// The hash of each chunk of a hole.
+pub(crate) fn hole_id() -> Id {
+    static HOLE: OnceLock<Id> = OnceLock::new();
+    *HOLE.get_or_init(|| hash(&vec![0; CHUNK_MIN]))
 }
 
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {

@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use aes256ctr_poly1305aes::aead::{Aead, AeadInPlace};
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, Nonce};
 use rustic_core::Id;
+use rustic_core::repofile::MasterKey;
 use sha2::{Digest, Sha256};
 use zstd::bulk::{Compressor, Decompressor};
 
@@ -17,7 +18,8 @@ const NONCE_BYTES: usize = 16;
 pub(crate) const OVERHEAD: usize = 32;
 /// The first byte of a compressed file. Other files begin with their JSON.
 const COMPRESSED: u8 = 2;
-const FILE_BYTES_MAX: u64 = 1 << 30;
+/// A larger index or snapshot counts as damaged. Our index files have about 3 MiB.
+pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
 
 thread_local! {
     // Making a context takes longer than compressing a small file.
@@ -44,6 +46,10 @@ impl Cipher {
     pub(crate) fn new(encrypt: &[u8], k: &[u8], r: &[u8]) -> Option<Self> {
         let key = Key::from_exact_iter([encrypt, k, r].concat())?;
         Some(Self(Aes256CtrPoly1305Aes::new(&key)))
+    }
+
+    pub(crate) fn of(key: &MasterKey) -> Option<Self> {
+        Self::new(&key.encrypt, &key.mac.k, &key.mac.r)
     }
 
     /// Encrypts in place.
@@ -89,11 +95,16 @@ impl Cipher {
     }
 
     pub(crate) fn open_file(&self, sealed: &[u8]) -> Option<Vec<u8>> {
-        let plain = self.open(sealed)?;
+        self.open_file_within(sealed, FILE_BYTES_MAX)
+    }
+
+    /// Longer JSON is cut off, and so is malformed.
+    pub(crate) fn open_file_within(&self, sealed: &[u8], bytes_max: u64) -> Option<Vec<u8>> {
+        let plain = self.open(sealed).filter(|plain| plain.len() as u64 <= bytes_max)?;
         let Some((&COMPRESSED, compressed)) = plain.split_first() else { return Some(plain) };
 
         let mut json = Vec::new();
-        zstd::Decoder::new(compressed).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut json).ok()?;
+        zstd::Decoder::new(compressed).ok()?.take(bytes_max).read_to_end(&mut json).ok()?;
         Some(json)
     }
 }

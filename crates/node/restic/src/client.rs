@@ -1,31 +1,34 @@
 //! The calls on a repository.
 
+mod nested;
+
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
 use crate::child;
 use crate::error::{Error, Reason};
+use crate::layout::NESTED;
+use crate::loan::Signer;
 use crate::protocol::{Answer, Event, Job, Task, line};
 use crate::repository::Repository;
 use crate::requests::{Backup, Restore, Subset};
-use crate::results::{Checked, Opened, Progress, Pruned, Restored, Saved, Snapshot};
+use crate::results::{Checked, Opened, Progress, Pruned, Restored, Saved, SavedFiles, Snapshot};
 use crate::settings::Settings;
-
-/// How many threads `rustic_core` prunes and checks with. Each keeps a pack in memory.
-const LIBRARY_THREADS: &str = "3";
+use crate::stream::Stream;
 
 /// Stops the writers of a backup's sources, so that the snapshot shows one moment.
 pub trait Pause: Send + Sync {
@@ -50,19 +53,31 @@ pub struct Client {
     repository: Repository,
     pub(crate) settings: Settings,
     is_in_process: bool,
+    signer: Option<Arc<dyn Signer>>,
     report: Option<Arc<dyn Fn(Progress) + Send + Sync>>,
 }
 
 impl Client {
     /// A client that runs each call in a child process: see [`crate::run_if_restic`].
     pub fn new(repository: Repository) -> Self {
-        Self { repository, settings: Settings::default(), is_in_process: false, report: None }
+        Self {
+            repository,
+            settings: Settings::default(),
+            is_in_process: false,
+            signer: None,
+            report: None,
+        }
     }
 
     /// Runs the calls in threads of this process instead: for tests, whose program cannot be the
     /// child.
     pub fn in_process(self) -> Self {
         Self { is_in_process: true, ..self }
+    }
+
+    /// Names the lender of a repository that is on loan.
+    pub fn signed_by(self, signer: Arc<dyn Signer>) -> Self {
+        Self { signer: Some(signer), ..self }
     }
 
     /// Calls `report` when the phase changes, and up to four times a second within a phase.
@@ -92,7 +107,28 @@ impl Client {
     /// Keeps encrypted copies of the index and the snapshots in this directory, so that a call
     /// fetches only the new ones. Calls can share the directory, and it can be deleted at any time.
     pub fn cache(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.settings.cache = Some(directory.into());
+        let mut directory = directory.into();
+        directory.extend(self.nested_name().into_iter().flat_map(|name| [NESTED, name]));
+        self.settings.cache = Some(directory);
+        self
+    }
+
+    /// How many bytes a restore may take. By default, all that its disk has.
+    pub fn room(mut self, bytes: u64) -> Self {
+        self.settings.room = Some(bytes);
+        self
+    }
+
+    /// Lets a restore leave out the files whose data is lost: see [`Restored::left_out`].
+    pub fn skip_damaged(mut self, skips: bool) -> Self {
+        self.settings.skips_damaged = skips;
+        self
+    }
+
+    /// Lets a prune go on although these snapshots, which a check has named, are damaged. It keeps
+    /// what can be restored of them, and removes those whose own files cannot be read.
+    pub fn accept_damage(mut self, snapshots: Vec<String>) -> Self {
+        self.settings.accepted_damage = snapshots;
         self
     }
 
@@ -120,21 +156,55 @@ impl Client {
         self.call(Task::Backup { backup: backup.clone(), pauses: pause.is_some() }, pause).await
     }
 
+    /// Makes a snapshot in which the file [`Backup::stream`] has the bytes of `input`. If `input`
+    /// fails, so does the call, with [`Reason::Local`] and without a snapshot.
+    pub async fn backup_stream(
+        &self,
+        backup: &Backup,
+        input: &mut (dyn AsyncRead + Send + Unpin),
+    ) -> Result<Saved, Error> {
+        let task = Task::Backup { backup: backup.clone(), pauses: false };
+        self.call_with_stream(task, Stream::ToJob(input)).await
+    }
+
+    /// Writes a file of a snapshot to `output`, whose failure has [`Reason::Local`]. After an
+    /// error, `output` may have a part of the file.
+    pub async fn dump(
+        &self,
+        snapshot: &str,
+        path: &str,
+        output: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> Result<Restored, Error> {
+        let task = Task::Dump { snapshot: snapshot.to_owned(), path: path.to_owned() };
+        self.call_with_stream(task, Stream::FromJob(output)).await
+    }
+
     /// Writes a directory of a snapshot to the disk, durably. Fails rather than skip anything.
     pub async fn restore(&self, restore: &Restore) -> Result<Restored, Error> {
         self.call(Task::Restore(restore.clone()), None).await
+    }
+
+    /// Lists a directory of a snapshot, or describes a file.
+    pub async fn files(&self, snapshot: &str, path: &str) -> Result<SavedFiles, Error> {
+        self.call(Task::Files { snapshot: snapshot.to_owned(), path: path.to_owned() }, None).await
+    }
+
+    /// Writes a path of a snapshot to `output` as a tar archive, in which it is called `name`.
+    pub async fn archive(
+        &self,
+        snapshot: &str,
+        path: &str,
+        name: &str,
+        output: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> Result<(), Error> {
+        let [snapshot, path, name] = [snapshot, path, name].map(str::to_owned);
+        self.call_with_stream(Task::Archive { snapshot, path, name }, Stream::FromJob(output)).await
     }
 
     /// The content of a file in a snapshot, of at most 16 MiB.
     pub async fn read(&self, snapshot: &str, path: &str) -> Result<Vec<u8>, Error> {
         let task = Task::Read { snapshot: snapshot.to_owned(), path: path.to_owned() };
         BASE64_STANDARD.decode(self.call::<String>(task, None).await?).map_err(Error::crashed)
-    }
-
-    /// Removes snapshots, by their whole ids. One that is gone already is no error. Their data
-    /// stays until a prune.
-    pub async fn forget(&self, snapshots: &[String]) -> Result<(), Error> {
-        self.call(Task::Forget(snapshots.to_vec()), None).await
     }
 
     /// Removes the data that no snapshot needs. Waits for running backups, and makes new ones wait.
@@ -146,9 +216,15 @@ impl Client {
     }
 
     /// Verifies that all that the snapshots refer to is there, and reads the subset `data` of it.
-    /// Damage is an error with [`crate::Reason::Damaged`]. Backups can run beside a check.
+    /// Damage is a part of the result, and no error. Backups can run beside a check.
     pub async fn check(&self, data: Option<Subset>) -> Result<Checked, Error> {
         self.call(Task::Check(data), None).await
+    }
+
+    /// Mends the faults that a check has found, so that the next backup saves lost data again.
+    /// Waits for running backups, and makes new ones wait.
+    pub async fn repair(&self, bad_packs: &[String]) -> Result<(), Error> {
+        self.call(Task::Repair(bad_packs.to_vec()), None).await
     }
 
     async fn call<T: DeserializeOwned>(
@@ -156,49 +232,58 @@ impl Client {
         task: Task,
         pause: Option<&dyn Pause>,
     ) -> Result<T, Error> {
-        serde_json::from_value(self.run(task, pause).await?).map_err(Error::crashed)
+        serde_json::from_value(self.run(task, pause, None).await?).map_err(Error::crashed)
+    }
+
+    pub(crate) async fn call_with_stream<T: DeserializeOwned>(
+        &self,
+        task: Task,
+        stream: Stream<'_>,
+    ) -> Result<T, Error> {
+        serde_json::from_value(self.run(task, None, Some(stream)).await?).map_err(Error::crashed)
     }
 
     /// Boxed, so that the callers' futures stay small.
-    fn run<'a>(
+    fn run<'a, 's: 'a>(
         &'a self,
         task: Task,
         pause: Option<&'a dyn Pause>,
+        stream: Option<Stream<'s>>,
     ) -> BoxFuture<'a, Result<Value, Error>> {
         let job =
             Job { repository: self.repository.clone(), settings: self.settings.clone(), task };
         Box::pin(async move {
             let job = line(&job)?;
-            let (socket, child) = self.start().map_err(Error::crashed)?;
-            if let Ok(Some(result)) = self.converse(socket, &job, pause).await {
-                return result;
-            }
+            let (socket, their_socket) = socket_pair().map_err(Error::crashed)?;
+            let (mut data, their_data) = socket_pair().map_err(Error::crashed)?;
+            let child = self.start(their_socket, their_data).map_err(Error::crashed)?;
 
-            // The socket is closed by now, so the child ends if it has not yet.
-            let Some(mut child) = child else { return Err(Error::crashed("its thread has ended")) };
-            let status = child.wait().await.map_err(Error::crashed)?;
-            Err(Error::crashed(format!(
-                "its process ended with {status}; if it was killed, check the node's memory"
-            )))
+            let pumping = async {
+                let Some(stream) = stream else { return Ok(()) };
+                stream.pump(&mut data).await
+            };
+            let working = async {
+                match self.converse(socket, &job, pause).await {
+                    Ok(Some(result)) => result,
+                    _ => Err(cause_of_death(child).await),
+                }
+            };
+            Ok(tokio::try_join!(working, pumping)?.0)
         })
     }
 
     /// Starts the worker. It ends when the socket closes, also if this process dies.
-    fn start(&self) -> io::Result<(UnixStream, Option<Child>)> {
-        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-        ours.set_nonblocking(true)?;
-        let ours = UnixStream::from_std(ours)?;
+    fn start(&self, socket: OwnedFd, stream: OwnedFd) -> io::Result<Option<Child>> {
         if self.is_in_process {
-            std::thread::Builder::new()
-                .spawn(move || child::serve(theirs, &Arc::default(), || ()))?;
-            return Ok((ours, None));
+            let serve = move || child::serve(socket.into(), stream.into(), &Arc::default(), || ());
+            std::thread::Builder::new().spawn(serve)?;
+            return Ok(None);
         }
 
         let mut command = Command::new("/proc/self/exe");
-        command.arg0(child::NAME).env("RAYON_NUM_THREADS", LIBRARY_THREADS);
+        command.arg0(child::NAME);
         command.envs([pontoon_egress::variable_for_child()]);
-        command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
-        Ok((ours, Some(command.spawn()?)))
+        command.stdin(socket).stdout(stream).spawn().map(Some)
     }
 
     /// Sends the job and serves its events. Returns its result, or `None` if the worker has died.
@@ -212,13 +297,34 @@ impl Client {
         writer.write_all(job).await?;
 
         let (mut lines, mut paused) = (BufReader::new(reader).lines(), None);
-        while let Some(event) = lines.next_line().await? {
+        let mut replies = FuturesUnordered::new();
+        loop {
+            let event = tokio::select! {
+                event = lines.next_line() => event?,
+                Some(reply) = replies.next() => {
+                    writer.write_all(&line(&reply).map_err(io::Error::other)?).await?;
+                    continue;
+                }
+            };
+            let Some(event) = event else { return Ok(None) };
+
             let answer = match (serde_json::from_str(&event)?, pause) {
                 (Event::Done(result), _) => return Ok(Some(result)),
                 (Event::Progress(progress), _) => {
                     self.report.iter().for_each(|report| report(progress));
                     continue;
                 }
+                (Event::Sign(question), _) => {
+                    let Some(signer) = &self.signer else {
+                        return Ok(Some(Err(Error::crashed(
+                            "the loan of the repository has ended",
+                        ))));
+                    };
+                    replies.push(question.put_to(&**signer));
+                    continue;
+                }
+                // A stream that fails ends the call before its socket closes.
+                (Event::StreamEnded, _) => true,
                 (Event::Pause, None) => return Ok(None),
                 (Event::Pause, Some(pause)) => match pause.pause().await {
                     Ok(guard) => paused.replace(guard).is_none(),
@@ -231,6 +337,22 @@ impl Client {
             };
             writer.write_all(&line(&Answer(answer)).map_err(io::Error::other)?).await?;
         }
-        Ok(None)
     }
+}
+
+/// Our end of a new socket, and the worker's.
+fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    Ok((UnixStream::from_std(ours)?, theirs.into()))
+}
+
+/// The worker's socket is closed by now, so the child ends if it has not yet.
+async fn cause_of_death(child: Option<Child>) -> Error {
+    let Some(mut child) = child else { return Error::crashed("its thread has ended") };
+    child.wait().await.map_or_else(Error::crashed, |status| {
+        Error::crashed(format!(
+            "its process ended with {status}; if it was killed, check the node's memory"
+        ))
+    })
 }

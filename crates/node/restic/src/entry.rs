@@ -8,7 +8,7 @@ use std::iter::Peekable;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pontoon_tree::{EntryKind, TreeEntry};
+use pontoon_tree::{EntryKind, InodeId, TreeEntry};
 use rustic_core::Id;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,10 @@ use crate::error::{Error, Reason, Result, shortened};
 
 /// The longest path, as in Linux.
 pub(crate) const PATH_BYTES_MAX: usize = 4095;
+
+/// What the names of one file have in common: the inode, the size and the time. Without a pause, a
+/// backup can meet two files that had the same inode, one after the other.
+pub(crate) type Identity = (InodeId, Option<u64>, (i64, u32));
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
@@ -67,6 +71,16 @@ impl Entry {
 
     pub(crate) fn is_directory(&self) -> bool {
         self.about.kind == EntryKind::Directory
+    }
+
+    /// Whether this is a file whose content is not known.
+    pub(crate) fn lacks_content(&self) -> bool {
+        self.file_size().is_some() && self.content.is_none()
+    }
+
+    /// `None` unless the file has several names.
+    pub(crate) fn identity(&self) -> Option<Identity> {
+        self.about.linked_inode.map(|inode| (inode, self.file_size(), self.about.mtime))
     }
 
     /// Sets the content, and the size to match: a file can shrink while it is read.

@@ -45,6 +45,10 @@ pub enum Reason {
     /// A directory of this computer cannot be read or written: a source, the spool, or the
     /// destination of a restore.
     Local,
+    /// The files of a restore need so many bytes, which their disk lacks. Nothing was written.
+    NoRoom {
+        needed: u64,
+    },
     /// The application could not be paused, or no pause lasted long enough.
     NotPaused,
     /// The child process did not start, or died.
@@ -58,8 +62,13 @@ impl Error {
         Self { reason, message: message.into(), wait: Duration::ZERO }
     }
 
+    /// Whether the target is down, so that its other repositories are not worth a try.
+    pub fn is_outage(&self) -> bool {
+        matches!(self.reason, Reason::Unreachable | Reason::Stalled)
+    }
+
     pub(crate) fn damaged(what: impl Display) -> Self {
-        let advice = "`restic check --read-data` shows the extent, and how to repair it";
+        let advice = "`pontoon backup check --read-data` shows the extent, and repairs what it can";
         Self::new(Reason::Damaged, format!("the repository is damaged: {what}; {advice}"))
     }
 

@@ -10,12 +10,12 @@ use serde_json::Value;
 use crate::error::{Error, Result};
 use crate::lock::{Access, Lock};
 use crate::meter::{Caller, Meter};
-use crate::protocol::Task;
+use crate::protocol::{RootTask, Task};
 use crate::repository::Repository;
-use crate::results::{Opened, Phase};
+use crate::results::{Opened, Phase, Snapshot, split_snapshot_id};
 use crate::session::{Damage, Session};
 use crate::store::Store;
-use crate::{backup, keys, maintenance, restore, snapshots};
+use crate::{backup, browse, keys, maintenance, nested, restore, snapshots, stream};
 
 /// How much data one prune rewrites at most. Backups wait meanwhile.
 const REPACK_BYTES: u64 = 2 << 30;
@@ -29,37 +29,77 @@ pub(crate) fn run(
     let meter = Arc::new(Meter::new(caller));
     meter.begin(Phase::Opening, None);
     let open = || keys::open(store, &meter, repository).map(Arc::new);
+    let open_for = |snapshot: &str| match split_snapshot_id(snapshot) {
+        (_, Some(name)) if repository.nested.is_none() => {
+            nested::enter(&*open()?, name).map(Arc::new)
+        }
+        _ => open(),
+    };
 
     match task {
         Task::Init => {
             let (session, created) = keys::open_or_create(store, &meter, repository)?;
-            let session = Arc::new(session);
+            let opened = opened(&session, repository, created)?;
             // Shows that the credentials allow all that a backup does.
-            Lock::acquire(&session, Access::Shared)?.release()?;
-            value(opened(&session, created))
+            Lock::acquire(&Arc::new(session), Access::Shared)?.release()?;
+            value(opened)
         }
-        Task::Open => value(opened(&*open()?, false)),
-        Task::Snapshots => {
-            let files = snapshots::load(&*open()?, Damage::Skip)?;
-            value(files.iter().map(snapshots::describe).collect::<Vec<_>>())
-        }
+        Task::Open => value(opened(&*open()?, repository, false)?),
+        Task::Snapshots => value(list(&*open()?, repository)?),
+        Task::Root(task) => run_on_root(&*open()?, repository, task),
         Task::Backup { backup, pauses } => {
             backup::validate(backup, *pauses)?;
             value(backup::run(&open()?, backup, *pauses)?)
         }
-        Task::Restore(request) => value(restore::run(&open()?, request)?),
+        Task::Restore(request) => value(restore::run(&open_for(&request.snapshot)?, request)?),
         Task::Read { snapshot, path } => {
-            value(BASE64_STANDARD.encode(restore::read(&open()?, snapshot, path)?))
+            value(BASE64_STANDARD.encode(restore::read(&open_for(snapshot)?, snapshot, path)?))
+        }
+        Task::Dump { snapshot, path } => value(stream::dump(&open_for(snapshot)?, snapshot, path)?),
+        Task::Files { snapshot, path } => {
+            value(browse::files(&open_for(snapshot)?, snapshot, path)?)
+        }
+        Task::Archive { snapshot, path, name } => {
+            browse::archive(&open_for(snapshot)?, snapshot, path, name).map(|()| Value::Null)
         }
         Task::Forget(snapshots) => maintenance::forget(&open()?, snapshots).map(|()| Value::Null),
         Task::Prune => value(maintenance::prune(&open()?, REPACK_BYTES)?),
         Task::PruneInPlace => value(maintenance::prune(&open()?, 0)?),
+        Task::Repair(packs) => maintenance::repair(&open()?, packs).map(|()| Value::Null),
         Task::Check(data) => value(maintenance::check(&open()?, *data)?),
     }
 }
 
-fn opened(session: &Session, created: bool) -> Opened {
-    Opened { id: session.config.id.to_hex().as_str().to_owned(), created }
+fn run_on_root(root: &Session, repository: &Repository, task: &RootTask) -> Result<Value> {
+    let password = &repository.password;
+    let done = match task {
+        RootTask::Open(name) => return value(nested::open(root, name, None)?),
+        RootTask::Create(name) => return value(nested::open(root, name, Some(password))?),
+        RootTask::OpenAll => return value(nested::open_all(root)?),
+        RootTask::RemoveEmpty => nested::remove_empty(root),
+        RootTask::AddPassword(new) => nested::for_all(root, repository, |session| {
+            keys::add_password(&session.store, &session.key, new)
+        }),
+        RootTask::RemovePassword(former) => nested::for_all(root, repository, |session| {
+            keys::remove_password(session, former, password)
+        }),
+    };
+    done.map(|()| Value::Null)
+}
+
+fn list(session: &Session, repository: &Repository) -> Result<Vec<Snapshot>> {
+    let files = snapshots::load(session, Damage::Skip)?;
+    let mut all = Vec::from_iter(files.iter().map(snapshots::describe));
+    if repository.is_root {
+        all.extend(nested::snapshots(session)?);
+    }
+    all.sort_by_key(|snapshot| snapshot.time);
+    Ok(all)
+}
+
+fn opened(session: &Session, repository: &Repository, created: bool) -> Result<Opened> {
+    let is_root = repository.nested.is_none() && nested::is_root(&session.store)?;
+    Ok(Opened { id: session.config.id.to_hex().as_str().to_owned(), created, is_root })
 }
 
 fn value(result: impl Serialize) -> Result<Value> {

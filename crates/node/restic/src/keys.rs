@@ -1,4 +1,4 @@
-//! Opens a repository with its password, and creates one.
+//! Opens a repository with its password, creates one, and changes its passwords.
 
 use std::sync::Arc;
 
@@ -8,9 +8,10 @@ use rustic_core::repofile::{ConfigFile, KeyFile, MasterKey};
 
 use crate::cipher::{Cipher, hash};
 use crate::error::{Error, Reason, Result, shortened};
+use crate::layout::{NESTED, NESTED_MARK};
 use crate::library;
 use crate::meter::Meter;
-use crate::repository::Repository;
+use crate::repository::{Repository, Secret};
 use crate::session::Session;
 use crate::storage::Listed;
 use crate::store::{Kind, Store};
@@ -25,6 +26,9 @@ const SCRYPT_ROUNDS_MAX: u32 = 256;
 const SAMPLE: usize = 100;
 /// The degree of the chunker's polynomial.
 const POLYNOMIAL_DEGREE: u32 = 53;
+/// The content of [`NESTED_MARK`].
+const NESTED_NOTE: &str = "Each directory here is a repository of restic. The password of the \
+                           repository above opens all of them.\n";
 
 pub(crate) fn open(store: &Store, meter: &Arc<Meter>, repository: &Repository) -> Result<Session> {
     let target = &repository.target;
@@ -37,17 +41,27 @@ pub(crate) fn open(store: &Store, meter: &Arc<Meter>, repository: &Repository) -
         return Err(Error::new(Reason::NoRepository, message));
     };
 
+    let open_with = |key: MasterKey| {
+        let cipher = Cipher::of(&key)?;
+        let config = checked_config(&cipher.open_file(&sealed)?, repository);
+        let (store, meter) = (store.clone(), Arc::clone(meter));
+        Some(config.map(|config| Session { store, meter, key, cipher, config }))
+    };
+    if repository.nested.is_some() {
+        let session = repository.master_key().and_then(open_with);
+        return session.ok_or_else(|| Error::damaged("its config cannot be decrypted"))?;
+    }
+
     let (mut has_keys, mut has_opened_a_key) = (false, false);
-    for key in master_keys(store, repository)? {
+    for key in master_keys(store, &repository.password)? {
         has_keys = true;
-        let Some(key) = key? else { continue };
+        let Some((_, key)) = key? else { continue };
         has_opened_a_key = true;
 
         // The key may be left from a creation that lost against another.
-        let Some(cipher) = cipher_of(&key) else { continue };
-        let Some(json) = cipher.open_file(&sealed) else { continue };
-        let config = checked_config(&json, repository)?;
-        return Ok(Session { store: store.clone(), meter: Arc::clone(meter), key, cipher, config });
+        if let Some(session) = open_with(key) {
+            return session;
+        }
     }
 
     Err(match (has_keys, has_opened_a_key) {
@@ -56,8 +70,7 @@ pub(crate) fn open(store: &Store, meter: &Arc<Meter>, repository: &Repository) -
         (true, false) => Error::new(
             Reason::WrongPassword,
             format!(
-                "the password does not open the repository at {target}; give the one that it \
-                     was created with"
+                "the password does not open the repository at {target}; give its present password"
             ),
         ),
     })
@@ -78,16 +91,21 @@ pub(crate) fn open_or_create(
     }
     store.retry(|storage| storage.prepare())?;
     require_empty(store, repository)?;
+    let (mark, password) = (format!("{NESTED}/{NESTED_MARK}"), &repository.password);
+    if repository.is_root {
+        store.retry(|storage| storage.write(&mark, NESTED_NOTE.into()))?;
+    }
 
     // restic tries only the first key that the password opens, so the key of an interrupted
     // creation must become the repository's.
-    let left = master_keys(store, repository)?.find_map(Result::transpose).transpose()?;
-    let key = left.clone().unwrap_or_default();
-    let written = if left.is_none() { Some(write_key(store, repository, &key)?) } else { None };
-    let id = library::create(store, meter, &key)?;
+    let left = master_keys(store, password)?.find_map(Result::transpose).transpose()?;
+    let key = left.clone().map(|(_, key)| key).unwrap_or_default();
+    let written = if left.is_none() { Some(write_key(store, password, &key)?) } else { None };
+    let id = library::create(store, &key)?;
 
-    let is_ours =
-        |sealed: bytes::Bytes| cipher_of(&key).is_some_and(|it| it.open(&sealed).is_some());
+    let is_ours = |sealed: bytes::Bytes| {
+        Cipher::of(&key).is_some_and(|cipher| cipher.open(&sealed).is_some())
+    };
     if let Some(written) = written
         && store.read_config()?.is_some_and(|sealed| !is_ours(sealed))
     {
@@ -101,7 +119,11 @@ pub(crate) fn open_or_create(
 fn require_empty(store: &Store, repository: &Repository) -> Result<()> {
     // Consoles of S3 make empty objects to show folders.
     let is_foreign = |file: &&Listed| {
-        file.size > 0 && !file.path.starts_with("keys/") && !file.path.starts_with("tmp/")
+        let is_mark = file.path.split_once('/') == Some((NESTED, NESTED_MARK));
+        file.size > 0
+            && !is_mark
+            && !file.path.starts_with("keys/")
+            && !file.path.starts_with("tmp/")
     };
     let files = store.retry(|storage| storage.list("", SAMPLE))?;
     match files.iter().find(is_foreign) {
@@ -118,35 +140,56 @@ fn require_empty(store: &Store, repository: &Repository) -> Result<()> {
     }
 }
 
-/// For each key file, the master key in it if the password opens it.
+/// Lets a password open the repository that has this master key, unless it does.
+pub(crate) fn add_password(store: &Store, key: &MasterKey, password: &Secret) -> Result<()> {
+    for found in master_keys(store, password)? {
+        if found?.is_some_and(|(_, found)| found.encrypt == key.encrypt) {
+            return Ok(());
+        }
+    }
+    if store.list(Kind::Key)?.len() >= KEYS_MAX {
+        let message = format!("the repository has {KEYS_MAX} keys; see `restic key remove`");
+        return Err(Error::new(Reason::Invalid, message));
+    }
+    write_key(store, password, key).map(drop)
+}
+
+/// Removes the key files of a former password, once the present one opens the repository.
+pub(crate) fn remove_password(session: &Session, former: &Secret, present: &Secret) -> Result<()> {
+    if former == present {
+        return Ok(());
+    }
+    add_password(&session.store, &session.key, present)?;
+    let mut files = master_keys(&session.store, former)?.filter_map(Result::transpose);
+    files.try_for_each(|file| session.store.remove(Kind::Key, file?.0))
+}
+
+/// For each key file, its id and the master key in it if the password opens it.
 fn master_keys<'a>(
     store: &'a Store,
-    repository: &'a Repository,
-) -> Result<impl Iterator<Item = Result<Option<MasterKey>>> + 'a> {
+    password: &'a Secret,
+) -> Result<impl Iterator<Item = Result<Option<(Id, MasterKey)>>> + 'a> {
     let unlock = move |content: bytes::Bytes| {
         let file: KeyFile = serde_json::from_slice(&content).ok()?;
-        let json = password_cipher(&file, repository)?.open(&file.data)?;
+        let json = password_cipher(&file, password)?.open(&file.data)?;
         serde_json::from_slice::<MasterKey>(&json).ok()
     };
     let files = store.list(Kind::Key)?.into_iter().take(KEYS_MAX);
-    Ok(files.map(move |(id, _)| Ok(store.read(Kind::Key, id)?.and_then(unlock))))
+    Ok(files
+        .map(move |(id, _)| Ok(store.read(Kind::Key, id)?.and_then(unlock).map(|key| (id, key)))))
 }
 
-fn password_cipher(file: &KeyFile, repository: &Repository) -> Option<Cipher> {
+fn password_cipher(file: &KeyFile, password: &Secret) -> Option<Cipher> {
     let blocks = u64::from(file.n) * u64::from(file.r);
     if !file.n.is_power_of_two() || blocks > SCRYPT_BLOCKS_MAX || file.p > SCRYPT_ROUNDS_MAX {
         return None;
     }
-    let (encrypt, k, r) = file.kdf_key(&repository.password.expose()).ok()?.to_keys();
+    let (encrypt, k, r) = file.kdf_key(&password.expose()).ok()?.to_keys();
     Cipher::new(&encrypt, &k, &r)
 }
 
-fn cipher_of(key: &MasterKey) -> Option<Cipher> {
-    Cipher::new(&key.encrypt, &key.mac.k, &key.mac.r)
-}
-
 /// Writes a key file. One of `rustic_core` would take 128 MiB to open, in every job.
-fn write_key(store: &Store, repository: &Repository, key: &MasterKey) -> Result<Id> {
+fn write_key(store: &Store, password: &Secret, key: &MasterKey) -> Result<Id> {
     let mut file = KeyFile {
         hostname: None,
         username: None,
@@ -158,8 +201,7 @@ fn write_key(store: &Store, repository: &Repository, key: &MasterKey) -> Result<
         data: Vec::new(),
         salt: rand::random::<[u8; 64]>().to_vec(),
     };
-    let cipher =
-        password_cipher(&file, repository).ok_or_else(|| Error::crashed("scrypt failed"))?;
+    let cipher = password_cipher(&file, password).ok_or_else(|| Error::crashed("scrypt failed"))?;
     file.data = cipher.seal(serde_json::to_vec(key).map_err(Error::crashed)?)?;
 
     let content = serde_json::to_vec(&file).map_err(Error::crashed)?;

@@ -17,6 +17,7 @@
 
 mod backup;
 mod blobs;
+mod browse;
 mod child;
 mod chunker;
 mod cipher;
@@ -27,11 +28,15 @@ mod halt;
 mod index;
 mod job;
 mod keys;
+mod layout;
 mod library;
+mod loan;
 mod lock;
 mod maintenance;
 mod meter;
+mod nested;
 mod node;
+mod pack_header;
 mod packer;
 mod parallel;
 mod protocol;
@@ -44,15 +49,23 @@ mod settings;
 mod snapshots;
 mod storage;
 mod store;
+mod stream;
 mod target;
 mod trees;
 
 pub use crate::child::run_if_restic;
 pub use crate::client::{Client, Pause, Paused};
 pub use crate::error::{Error, Reason};
-pub use crate::repository::{Credentials, Repository, Secret};
+pub use crate::loan::rules::Purpose;
+pub use crate::loan::{Action, Permit, Question, RemoteSigner, Reply, Signer};
+pub use crate::repository::{Credentials, Nested, Repository, Secret};
 pub use crate::requests::{Backup, Restore, Source, Subset};
-pub use crate::results::{Checked, Opened, Phase, Progress, Pruned, Restored, Saved, Snapshot};
+pub use crate::restore::LEFT_OUT_MAX;
+pub use crate::results::{
+    Checked, DamagedSnapshot, FileKind, Opened, Phase, Progress, Pruned, Restored, Saved,
+    SavedFile, SavedFiles, Snapshot, split_snapshot_id,
+};
+pub use crate::storage::Lender;
 pub use crate::target::{Bucket, Target};
 
 #[cfg(test)]

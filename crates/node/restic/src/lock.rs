@@ -30,6 +30,8 @@ const WAITS: Schedule = Schedule::new(Duration::from_millis(200), Duration::from
 /// How often the locks are listed if they change meanwhile.
 const LISTINGS_MAX: usize = 10;
 const LISTING_PAUSE: Duration = Duration::from_millis(100);
+/// A larger file is no lock, and is removed unread. This size unpacks to 64 MiB at most.
+const LOCK_BYTES_MAX: u64 = 2048;
 /// The unit of times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 
@@ -234,7 +236,9 @@ fn find_rival(session: &Session, file: Id, own: &LockFile) -> Result<Option<Lock
         let mut is_complete = now.is_some();
 
         for (id, about) in listed.iter().filter(|(id, _)| *id != file) {
-            let other = match unless_damaged(session.load::<LockFile>(Kind::Lock, *id, None))? {
+            let load = || unless_damaged(session.load::<LockFile>(Kind::Lock, *id, None));
+            let loaded = if about.size <= LOCK_BYTES_MAX { load()? } else { None };
+            let other = match loaded {
                 Some(Some(other)) => other,
                 // The lock was released, or replaced by one that the listing lacks.
                 Some(None) => {

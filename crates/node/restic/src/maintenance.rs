@@ -1,30 +1,31 @@
-//! Forgets snapshots, prunes and checks. `rustic_core` does the last two.
+//! Forgets snapshots, prunes, checks and repairs.
+//!
+//! Whoever saves a backup can add any pack or index file, so an index is only a claim. No job here
+//! gives up a copy of a needed blob before it has read another copy, or written one.
 
+mod catalog;
+mod plan;
+mod rewrite;
+mod survey;
+mod usage;
+
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use rustic_core::{CheckOptions, CheckResults, Id, PruneOptions, ReadSubsetOption, TreeId};
+use rustic_core::Id;
 
+use self::catalog::{Pack, Verdict};
+use self::survey::Survey;
 use crate::error::{Error, Reason, Result, shortened};
-use crate::halt::catching;
-use crate::index::Index;
-use crate::library::{self, explain};
 use crate::lock::{Access, Lock};
 use crate::requests::Subset;
-use crate::results::{Checked, Phase, Pruned};
-use crate::session::{Damage, Session};
-use crate::snapshots;
+use crate::results::{Checked, DamagedSnapshot, Phase, Pruned};
+use crate::session::Session;
 use crate::store::Kind;
 
-/// The library's panic if its own threads are late, and how often a check begins again after it.
-const INDEX_IN_USE: &str = "index still in use";
-const CHECK_RETRIES: usize = 5;
-
 pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()> {
-    let parse = |text: &String| {
-        let message = format!("{} is not the whole id of a snapshot", shortened(text));
-        text.parse::<Id>().map_err(|_| Error::new(Reason::Invalid, message))
-    };
-    let ids = snapshots.iter().map(parse).collect::<Result<Vec<_>>>()?;
+    let ids = snapshots.iter().map(|text| parse_id(text, "snapshot"));
+    let ids = ids.collect::<Result<Vec<_>>>()?;
 
     // The lock only spares a running prune or `restic check` a snapshot that vanishes.
     let _lock = Lock::acquire_if_possible(session)?;
@@ -33,112 +34,86 @@ pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()>
 
 /// Removes unused packs, and rewrites up to `repack_bytes` from those that are partly used.
 pub(crate) fn prune(session: &Arc<Session>, repack_bytes: u64) -> Result<Pruned> {
-    let lock = Lock::acquire(session, Access::Exclusive)?;
+    let (lock, store) = (Lock::acquire(session, Access::Exclusive)?, &session.store);
     session.meter.begin(Phase::Pruning, None);
-    let size_before = data_size(session)?;
-    if Index::load(session, Damage::Fail)?.has_tree_as_data() {
-        let message = "another program has saved a file that equals a directory's listing, which \
-                       Pontoon cannot prune safely; run `restic prune`";
-        return Err(Error::new(Reason::Foreign, message));
+    let survey = Survey::take(session, |_| false)?;
+    refuse_new_damage(&survey, &store.settings.accepted_damage)?;
+
+    // Had the lock been lost, the packs of a running backup would look abandoned. They go first,
+    // because a full target needs their room.
+    lock.fence.check()?;
+    let packs = &survey.catalog.packs;
+    let is_abandoned = |pack: &Pack| !pack.is_indexed && pack.blobs.is_empty();
+    for pack in packs.iter().filter(|pack| is_abandoned(pack)) {
+        store.remove(Kind::Pack, pack.id)?;
     }
 
-    // restic does not know the library's marks on packs that are to be deleted later.
-    let mut options = PruneOptions::default().instant_delete(true);
-    options.max_repack = repack_bytes.to_string().parse().map_err(Error::crashed)?;
-    let repository = library::open(session, Some(&lock.fence))?;
-    let plan = repository.prune_plan(&options).map_err(|error| explain(session.halt(), &error))?;
+    let kept = plan::kept_packs(packs, &survey.used, repack_bytes, store.settings.pack_bytes);
+    rewrite::keep_only(session, &lock.fence, &survey, &kept)?;
 
-    // Had the lock been lost, the packs of a running backup would look abandoned.
-    lock.fence.check()?;
-    repository.prune(&options, plan).map_err(|error| explain(session.halt(), &error))?;
-    session.store.retry(|storage| storage.sweep())?;
+    // No index names these packs any more, so no later backup can come to need them.
+    for (pack, is_kept) in packs.iter().zip(kept) {
+        if !is_kept && !is_abandoned(pack) {
+            store.remove(Kind::Pack, pack.id)?;
+        }
+    }
+    survey.unreadable_snapshots.iter().try_for_each(|id| store.remove(Kind::Snapshot, *id))?;
+    store.retry(|storage| storage.sweep())?;
 
-    let size = data_size(session)?;
-    Ok(Pruned { freed: size_before.saturating_sub(size), size })
+    let size = store.list(Kind::Pack)?.iter().map(|(_, pack)| pack.size).sum();
+    Ok(Pruned { freed: survey.catalog.size().saturating_sub(size), size })
+}
+
+/// The files below a lost directory look unused, and the directory may yet come back.
+fn refuse_new_damage(survey: &Survey<'_>, accepted: &[String]) -> Result<()> {
+    let is_new = |snapshot: &&DamagedSnapshot| !accepted.contains(&snapshot.id);
+    let snapshot = survey.damaged.iter().find(is_new);
+    let loss = snapshot.map(|snapshot| format!("the snapshot {:.8} is incomplete", snapshot.id));
+
+    let finding = survey.catalog.faults.first().cloned().or(loss);
+    finding.map_or(Ok(()), |finding| Err(Error::damaged(finding)))
 }
 
 pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Checked> {
-    let mut options = CheckOptions::default();
-    if let Some(Subset { part, of }) = data {
-        if of == 0 {
-            return Err(Error::new(Reason::Invalid, "the data cannot be checked in 0 parts"));
-        }
-        options = options.read_data(true).read_data_subset(ReadSubsetOption::IdSubSet((part, of)));
+    if data.is_some_and(|subset| subset.of == 0) {
+        return Err(Error::new(Reason::Invalid, "the data cannot be checked in 0 parts"));
     }
+    let is_due = |pack: Id| data.is_some_and(|Subset { part, of }| pack.as_u32() % of == part % of);
 
-    // Snapshots, index and packs are listed in the opposite order of their writing, so a running
-    // backup does not look like damage.
     let _lock = Lock::acquire_if_possible(session)?;
     session.meter.begin(Phase::Checking, None);
-    let snapshots = snapshots::load(session, Damage::Fail)?;
-    let trees: Vec<_> = snapshots.iter().map(|snapshot| snapshot.tree).collect();
-    check_patiently(options, |options| catching(|| find_damage(session, options, &trees)))?;
+    let Survey { catalog, snapshots, damaged, .. } = Survey::take(session, is_due)?;
 
-    let snapshots = trees.len() as u64;
-    Ok(Checked { snapshots, size: data_size(session)?, read: session.meter.bytes() })
+    let bad_packs = catalog.packs.iter().filter(|pack| pack.is_misindexed);
+    Ok(Checked {
+        snapshots,
+        size: catalog.size(),
+        read: session.meter.bytes(),
+        bad_packs: bad_packs.map(|pack| pack.id.to_hex().as_str().to_owned()).collect(),
+        faults: catalog.faults,
+        damaged,
+    })
 }
 
-/// Before it reads the data, the library gives the threads that have read the trees 100 ms to end,
-/// and then panics. They take longer on a busy node, or if one of them has met damage. A check
-/// without the data finds such damage, and does not wait for them.
-fn check_patiently(
-    options: CheckOptions,
-    mut run: impl FnMut(CheckOptions) -> Result<()>,
-) -> Result<()> {
-    for _ in 0..CHECK_RETRIES {
-        match run(options) {
-            Err(error) if error.message.contains(INDEX_IN_USE) => run(CheckOptions::default())?,
-            result => return result,
-        }
-    }
-    run(options)
+/// Makes the index name only what is intact. Removes no pack and no snapshot, so a later repair
+/// finds whatever has come back.
+pub(crate) fn repair(session: &Arc<Session>, bad_packs: &[String]) -> Result<()> {
+    let suspects = bad_packs.iter().map(|text| parse_id(text, "pack"));
+    let suspects = suspects.collect::<Result<HashSet<_>>>()?;
+
+    let lock = Lock::acquire(session, Access::Exclusive)?;
+    session.meter.begin(Phase::Repairing, None);
+    let survey = Survey::take(session, |pack| suspects.contains(&pack))?;
+
+    let is_kept = |pack: &Pack| {
+        let is_used = pack.blobs.iter().any(|blob| survey.used.contains(&blob.key()));
+        pack.verdict != Verdict::Broken && (pack.is_indexed || is_used)
+    };
+    let kept: Vec<bool> = survey.catalog.packs.iter().map(is_kept).collect();
+    rewrite::keep_only(session, &lock.fence, &survey, &kept)
 }
 
-/// Runs the library's check, and fails with its first finding.
-fn find_damage(session: &Session, options: CheckOptions, trees: &[TreeId]) -> Result<()> {
-    let results = library::open(session, None)?.check_with_trees(options, trees.to_vec());
-    let results = results.map_err(|error| explain(session.halt(), &error))?;
-    session.halt().check()?;
-
-    // The library does not export the levels of its findings. Packs without an index are warnings.
-    let mut faults = results.0.into_iter().filter_map(|finding| {
-        let text = finding.1.to_string();
-        CheckResults(vec![finding]).is_ok().is_err().then_some(text)
-    });
-    let Some(first) = faults.next() else { return Ok(()) };
-
-    let (first, count) = (library::summary(&first), faults.count() + 1);
-    Err(Error::damaged(format!("{first} (1 of {count} findings)")))
-}
-
-fn data_size(session: &Session) -> Result<u64> {
-    Ok(session.store.list(Kind::Pack)?.iter().map(|(_, pack)| pack.size).sum())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Whether a check passes after this many panics, and which of its runs read the data.
-    fn check_after(mut panics: usize) -> (bool, Vec<bool>) {
-        let mut runs = Vec::new();
-        let result = check_patiently(CheckOptions::default().read_data(true), |options| {
-            runs.push(options.read_data);
-            if !options.read_data || panics == 0 {
-                return Ok(());
-            }
-
-            panics -= 1;
-            Err(Error::crashed(INDEX_IN_USE))
-        });
-        (result.is_ok(), runs)
-    }
-
-    #[test]
-    fn a_check_passes_only_after_it_has_read_the_data() {
-        assert_eq!(check_after(0), (true, vec![true]));
-        assert_eq!(check_after(1), (true, vec![true, false, true]));
-        assert!(check_after(CHECK_RETRIES).0);
-        assert!(!check_after(CHECK_RETRIES + 1).0);
-    }
+fn parse_id(text: &str, kind: &str) -> Result<Id> {
+    let message = || format!("{} is not the whole id of a {kind}", shortened(text));
+    text.parse().map_err(|_| Error::new(Reason::Invalid, message()))
 }

@@ -1,11 +1,12 @@
 //! What a job tells and asks its caller while it runs.
 
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::results::{Phase, Progress};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,6 +20,16 @@ pub(crate) trait Caller: Send + Sync {
 
     /// Ends the pause, and returns whether it has held.
     fn resume(&self) -> Result<bool>;
+
+    /// The job's end of the [stream](crate::stream).
+    fn stream(&self) -> Result<&UnixStream> {
+        Err(Error::crashed("the caller has no stream"))
+    }
+
+    /// Fails unless the caller has sent its whole stream.
+    fn confirm_end(&self) -> Result<()> {
+        Err(Error::crashed("the caller has no stream"))
+    }
 }
 
 /// Counts the progress, and reports it now and then.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
@@ -15,16 +14,17 @@ use crate::chunker::chunk_id;
 use crate::cipher::hash;
 use crate::entry::Part;
 use crate::error::{Error, Reason, Result};
-use crate::index::{Index, IndexFile, IndexedBlob, IndexedPack};
+use crate::index::{BlobKey, Index, IndexFile, IndexedBlob, IndexedPack};
 use crate::lock::Fence;
+use crate::pack_header;
 use crate::session::Session;
 use crate::storage::READ_BYTES_MAX;
 use crate::store::Kind;
 
 const UPLOADS_MAX: usize = 3;
-const PACK_BLOBS_MAX: usize = 10_000;
+pub(crate) const PACK_BLOBS_MAX: usize = 10_000;
 /// An index is written after so many blobs, or so long. An interrupted backup goes on from there.
-const INDEX_BLOBS: usize = 20_000;
+pub(crate) const INDEX_BLOBS: usize = 20_000;
 const INDEX_INTERVAL: Duration = Duration::from_mins(2);
 /// How every tree begins.
 pub(crate) const TREE_START: &[u8] = b"{\"nodes\":";
@@ -34,7 +34,7 @@ pub(crate) struct Packer<'a> {
     fence: &'a Fence,
     index: &'a Index,
     /// The blobs that this backup has added.
-    added: Mutex<HashSet<Id>>,
+    added: Mutex<HashSet<BlobKey>>,
     /// Held while a full pack waits for its turn, so that no further ones pile up.
     queue: Mutex<Queue>,
 }
@@ -75,7 +75,7 @@ impl<'a> Packer<'a> {
             Ok(Part::Blob { id, length: bytes.len() as u32 })
         };
 
-        // A prune of `rustic_core` loses one of a tree and a chunk that have the same id.
+        // Earlier versions cannot prune if a tree and a chunk have the same id.
         if chunk.starts_with(TREE_START) {
             return [&chunk[..1], &chunk[1..]].into_iter().map(save).collect();
         }
@@ -88,8 +88,8 @@ impl<'a> Packer<'a> {
         Ok(id)
     }
 
-    fn save(&self, kind: BlobType, id: Id, content: &[u8]) -> Result<()> {
-        if self.index.find(kind, id).is_some() || !self.added.lock().insert(id) {
+    pub(crate) fn save(&self, kind: BlobType, id: Id, content: &[u8]) -> Result<()> {
+        if self.index.has(kind, id) || !self.added.lock().insert((kind, id)) {
             return Ok(());
         }
         let length = u32::try_from(content.len()).ok().filter(|length| *length < 1 << 31);
@@ -164,7 +164,7 @@ impl<'a> Packer<'a> {
         if queue.unindexed.is_empty() {
             return Ok(());
         }
-        let file = IndexFile { packs: Some(std::mem::take(&mut queue.unindexed)) };
+        let file = IndexFile::of(std::mem::take(&mut queue.unindexed));
         let (id, content) = self.session.encode(&file)?;
         queue.last_index = Instant::now();
         self.fence.publish(Kind::Index, id, &content)
@@ -185,18 +185,7 @@ impl Queue {
 
 /// Ends a pack with the list of its blobs and that list's length, and writes it.
 fn write_pack(session: &Session, Pack { mut content, blobs }: Pack) -> Result<IndexedPack> {
-    let mut header = Vec::new();
-    for blob in &blobs {
-        let compressed = if blob.uncompressed_length.is_some() { 2 } else { 0 };
-        header.push(u8::from(blob.kind == BlobType::Tree) + compressed);
-        header.extend(blob.length.to_le_bytes());
-        header
-            .extend(blob.uncompressed_length.iter().flat_map(|length| length.get().to_le_bytes()));
-        header.extend(HEXLOWER.decode(blob.id.to_hex().as_bytes()).map_err(Error::crashed)?);
-    }
-    let header = session.cipher.seal(header)?;
-    content.extend_from_slice(&header);
-    content.extend((header.len() as u32).to_le_bytes());
+    content.extend(pack_header::encode(&session.cipher, &blobs)?);
 
     let id = hash(&content);
     session.store.write(Kind::Pack, id, &content.into())?;

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::{Error, Result};
-use crate::repository::Repository;
+use crate::loan::Question;
+use crate::repository::{Repository, Secret};
 use crate::requests::{Backup, Restore, Subset};
 use crate::results::Progress;
 use crate::settings::Settings;
@@ -34,23 +35,56 @@ pub(crate) enum Task {
         snapshot: String,
         path: String,
     },
+    /// Writes a file to the stream.
+    Dump {
+        snapshot: String,
+        path: String,
+    },
+    Files {
+        snapshot: String,
+        path: String,
+    },
+    /// Writes a tar archive to the stream, in which the path is called `name`.
+    Archive {
+        snapshot: String,
+        path: String,
+        name: String,
+    },
     Forget(Vec<String>),
     Prune,
     /// Removes only the packs that are wholly unused, which takes next to no room.
     PruneInPlace,
     Check(Option<Subset>),
+    /// With the packs that a check has found bad.
+    Repair(Vec<String>),
+    Root(RootTask),
+}
+
+/// A task on a root together with its nested repositories.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum RootTask {
+    Open(String),
+    Create(String),
+    OpenAll,
+    RemoveEmpty,
+    AddPassword(Secret),
+    RemovePassword(Secret),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Event {
     Progress(Progress),
+    /// Gets a [`crate::Reply`] at any time, instead of an [`Answer`].
+    Sign(Question),
     Pause,
     Resume,
+    /// Asks whether the client has meant the stream to end.
+    StreamEnded,
     /// The last event. The job has released its lock.
     Done(Result<Value>),
 }
 
-/// Whether the writers are paused, or have been until now.
+/// Whether the writers are paused, or have been until now. Any answer confirms a stream's end.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Answer(pub(crate) bool);
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use rustic_core::repofile::MasterKey;
 use serde::{Deserialize, Serialize};
 
 use crate::Target;
@@ -23,6 +24,22 @@ pub struct Repository {
     /// The id that [`crate::Client::init`] returned. Store it and set it from then on: every call
     /// then refuses another repository in the same place, and `init` creates none.
     pub id: Option<String>,
+    /// Whether other repositories are nested in this one. [`crate::Client::init`] creates a new
+    /// repository so, and [`crate::Opened`] says what an existing one is.
+    #[serde(default)]
+    pub is_root: bool,
+    /// Present in a nested repository, where it stands in for the password.
+    pub nested: Option<Nested>,
+    /// Stands in for the credentials: what the borrower knows its [`crate::Signer`] by.
+    pub loan: Option<String>,
+}
+
+/// What opens a nested repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Nested {
+    pub name: String,
+    /// The master key, in restic's JSON.
+    pub key: Secret,
 }
 
 impl Repository {
@@ -35,7 +52,37 @@ impl Repository {
             ca_certificate: None,
             upload_limit: None,
             id: None,
+            is_root: false,
+            nested: None,
+            loan: None,
         }
+    }
+
+    /// A repository that is nested in this root. It has the keys to the bucket, but no password.
+    pub fn below(&self, nested: Nested) -> Self {
+        Self {
+            target: self.target.nested(&nested.name),
+            password: "".into(),
+            id: None,
+            is_root: false,
+            nested: Some(nested),
+            ..self.clone()
+        }
+    }
+
+    /// All that a borrower gets of a nested repository.
+    pub fn for_borrower(&self, loan: Option<String>) -> Self {
+        Self {
+            ca_certificate: self.ca_certificate.clone(),
+            upload_limit: self.upload_limit,
+            nested: self.nested.clone(),
+            loan,
+            ..Self::new(self.target.clone(), "")
+        }
+    }
+
+    pub(crate) fn master_key(&self) -> Option<MasterKey> {
+        serde_json::from_str(self.nested.as_ref()?.key.expose()).ok()
     }
 }
 

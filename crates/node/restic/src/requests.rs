@@ -1,6 +1,7 @@
 //! What callers ask for.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -23,11 +24,24 @@ pub struct Backup {
     /// name, so backups can share it, and a crash leaves nothing behind. On the file system of
     /// the sources, the copies may share their blocks.
     pub spool: Option<PathBuf>,
+    /// How long a [`crate::Pause`] lasts. A pause that needs several times that is not repeated.
+    pub pause_limit: Option<Duration>,
+    /// The path of the file that [`crate::Client::backup_stream`] fills. It sorts before the paths
+    /// of the sources.
+    pub stream: Option<String>,
 }
 
 impl Backup {
     pub fn new(host: impl Into<String>, sources: Vec<Source>) -> Self {
-        Self { host: host.into(), tags: Vec::new(), time: None, sources, spool: None }
+        Self {
+            host: host.into(),
+            tags: Vec::new(),
+            time: None,
+            sources,
+            spool: None,
+            pause_limit: None,
+            stream: None,
+        }
     }
 }
 

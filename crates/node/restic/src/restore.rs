@@ -3,28 +3,21 @@
 //! Entries are created in the order of the list, but content is fetched in the order of the packs,
 //! many blobs with one request. Attributes come last, because writing would change them.
 
-use std::collections::HashMap;
-use std::ffi::OsStr;
-use std::fmt::Display;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
-use std::path::Path;
+mod destination;
+mod room;
+
+use std::collections::{BTreeSet, HashMap};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use pontoon_tree::{
-    Confinement, EntryKind, InodeId, TreeEntry, open_handle, open_in, set_handle_attributes,
-};
+use pontoon_tree::{TreeEntry, set_handle_attributes};
 use rustic_core::repofile::BlobType;
-use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, linkat, makedev, mkdirat, mknodat, openat, symlinkat, syncfs,
-};
 
-use crate::blobs::Blobs;
+use self::destination::Destination;
+use self::room::Need;
+use crate::blobs::{Blobs, runs};
 use crate::chunker::is_zero;
-use crate::entry::{Entry, Part, check_path, names};
+use crate::entry::{Entry, Identity, Part, check_path, names};
 use crate::error::{Error, Reason, Result, shortened};
 use crate::index::Location;
 use crate::lock::Lock;
@@ -37,42 +30,65 @@ use crate::trees::Listing;
 
 /// How many blobs or entries are gathered before they are written.
 const BATCH: usize = 20_000;
-const FETCHERS: usize = 4;
-/// A request fetches at most so much, and spans no larger gaps than this.
-const REQUEST_BYTES: u64 = 8 << 20;
-const GAP_BYTES: u64 = 256 << 10;
-/// A block of this many zeros becomes a hole.
-const BLOCK: usize = 4096;
+pub(crate) const FETCHERS: usize = 4;
 const SINGLE_FILE_BYTES_MAX: u64 = 16 << 20;
-/// New entries are private until they get their attributes.
-const PRIVATE: Mode = Mode::RUSR.union(Mode::WUSR);
+/// A restore that would have to leave out more entries fails.
+pub const LEFT_OUT_MAX: usize = 100_000;
 
 pub(crate) fn run(session: &Arc<Session>, restore: &Restore) -> Result<Restored> {
     check_path(&restore.path)?;
     let _lock = Lock::acquire_if_possible(session)?;
     let snapshot = snapshots::find(session, &restore.snapshot)?;
     let blobs = Blobs::load(session)?;
-    let list = || Listing::new(&blobs, *snapshot.tree, snapshot.time.timestamp(), &restore.path);
+    let skips_damaged = session.store.settings.skips_damaged;
+    let list = || {
+        let entries =
+            Listing::new(&blobs, *snapshot.tree, snapshot.time.timestamp(), &restore.path);
+        entries.map(|entries| if skips_damaged { entries.skipping_lost() } else { entries })
+    };
 
-    // A first look at all entries finds missing data before anything is written.
-    let mut totals = Restored::default();
+    // A first look at all entries finds a lack of data or room before anything is written.
+    let (mut totals, mut need) = (Restored::default(), Need::default());
+    let mut left_out = BTreeSet::new();
     for entry in list()? {
         let entry = entry?;
         session.halt().check()?;
         if entry.about.path.is_empty() && !entry.is_directory() {
             return Err(wrong_kind(&restore.path, "directory"));
         }
+        if skips_damaged && entry.lacks_content() {
+            left_out.insert(entry.about.path);
+            limit_losses(left_out.len())?;
+            continue;
+        }
         totals.files += u64::from(!entry.is_directory());
         totals.bytes += content_of(&entry)?.iter().map(Part::length).sum::<u64>();
+        need.add(&blobs, &entry)?;
     }
+    need.check(&blobs, &restore.destination)?;
 
     session.meter.begin(Phase::Restoring, Some(totals.bytes));
-    let path = &restore.destination;
-    let root = open_empty(path).map_err(|cause| Error::local("restore to", path, cause))?;
-    let mut writer = Writer::new(&blobs, Destination { path, root: root.into() });
-    list()?.try_for_each(|entry| writer.add(entry?))?;
-    writer.finish()?;
-    Ok(totals)
+    let mut writer = Writer::new(&blobs, Destination::open(&restore.destination)?);
+    let mut entries = list()?;
+    for entry in &mut entries {
+        let entry = entry?;
+        if !left_out.contains(&entry.about.path) {
+            writer.add(entry)?;
+        }
+    }
+    left_out.extend(writer.finish()?);
+    left_out.extend(entries.into_lost().iter().map(|directory| [&directory[..], b"/"].concat()));
+
+    limit_losses(left_out.len())?;
+    let left_out = left_out.iter().map(|path| String::from_utf8_lossy(path).into_owned());
+    Ok(Restored { left_out: left_out.collect(), ..totals })
+}
+
+fn limit_losses(count: usize) -> Result<()> {
+    if count <= LEFT_OUT_MAX {
+        return Ok(());
+    }
+    Err(Error::damaged(format!("more than {LEFT_OUT_MAX} files of the snapshot are lost")))
 }
 
 pub(crate) fn read(session: &Arc<Session>, snapshot: &str, path: &str) -> Result<Vec<u8>> {
@@ -97,93 +113,12 @@ fn wrong_kind(path: &str, wanted: &str) -> Error {
     Error::new(Reason::Invalid, format!("{} in the snapshot is no {wanted}", shortened(path)))
 }
 
-fn content_of(entry: &Entry) -> Result<&[Part]> {
-    if entry.file_size().is_some() && entry.content.is_none() {
+pub(crate) fn content_of(entry: &Entry) -> Result<&[Part]> {
+    if entry.lacks_content() {
         let path = shortened(&String::from_utf8_lossy(&entry.about.path));
         return Err(Error::damaged(format!("data of the file \"{path}\" is missing")));
     }
     Ok(entry.content.as_deref().unwrap_or_default())
-}
-
-fn open_empty(path: &Path) -> io::Result<File> {
-    match DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let root = File::from(rustix::fs::open(path, flags, Mode::empty())?);
-    if fs::read_dir(pontoon_tree::path_of(&root))?.next().is_some() {
-        return Err(io::Error::other("it is not empty"));
-    }
-    Ok(root)
-}
-
-/// The directory that is written. No path leaves it, or passes through a symlink.
-struct Destination<'a> {
-    path: &'a Path,
-    root: OwnedFd,
-}
-
-impl Destination<'_> {
-    fn error(&self, path: &[u8], cause: impl Display) -> Error {
-        Error::local("restore", &self.path.join(OsStr::from_bytes(path)), cause)
-    }
-
-    fn handle(&self, path: &[u8]) -> io::Result<OwnedFd> {
-        let path = if path.is_empty() { &b"."[..] } else { path };
-        Ok(open_in(&self.root, path, OFlags::PATH | OFlags::NOFOLLOW, Confinement::Strict)?)
-    }
-
-    /// The directory of an entry, and the entry's name.
-    fn parent<'a>(&self, path: &'a [u8]) -> io::Result<(OwnedFd, &'a [u8])> {
-        let slash = path.iter().rposition(|byte| *byte == b'/');
-        let (parent, name) = slash.map_or((&path[..0], path), |at| (&path[..at], &path[at + 1..]));
-        Ok((self.handle(parent)?, name))
-    }
-
-    /// Creates an entry that does not exist yet. A file has its size, and is one hole.
-    fn create(&self, entry: &TreeEntry) -> io::Result<()> {
-        let (parent, name) = self.parent(&entry.path)?;
-        let node = |kind, device| mknodat(&parent, name, kind, PRIVATE, device);
-        Ok(match &entry.kind {
-            EntryKind::Directory => mkdirat(&parent, name, Mode::RWXU),
-            EntryKind::Symlink { target } => symlinkat(target, &parent, name),
-            EntryKind::Fifo => node(FileType::Fifo, 0),
-            EntryKind::CharDevice { major, minor } => {
-                node(FileType::CharacterDevice, makedev(*major, *minor))
-            }
-            EntryKind::BlockDevice { major, minor } => {
-                node(FileType::BlockDevice, makedev(*major, *minor))
-            }
-            EntryKind::File { size } => {
-                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-                rustix::fs::ftruncate(openat(&parent, name, flags, PRIVATE)?, *size)
-            }
-        }?)
-    }
-
-    fn link(&self, first: &[u8], path: &[u8]) -> io::Result<()> {
-        let ((from, first), (to, name)) = (self.parent(first)?, self.parent(path)?);
-        Ok(linkat(from, first, to, name, AtFlags::empty())?)
-    }
-
-    /// Writes all but the blocks of zeros.
-    fn write(&self, path: &[u8], offset: u64, content: &[u8]) -> io::Result<()> {
-        let file = open_handle(&self.handle(path)?, OFlags::WRONLY)?;
-        let file = file.ok_or_else(|| io::Error::other("it was replaced meanwhile"))?;
-
-        let (mut unwritten, mut start) = (0, 0);
-        while start < content.len() {
-            let in_block = ((offset + start as u64) % BLOCK as u64) as usize;
-            let end = content.len().min(start + BLOCK - in_block);
-            if is_zero(&content[start..end]) {
-                file.write_all_at(&content[unwritten..start], offset + unwritten as u64)?;
-                unwritten = end;
-            }
-            start = end;
-        }
-        file.write_all_at(&content[unwritten..], offset + unwritten as u64)
-    }
 }
 
 /// A blob, and a place where it belongs.
@@ -194,26 +129,24 @@ struct Piece {
     offset: u64,
 }
 
-/// What the names of one file have in common: the inode, the size and the time. Without a pause, a
-/// backup can meet two files that had the same inode, one after the other.
-type Identity = (InodeId, Option<u64>, (i64, u32));
-
 struct Writer<'a> {
     blobs: &'a Blobs<'a>,
     destination: Destination<'a>,
-    /// The path of the first entry of each inode that has several.
-    inodes: HashMap<Identity, Vec<u8>>,
+    /// The paths of each inode that has several. The content is written to the first.
+    inodes: HashMap<Identity, Vec<Vec<u8>>>,
     /// The directories above the next entry.
     open: Vec<TreeEntry>,
     pieces: Vec<Piece>,
     /// The entries that get their attributes once the pieces are written.
     complete: Vec<TreeEntry>,
+    /// The files that have turned out to be damaged, and are removed at the end.
+    damaged: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> Writer<'a> {
     fn new(blobs: &'a Blobs<'a>, destination: Destination<'a>) -> Self {
-        let (open, pieces, complete) = Default::default();
-        Self { blobs, destination, inodes: HashMap::new(), open, pieces, complete }
+        let (open, pieces, complete, damaged) = Default::default();
+        Self { blobs, destination, inodes: HashMap::new(), open, pieces, complete, damaged }
     }
 
     fn add(&mut self, entry: Entry) -> Result<()> {
@@ -222,14 +155,14 @@ impl<'a> Writer<'a> {
         session.meter.add(u64::from(!entry.is_directory()), 0);
         self.complete.extend(self.open.drain(names(path).count()..));
 
-        let identity =
-            entry.about.linked_inode.map(|it| (it, entry.file_size(), entry.about.mtime));
-        if let Some(first) = identity.and_then(|identity| self.inodes.get(&identity)) {
+        let identity = entry.identity();
+        if let Some(paths) = identity.and_then(|identity| self.inodes.get_mut(&identity)) {
+            paths.push(path.clone());
             session.meter.add(0, entry.file_size().unwrap_or(0));
-            let linked = self.destination.link(first, path);
+            let linked = self.destination.link(&paths[0], path);
             return linked.map_err(|cause| self.destination.error(path, cause));
         }
-        self.inodes.extend(identity.map(|identity| (identity, path.clone())));
+        self.inodes.extend(identity.map(|identity| (identity, vec![path.clone()])));
         if !path.is_empty() {
             let created = self.destination.create(&entry.about);
             created.map_err(|cause| self.destination.error(path, cause))?;
@@ -249,16 +182,33 @@ impl<'a> Writer<'a> {
         if self.complete.len() >= BATCH { self.flush() } else { Ok(()) }
     }
 
-    fn finish(mut self) -> Result<()> {
+    /// Returns the paths of the damaged files.
+    fn finish(mut self) -> Result<BTreeSet<Vec<u8>>> {
+        self.flush()?;
+        for (_, paths) in self.inodes.drain() {
+            if self.damaged.contains(&paths[0]) {
+                self.damaged.extend(paths);
+            }
+        }
+        for path in &self.damaged {
+            self.destination.remove(path).map_err(|cause| self.destination.error(path, cause))?;
+        }
+
         self.complete.extend(self.open.drain(..).rev());
         self.flush()?;
-        syncfs(&self.destination.root).map_err(|cause| self.destination.error(b"", cause))
+        self.destination.sync()?;
+        Ok(self.damaged)
     }
 
     fn flush(&mut self) -> Result<()> {
         self.pieces.sort_unstable();
-        let requests = requests(&self.pieces).map(Ok);
-        map_ordered(self.blobs.session.halt(), FETCHERS, requests, |it| self.fetch(it), Ok)?;
+        let (requests, mut damaged) = (runs(&self.pieces, |piece| piece.blob).map(Ok), Vec::new());
+        let fetch = |pieces| self.fetch(pieces);
+        map_ordered(self.blobs.session.halt(), FETCHERS, requests, fetch, |files| {
+            damaged.extend(files);
+            Ok(())
+        })?;
+        self.damaged.extend(damaged);
         self.pieces.clear();
 
         for entry in self.complete.drain(..) {
@@ -269,17 +219,20 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Fetches pieces that lie together in a pack, and writes them.
-    fn fetch(&self, pieces: &[Piece]) -> Result<()> {
-        let (session, first) = (self.blobs.session, pieces[0].blob);
-        let end = pieces.iter().map(|piece| piece.blob.end()).max().unwrap_or(0);
-        let fetched =
-            session.store.read_pack(self.blobs.index.pack_of(&first), first.start()..end, end)?;
+    /// Fetches pieces that lie together in a pack, and writes them. Returns the damaged files.
+    fn fetch(&self, pieces: &[Piece]) -> Result<Vec<Vec<u8>>> {
+        let (session, mut damaged) = (self.blobs.session, Vec::new());
+        let skips_damaged = session.store.settings.skips_damaged;
+        let span = self.blobs.fetch(pieces.iter().map(|piece| piece.blob))?;
 
-        for uses in pieces.chunk_by(|one, next| one.blob == next.blob) {
-            let blob = &uses[0].blob;
-            let sealed = &fetched[(blob.offset - first.offset) as usize..][..blob.length as usize];
-            let content = self.blobs.decode(blob, sealed)?;
+        for uses in pieces.chunk_by(|piece, next| piece.blob == next.blob) {
+            let content = match span.read(BlobType::Data, &uses[0].blob) {
+                Err(error) if skips_damaged && error.reason == Reason::Damaged => {
+                    damaged.extend(uses.iter().map(|piece| piece.file.to_vec()));
+                    continue;
+                }
+                content => content?,
+            };
             for piece in if is_zero(&content) { &[] } else { uses } {
                 session.halt().check()?;
                 let written = self.destination.write(&piece.file, piece.offset, &content);
@@ -287,20 +240,6 @@ impl<'a> Writer<'a> {
             }
             session.meter.add(0, (content.len() * uses.len()) as u64);
         }
-        Ok(())
+        Ok(damaged)
     }
-}
-
-/// Groups sorted pieces into those that one request fetches.
-fn requests(mut pieces: &[Piece]) -> impl Iterator<Item = &[Piece]> {
-    std::iter::from_fn(move || {
-        let first = pieces.first()?.blob;
-        let goes_on = |pair: &&[Piece]| {
-            let (last, next) = (pair[0].blob, pair[1].blob);
-            next.pack == first.pack
-                && next.start() <= last.end() + GAP_BYTES
-                && (next == last || next.end() <= first.start() + REQUEST_BYTES)
-        };
-        pieces.split_off(..=pieces.windows(2).take_while(goes_on).count())
-    })
 }

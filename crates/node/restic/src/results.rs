@@ -12,13 +12,17 @@ pub struct Opened {
     pub id: String,
     /// Whether this call made the repository. If not, it may hold another cluster's snapshots.
     pub created: bool,
+    /// For [`crate::Repository::is_root`].
+    pub is_root: bool,
 }
 
 /// A complete backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// 64 hexadecimal digits. restic shows the first 8.
+    /// 64 hexadecimal digits. restic shows the first 8. If a root lists a snapshot of a nested
+    /// repository, `@` and the name of that follow.
     pub id: String,
+    /// The moment that it shows. Without a pause, the end of the backup.
     pub time: Timestamp,
     pub host: String,
     /// Sorted.
@@ -30,6 +34,11 @@ pub struct Snapshot {
     pub bytes: u64,
     /// By how many bytes the snapshot made the repository grow.
     pub added: u64,
+}
+
+/// The digits of a snapshot's id, and the name of its nested repository.
+pub fn split_snapshot_id(id: &str) -> (&str, Option<&str>) {
+    id.split_once('@').map_or((id, None), |(digits, name)| (digits, Some(name)))
 }
 
 /// The result of a backup.
@@ -45,10 +54,49 @@ pub struct Saved {
 }
 
 /// The result of a restore.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     pub files: u64,
     pub bytes: u64,
+    /// The sorted paths that [`crate::Client::skip_damaged`] has left out, from the restored
+    /// directory. That of a directory ends with a slash.
+    pub left_out: Vec<String>,
+}
+
+/// An entry of a directory in a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedFile {
+    pub name: String,
+    pub kind: FileKind,
+    /// Only for a regular file.
+    pub bytes: Option<u64>,
+    /// Only for a symlink.
+    pub target: Option<String>,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    pub modified: Timestamp,
+    /// Whether a part of its content is known to be lost.
+    pub damaged: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FileKind {
+    File,
+    Directory,
+    Symlink,
+    Fifo,
+    Device,
+}
+
+/// What a path of a snapshot is, and the entries of that directory or the file itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedFiles {
+    pub kind: FileKind,
+    pub files: Vec<SavedFile>,
+    /// How many more entries the directory has than a listing can hold.
+    pub omitted: u64,
 }
 
 /// The result of a prune.
@@ -60,14 +108,29 @@ pub struct Pruned {
     pub size: u64,
 }
 
-/// The result of a check that found no damage.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The result of a check.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checked {
     pub snapshots: u64,
     /// The size of the repository's data.
     pub size: u64,
     /// How many bytes of it were read and verified.
     pub read: u64,
+    /// What [`crate::Client::repair`] has to mend, for people to read.
+    pub faults: Vec<String>,
+    /// The ids of the packs that the repair has to read again.
+    pub bad_packs: Vec<String>,
+    /// The snapshots that lack data even after a repair.
+    pub damaged: Vec<DamagedSnapshot>,
+}
+
+/// A snapshot that cannot be restored as a whole.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedSnapshot {
+    /// 64 hexadecimal digits.
+    pub id: String,
+    /// Those of its paths that lack data. Empty if the snapshot's own file cannot be read.
+    pub paths: Vec<String>,
 }
 
 /// How far a call has come. The counts begin at zero in each phase.
@@ -94,4 +157,5 @@ pub enum Phase {
     Restoring,
     Pruning,
     Checking,
+    Repairing,
 }

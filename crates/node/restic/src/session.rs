@@ -11,8 +11,8 @@ use rustic_core::repofile::{ConfigFile, MasterKey};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cipher::{Cipher, hash};
-use crate::error::{Error, Result, unless_damaged};
+use crate::cipher::{Cipher, FILE_BYTES_MAX, hash};
+use crate::error::{Error, Reason, Result, unless_damaged};
 use crate::halt::Halt;
 use crate::meter::Meter;
 use crate::parallel::map_ordered;
@@ -35,8 +35,8 @@ pub(crate) struct Session {
 pub(crate) enum Damage {
     /// One damaged file must not stand in the way of all other backups and restores.
     Skip,
-    /// Also reads past the cache, which would hide the damage.
-    Fail,
+    /// Reads past the cache, which would hide the damage.
+    Find,
 }
 
 impl Session {
@@ -79,31 +79,46 @@ impl Session {
         };
 
         let json = self.cipher.open_file(&sealed).ok_or_else(|| damaged("cannot be decrypted"))?;
-        serde_json::from_slice(&json).map_err(|why| damaged(&format!("is malformed: {why}")))
+        let value = serde_json::from_slice(&json).map(Some);
+        value.map_err(|why| damaged(&format!("is malformed: {why}")))
     }
 
-    /// Reads all snapshots or all index files.
+    /// Reads all snapshots or all index files. Returns the ids of those that are damaged.
     pub(crate) fn load_all<T: DeserializeOwned + Send>(
         &self,
         kind: Kind,
         damage: Damage,
         mut sink: impl FnMut(Id, T),
-    ) -> Result<()> {
-        let ids: Vec<Id> = self.store.list(kind)?.into_iter().map(|(id, _)| id).collect();
+    ) -> Result<Vec<Id>> {
+        let (mut ids, mut damaged, mut gone) = (Vec::new(), Vec::new(), Vec::new());
+        for (id, file) in self.store.list(kind)? {
+            if file.size <= FILE_BYTES_MAX { &mut ids } else { &mut damaged }.push(id);
+        }
         let cache = if damage == Damage::Skip { self.cache(kind, &ids) } else { None };
-        let load = |id: Id| {
-            let file = self.load::<T>(kind, id, cache.as_deref());
-            let file = if damage == Damage::Skip { unless_damaged(file)?.flatten() } else { file? };
-            Ok(file.map(|file| (id, file)))
-        };
+        let load = |id: Id| Ok((id, unless_damaged(self.load::<T>(kind, id, cache.as_deref()))?));
 
         let threads = if kind == Kind::Snapshot { SNAPSHOT_READERS } else { INDEX_READERS };
-        map_ordered(self.halt(), threads, ids.into_iter().map(Ok), load, |file| {
-            if let Some((id, file)) = file {
-                sink(id, file);
+        map_ordered(self.halt(), threads, ids.into_iter().map(Ok), load, |(id, file)| {
+            match file {
+                Some(Some(file)) => sink(id, file),
+                Some(None) => gone.push(id),
+                None => damaged.push(id),
             }
             Ok(())
-        })
+        })?;
+
+        if damage == Damage::Find && !gone.is_empty() {
+            self.check_removed(kind, &gone)?;
+        }
+        Ok(damaged)
+    }
+
+    /// Fails if a file that was not found is still listed. A prune would take it for removed.
+    fn check_removed(&self, kind: Kind, gone: &[Id]) -> Result<()> {
+        let listed = self.store.list(kind)?;
+        let Some((id, _)) = listed.iter().find(|(id, _)| gone.contains(id)) else { return Ok(()) };
+        let message = format!("the target lists {}, but does not deliver it", kind.path(*id));
+        Err(Error::new(Reason::Unreachable, message))
     }
 
     /// The cache's directory for a kind, cleared of the files that the repository no longer has.

@@ -13,6 +13,9 @@ pub(crate) struct Settings {
     pub(crate) patience: Duration,
     pub(crate) lock_wait: Duration,
     pub(crate) cache: Option<PathBuf>,
+    pub(crate) room: Option<u64>,
+    pub(crate) skips_damaged: bool,
+    pub(crate) accepted_damage: Vec<String>,
     /// A file that changed more recently may change again without a new time. The clock of file
     /// systems is coarse, and a write through `mmap` sets the time only when it makes a clean page
     /// dirty. By default the kernel cleans pages after 35 seconds at most.
@@ -33,6 +36,9 @@ impl Default for Settings {
             patience: Duration::from_mins(2),
             lock_wait: Duration::from_mins(10),
             cache: None,
+            room: None,
+            skips_damaged: false,
+            accepted_damage: Vec::new(),
             settle_time: Duration::from_mins(1),
             pack_bytes: 8 << 20,
             key_cost: 1 << 15,

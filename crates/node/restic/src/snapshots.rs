@@ -1,9 +1,10 @@
 //! Lists and finds snapshots.
 
+use jiff::Timestamp;
 use rustic_core::repofile::SnapshotFile;
 
 use crate::error::{Error, Reason, Result, shortened};
-use crate::results::Snapshot;
+use crate::results::{Snapshot, split_snapshot_id};
 use crate::session::{Damage, Session};
 use crate::store::Kind;
 
@@ -13,12 +14,13 @@ pub(crate) fn load(session: &Session, damage: Damage) -> Result<Vec<SnapshotFile
     session.load_all(Kind::Snapshot, damage, |id, file: SnapshotFile| {
         snapshots.push(SnapshotFile { id: id.into(), ..file });
     })?;
-    snapshots.sort_by_key(|snapshot| snapshot.time.timestamp());
+    snapshots.sort_by_key(moment);
     Ok(snapshots)
 }
 
 /// The one snapshot whose id begins with `prefix`.
 pub(crate) fn find(session: &Session, prefix: &str) -> Result<SnapshotFile> {
+    let (prefix, _) = split_snapshot_id(prefix);
     let shown = shortened(prefix);
     let missing = || Error::new(Reason::NotFound, format!("there is no snapshot \"{shown}\""));
     let mut ids = session.store.list(Kind::Snapshot)?.into_iter().map(|(id, _)| id);
@@ -32,11 +34,19 @@ pub(crate) fn find(session: &Session, prefix: &str) -> Result<SnapshotFile> {
     session.load(Kind::Snapshot, id, None)?.ok_or_else(missing)
 }
 
+/// The time after which nothing in the snapshot was written. As in restic, the file of a backup
+/// without a pause has the time of its start.
+fn moment(file: &SnapshotFile) -> Timestamp {
+    let time = file.time.timestamp();
+    let unpaused = file.summary.as_ref().filter(|summary| summary.backup_start.timestamp() == time);
+    unpaused.map_or(time, |summary| summary.backup_end.timestamp().max(time))
+}
+
 pub(crate) fn describe(file: &SnapshotFile) -> Snapshot {
     let summary = file.summary.as_ref();
     Snapshot {
         id: file.id.to_hex().as_str().to_owned(),
-        time: file.time.timestamp(),
+        time: moment(file),
         host: file.hostname.clone(),
         tags: file.tags.iter().cloned().collect(),
         paths: file.paths.iter().cloned().collect(),

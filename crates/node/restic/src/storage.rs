@@ -1,21 +1,30 @@
 //! The files at a target. Each call makes one attempt, and ends within a bounded time.
 
+mod below;
+mod borrower;
+mod connector;
 mod directory;
+mod lender;
 mod pace;
 mod refusal;
 mod s3;
+mod signature;
 mod transport;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
+pub(crate) use self::below::Below;
 use self::directory::Directory;
+pub use self::lender::Lender;
 use self::pace::Pace;
 use self::s3::S3;
 use crate::error::Result;
+use crate::loan::Signer;
 use crate::repository::Repository;
 use crate::target::Target;
 
@@ -42,6 +51,13 @@ pub(crate) trait Storage: Send + Sync {
     /// Up to `limit` files at any depth below a directory. The root's path is empty.
     fn list(&self, directory: &str, limit: usize) -> Result<Vec<Listed>>;
 
+    /// The names of the files and directories in a directory.
+    fn children(&self, directory: &str) -> Result<BTreeSet<String>> {
+        let child =
+            |file: Listed| Some(file.path.strip_prefix(directory)?.split('/').nth(1)?.into());
+        Ok(self.list(directory, usize::MAX)?.into_iter().filter_map(child).collect())
+    }
+
     /// A file, or as much of a range as it has; `None` if it is missing.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;
 
@@ -65,6 +81,19 @@ pub(crate) fn connect(repository: &Repository, stall_time: Duration) -> Result<A
     let pace = Pace::new(repository.upload_limit)?;
     Ok(match &repository.target {
         Target::Directory(path) => Arc::new(Directory::new(path, pace, stall_time)),
-        Target::S3(bucket) => Arc::new(S3::new(repository, bucket, pace, stall_time)?),
+        Target::S3(bucket) => Arc::new(S3::new(repository, bucket, None, pace, stall_time)?),
     })
+}
+
+/// Like [`connect`]. If the repository is on loan, `signer` signs the requests.
+pub(crate) fn connect_through(
+    repository: &Repository,
+    signer: Arc<dyn Signer>,
+    stall_time: Duration,
+) -> Result<Arc<dyn Storage>> {
+    let (Target::S3(bucket), Some(_)) = (&repository.target, &repository.loan) else {
+        return connect(repository, stall_time);
+    };
+    let pace = Pace::new(repository.upload_limit)?;
+    Ok(Arc::new(S3::new(repository, bucket, Some(signer), pace, stall_time)?))
 }

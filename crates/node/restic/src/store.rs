@@ -10,42 +10,11 @@ use rustic_core::Id;
 
 use crate::error::{Error, Reason, Result};
 use crate::halt::Halt;
+pub(crate) use crate::layout::{CONFIG, Kind};
 use crate::settings::Settings;
 use crate::storage::{Listed, Storage};
 
 const RETRIES: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(10));
-pub(crate) const CONFIG: &str = "config";
-
-/// The kinds of files that are named by the hash of their content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Key,
-    Lock,
-    Snapshot,
-    Index,
-    Pack,
-}
-
-impl Kind {
-    pub(crate) fn directory(self) -> &'static str {
-        match self {
-            Self::Key => "keys",
-            Self::Lock => "locks",
-            Self::Snapshot => "snapshots",
-            Self::Index => "index",
-            Self::Pack => "data",
-        }
-    }
-
-    pub(crate) fn path(self, id: Id) -> String {
-        let (directory, hex) = (self.directory(), id.to_hex());
-        let name = hex.as_str();
-        match self {
-            Self::Pack => format!("{directory}/{}/{name}", &name[..2]),
-            _ => format!("{directory}/{name}"),
-        }
-    }
-}
 
 #[derive(Clone)]
 pub(crate) struct Store {
@@ -83,10 +52,7 @@ impl Store {
     /// The files of a kind, sorted by their ids. Files with other names are not the repository's.
     pub(crate) fn list(&self, kind: Kind) -> Result<Vec<(Id, Listed)>> {
         let files = self.retry(|storage| storage.list(kind.directory(), usize::MAX))?;
-        let identify = |file: Listed| {
-            let id = file.path.rsplit('/').next()?.parse().ok()?;
-            (kind.path(id) == file.path).then_some((id, file))
-        };
+        let identify = |file: Listed| Some((kind.id_in(&file.path)?, file));
         let mut files: Vec<_> = files.into_iter().filter_map(identify).collect();
         files.sort_unstable_by_key(|(id, _)| *id);
         Ok(files)

@@ -8,6 +8,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Reason, Result};
+use crate::layout::NESTED;
 
 const MAX_LENGTH: usize = 1024;
 pub(crate) const AMAZON: &str = "s3.amazonaws.com";
@@ -38,6 +39,19 @@ pub struct Bucket {
     pub name: String,
     /// Without a slash at either end. May be empty.
     pub prefix: String,
+}
+
+impl Target {
+    /// The place of a nested repository.
+    pub fn nested(&self, name: &str) -> Self {
+        match self {
+            Self::Directory(path) => Self::Directory(path.join(NESTED).join(name)),
+            Self::S3(bucket) => {
+                let prefix = format!("{}/{NESTED}/{name}", bucket.prefix);
+                Self::S3(Bucket { prefix: prefix.trim_start_matches('/').into(), ..bucket.clone() })
+            }
+        }
+    }
 }
 
 impl FromStr for Target {

@@ -5,8 +5,13 @@ mod faults;
 mod forgeries;
 mod locks;
 mod moments;
+mod nests;
+mod repairs;
+mod restores;
 mod round_trips;
 mod samples;
+mod streams;
+mod wrong_indexes;
 
 use std::fs;
 use std::ops::Range;
@@ -21,7 +26,7 @@ use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
 use self::samples::{Picture, picture};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::meter::{Caller, Meter};
 use crate::protocol::Task;
 use crate::session::Session;
@@ -198,8 +203,11 @@ impl Site {
         self.run(Task::Snapshots).unwrap()
     }
 
+    /// A check of all data, which fails if it finds anything.
     fn check(&self) -> Result<Checked> {
-        self.run(Task::Check(Some(Subset::ALL)))
+        let checked: Checked = self.run(Task::Check(Some(Subset::ALL)))?;
+        let is_sound = checked.faults.is_empty() && checked.damaged.is_empty();
+        if is_sound { Ok(checked) } else { Err(Error::damaged(format!("{checked:?}"))) }
     }
 
     fn restore_to(&self, snapshot: &str, path: &str, destination: &Path) -> Result<Restored> {

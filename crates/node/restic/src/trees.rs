@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::blobs::Blobs;
 use crate::entry::{Entry, PATH_BYTES_MAX, Part, is_name, join, names};
-use crate::error::{Error, Reason, Result, shortened};
+use crate::error::{Error, Reason, Result, shortened, unless_damaged};
 use crate::node::Node;
 use crate::packer::{Packer, TREE_START};
 
@@ -53,30 +53,54 @@ fn malformed(tree: Id, why: impl std::fmt::Display) -> Error {
     Error::damaged(format!("the tree {tree} is malformed: {why}"))
 }
 
+/// The node at a path of a snapshot. The root gets `time`.
+pub(crate) fn find_node(blobs: &Blobs<'_>, root: Id, time: Timestamp, path: &str) -> Result<Node> {
+    let missing =
+        || Error::new(Reason::NotFound, format!("the snapshot has no {}", shortened(path)));
+    let mut node = Node::directory(b"", time, Some(root));
+    for name in names(path.as_bytes()) {
+        node.subtree.ok_or_else(missing)?;
+        let mut nodes = Nodes::of(blobs, &node)?;
+        node = loop {
+            let next = nodes.next()?.ok_or_else(missing)?;
+            if next.name() == name {
+                break next;
+            }
+        };
+    }
+    Ok(node)
+}
+
 /// The entries at and below a path of a snapshot. A file has no content if a blob is missing.
 pub(crate) struct Listing<'a> {
     blobs: &'a Blobs<'a>,
     first: Option<Node>,
     /// The directories that are being listed, with their paths.
     open: Vec<(Vec<u8>, Nodes)>,
+    is_shallow: bool,
+    /// The directories whose trees are lost, if the listing passes over those.
+    lost: Option<Vec<Vec<u8>>>,
 }
 
 impl<'a> Listing<'a> {
     pub(crate) fn new(blobs: &'a Blobs<'a>, root: Id, time: Timestamp, path: &str) -> Result<Self> {
-        let missing =
-            || Error::new(Reason::NotFound, format!("the snapshot has no {}", shortened(path)));
-        let mut node = Node::directory(b"", time, Some(root));
-        for name in names(path.as_bytes()) {
-            node.subtree.ok_or_else(missing)?;
-            let mut nodes = Nodes::of(blobs, &node)?;
-            node = loop {
-                let next = nodes.next()?.ok_or_else(missing)?;
-                if next.name() == name {
-                    break next;
-                }
-            };
-        }
-        Ok(Self { blobs, first: Some(node), open: Vec::new() })
+        let first = Some(find_node(blobs, root, time, path)?);
+        Ok(Self { blobs, first, open: Vec::new(), is_shallow: false, lost: None })
+    }
+
+    /// Does not enter the directories below the first entry.
+    pub(crate) fn shallow(self) -> Self {
+        Self { is_shallow: true, ..self }
+    }
+
+    /// Passes over lost directories below the first entry, instead of failing.
+    pub(crate) fn skipping_lost(self) -> Self {
+        Self { lost: Some(Vec::new()), ..self }
+    }
+
+    /// The paths of the directories that were passed over.
+    pub(crate) fn into_lost(self) -> Vec<Vec<u8>> {
+        self.lost.unwrap_or_default()
     }
 
     fn step(&mut self) -> Result<Option<Entry>> {
@@ -103,18 +127,25 @@ impl<'a> Listing<'a> {
     fn visit(&mut self, node: &Node, path: Vec<u8>) -> Result<Option<Entry>> {
         let entry = node.entry(path).map_err(|why| Error::damaged(format!("a node has {why}")))?;
         let Some(entry) = entry else { return Ok(None) };
-        if entry.is_directory() {
-            self.open.push((entry.about.path.clone(), Nodes::of(self.blobs, node)?));
+        let is_first = entry.about.path.is_empty();
+        if entry.is_directory() && (is_first || !self.is_shallow) {
+            match (Nodes::of(self.blobs, node), &mut self.lost) {
+                (Err(error), Some(lost)) if error.reason == Reason::Damaged && !is_first => {
+                    lost.push(entry.about.path);
+                    return Ok(None);
+                }
+                (nodes, _) => self.open.push((entry.about.path.clone(), nodes?)),
+            }
         }
         if entry.file_size().is_none() {
             return Ok(Some(entry));
         }
 
         let part = |id: &Id| {
-            let location = self.blobs.index.find(BlobType::Data, *id)?;
-            Some(Part::Blob { id: *id, length: location.plain_length() })
+            let location = self.blobs.locate(BlobType::Data, *id)?;
+            Ok(Part::Blob { id: *id, length: location.plain_length() })
         };
-        Ok(Some(match node.content.iter().flatten().map(part).collect() {
+        Ok(Some(match unless_damaged(node.content.iter().flatten().map(part).collect())? {
             Some(parts) => entry.with_content(parts),
             None => entry,
         }))

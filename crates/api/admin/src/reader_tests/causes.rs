@@ -133,6 +133,11 @@ fn of_claims() -> impl Iterator<Item = ClaimCause> {
         ClaimCause::Unusable(text()),
         ClaimCause::Unreplicated(text()),
         ClaimCause::Split(vec![text()]),
+        ClaimCause::Twin {
+            name: text(),
+            node: text(),
+            used: pontoon_diagnosis::cause::Twin { service: text(), node: None },
+        },
     ])
 }
 
@@ -142,6 +147,7 @@ fn of_backups() -> impl Iterator<Item = BackupCause> {
         BackupCause::Overdue { saved: Saved::Cluster, newest: None },
         BackupCause::CheckFailed(text()),
         BackupCause::PruneFailed(text()),
+        BackupCause::RestoreFailed(text()),
         BackupCause::InvalidSettings(text()),
         BackupCause::AwaitsRestore,
         BackupCause::InvalidOption(text()),

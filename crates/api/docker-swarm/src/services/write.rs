@@ -14,7 +14,7 @@ use pontoon_docker_types::{id, registry_auth, respond};
 use pontoon_http::Body;
 use pontoon_image::ImageReference;
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_services::{ServiceChange, WrittenService, already_exists, workloads};
+use pontoon_services::{ServiceChange, WrittenService, already_exists, left_data, workloads};
 use serde_json::{Value, json};
 
 use crate::server::SwarmServer;
@@ -36,6 +36,7 @@ pub(super) async fn create(
     if workloads(&access.view.read()).any(|workload| shown_name(workload.meta()) == spec.name) {
         return Err(already_exists(&spec.name));
     }
+    left_data::check(NAMESPACE_DEFAULT, None, &spec, &access.view.read())?;
 
     let WrittenService { uid, mut warnings, .. } =
         pontoon_services::create(&access, NAMESPACE_DEFAULT, &spec, config).await?;

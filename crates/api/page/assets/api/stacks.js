@@ -15,7 +15,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
  *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, stopped?: boolean}} Version
  */
-/** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
+/** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
 /** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} Harm */
 /** @typedef {{files: string[], changes: PlannedChange[], harms: Harm[]}} DeploymentPlan */
 /**

@@ -79,6 +79,7 @@
  * @typedef {object} Cluster
  * @property {{name: string, isUp: boolean, isLeader: boolean}[]} managers
  * @property {string} [noQuorum] Why nothing can be written, and what to do.
+ * @property {string} [rehearsal] If the cluster is a rehearsal, what it does not allow.
  * @property {string[]} namespaces
  * @property {string[]} [stackNamespaces] Those of them in which the user may list stacks.
  * @property {{ready: number, total: number}} [nodes]

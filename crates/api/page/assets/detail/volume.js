@@ -62,8 +62,11 @@ function snapshots(volume) {
   const all = value.snapshots.toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time)).slice(0, SNAPSHOTS_MAX);
   if (!all.length) return note('It has none yet.');
   return table(['Made', 'Size', 'ID', ''], all.map(({ id, time, bytes: size, volumes }) => {
-    const others = volumes.filter(({ claim }) => claim.name !== volume.name).map((its) => its.dockerName ?? its.claim.name);
-    const action = restore(volume, { backup: id.slice(0, 8) }, `the backup of ${date(seconds(time) ?? 0)}`, others);
+    const binds = volumes.filter(({ dockerName }) => dockerName?.startsWith('/'));
+    const path = binds.find(({ claim }) => claim.name === volume.name)?.dockerName;
+    const others = volumes.filter((its) => its.claim.name !== volume.name && !binds.includes(its)).map((its) => its.dockerName ?? its.claim.name);
+    const [backup, words] = [id.slice(0, 8), `the backup of ${date(seconds(time) ?? 0)}`];
+    const action = path ? restoreBind(`${path}@${volume.node}`, backup, words) : restore(volume, { backup }, words, others);
     return [when(seconds(time)), bytes(size ?? 0), html`<code>${id.slice(0, 8)}</code>`, rowButtons(actionButton(action, '', id.slice(0, 8)))];
   }));
 }
@@ -77,9 +80,22 @@ export function copies(volume, schedule) {
   const without = schedule ? note('No copy has been made yet.') : html`${note('It has none. This keeps copies on another node:')}
     ${command(`kubectl annotate pvc ${volume.name} -n ${volume.namespace} pontoon.io/copies=every=1h,nodes=1,keep=3`)}`;
   return html`${section(volume.replicas ? 'Scheduled copies' : 'Copies', real.length ? table(['Node', 'Made', ''], rows(real, 'the copy of')) : without)}
-    ${former.length ? section('Replaced data', html`${note('What a restore or a move has replaced stays for 7 days. It is no copy of the present data.')}
+    ${former.length ? section('Replaced data', html`${note('What a restore, a move or a migration has replaced stays for 7 days. It is no copy of the present data.')}
       ${table(['Node', 'Replaced', ''], rows(former, 'the data that was replaced on'))}`) : ''}`;
 }
+
+/** @param {string} name `PATH@NODE` @param {string} backup @param {string} words @returns {Action} */
+const restoreBind = (name, backup, words) => ({
+  label: 'Restore', title: `Restore ${name}?`, isDangerous: true,
+  body: () => html`<p>${mark('warning', `This replaces all files in this directory of the server by ${words}.`)}</p>
+    <p>Apps that use it stop for a moment. The present files are moved aside, and stay until you delete them.</p>`,
+  command: () => `pontoon volume restore ${quote(name)} --backup ${backup} --overwrite`,
+  async run(report) {
+    /** @type {{former: string | null}} */
+    const { former } = await work(adminPath(`volumes/default/${encodeURIComponent(name)}/restore`, { backup, overwrite: 'true' }), undefined, report);
+    return `Restored ${name}${former ? `; the former files are in ${former}` : ''}`;
+  },
+});
 
 /**
  * @param {Volume} volume @param {{backup?: string, copy?: string}} source @param {string} words

@@ -4,26 +4,25 @@ import { adminPath, polled, work } from '../api/admin.js';
 import { inNamespace } from '../api/kube.js';
 import { age, duration, flags, minute, quote, seconds } from '../core/format.js';
 import { html } from '../core/html.js';
-import { linkOpen } from '../core/route.js';
-import { chapter, facts, mono, note, table } from '../detail/frame.js';
+import { chapter, facts, mono, note } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
 import { difference } from '../parts/editor.js';
 import { beside, field, more, pick } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
-import { awaited, copyable, failure, fullName, nameOf, prose } from '../parts/pieces.js';
+import { awaited, copyable, failure, nameOf, prose } from '../parts/pieces.js';
+import { losses } from './losses.js';
 
 /** @import { Loaded } from '../core/frame.js' */
 /** @import { Ref } from '../api/types.js' */
 /** @import { Action, Outcome } from '../parts/dialog.js' */
 /** @import { Values } from '../parts/form.js' */
+/** @import { Inventory } from './losses.js' */
 /** @typedef {{target: string, everySeconds: number, isOff: boolean}} Settings */
 /**
  * @typedef {{settings: Settings | null, last: string | null, next: string | null, note: string | null, problems: string[],
- *   volumes: {namespace: string, claim: string, dockerName?: string, protection: string, hasProblem: boolean,
- *   findings: string[], record: {succeeded?: string}}[]}} Status
+ *   exposure?: string[], offers?: string[]} & Inventory} Status
  */
 
-const VOLUMES_MAX = 200;
 const INTERVALS = [['3600', 'Every hour'], ['21600', 'Every 6 hours'], ['86400', 'Every day'], ['604800', 'Every week']];
 
 /** @param {number | string} every In seconds. */
@@ -33,25 +32,21 @@ export function backups() {
   /** @type {Loaded<Status>} */
   const { value: status, error, reload } = polled(adminPath('backups'));
   if (!status) return awaited(error);
-  const { settings, last, next, problems, volumes } = status;
+  const { settings, last, next, problems, exposure = [], offers = [] } = status;
   const buttons = html`${settings ? actionButton(backUp()) : ''}${actionButton(setUpBackups(settings, reload), settings ? '' : 'primary')}`;
   if (!settings) {
-    return chapter('Backups', note(`No backups are taken. With a bucket or a shared directory, the cluster’s state and every volume are
-      saved on a schedule, encrypted and incrementally.`), buttons);
+    return html`${chapter('Backups', note(`No backups are taken. With a bucket or a shared directory, the cluster’s state and every volume are
+      saved on a schedule, encrypted and incrementally.`), buttons)}${losses(status)}`;
   }
   const at = (/** @type {string | null | undefined} */ time) => (time ? `${minute(seconds(time))}, ${age(seconds(time))} ago` : 'not yet');
-  const cells = volumes.slice(0, VOLUMES_MAX).map(({ namespace, claim, dockerName, protection, hasProblem, findings, record }) => {
-    const ref = { kind: 'PersistentVolumeClaim', namespace, name: claim, title: dockerName ?? undefined };
-    const state = hasProblem ? mark('warning', findings.join(' ')) : protection === 'optedOut' ? 'Opted out' : record.succeeded ? mark('fine', 'Saved') : 'Pending';
-    return [html`<a class="name long" href=${linkOpen(ref)}>${fullName(ref)}</a>`, state, at(record.succeeded)];
-  });
   return html`${chapter('Backups', html`${problems.map(failure)}${facts([
       ['Target', mono(settings.target)],
       ['Schedule', settings.isOff ? mark('warning', 'Off') : intervalWords(settings.everySeconds)],
       ['Last', at(last)],
       ['Next', minute(seconds(next ?? ''))],
-    ])}${status.note ? note(prose(status.note)) : ''}`, buttons)}
-    ${cells.length ? chapter('Volumes', table(['Volume', 'State', 'Last backup'], cells)) : ''}`;
+      ['Exposure', exposure.length ? prose(exposure.join(' ')) : ''],
+    ])}${offers.map((offer) => note(prose(offer)))}${status.note ? note(prose(status.note)) : ''}`, buttons)}
+    ${losses(status)}`;
 }
 
 /** @param {Ref} [volume] Otherwise everything. @returns {Action} */
@@ -61,11 +56,12 @@ export const backUp = (volume) => ({
     Apps may pause for a moment, so that their files fit together.</p>`,
   command: () => `pontoon backup now${volume ? ` ${quote(volume.name)}${inNamespace(volume.namespace)}` : ''}`,
   async run(report) {
-    /** @type {{backups: {content: string, error?: string}[]}} */
+    /** @type {{backups: {content: string, error?: string}[], warning?: string | null}} */
     const result = await work(adminPath('backups/now'), { namespace: volume?.namespace ?? 'default', volumes: volume ? [volume.name] : [] }, report);
     const failed = result.backups.filter(({ error }) => error);
     if (failed.length) throw new Error(failed.map(({ content, error }) => `${content}: ${error}`).join('\n'));
-    return `Backed up ${volume ? nameOf(volume) : 'everything'}`;
+    if (volume) return `Backed up ${nameOf(volume)}`;
+    return result.warning ? 'Backed up; the list shows what is not saved' : 'Backed up everything';
   },
 });
 

@@ -24,7 +24,7 @@ export const planView = ({ files, changes }) => html`<ul class="planned long" ar
 
 /** One line for the history. Services come last, since most other changes replace one. @param {DeploymentPlan} plan */
 export function summaryOf({ changes }) {
-  const words = changes.filter(({ action, kind }) => action !== 'keep' && kind !== 'source')
+  const words = changes.filter(({ action, kind }) => action !== 'keep' && kind !== 'source' && kind !== 'copy')
     .sort((a, b) => Number(a.kind === 'service') - Number(b.kind === 'service')).map(({ action, name }) => `${action} ${name}`);
   const others = words.splice(SUMMARY_CHANGES_MAX).length;
   return [...words, ...(others ? [`and ${others} more`] : [])].join(', ');

@@ -5,6 +5,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::{ClusterRecords, NodeRecord};
 use pontoon_dialect::{DialectContext, ManagerContext};
+use pontoon_model::rehearsal::Rehearsal;
 use pontoon_volumes::{CopyPurpose, VolumeCoordinator};
 
 use crate::live::{CopyOfVolume, Manager, Managers, Source};
@@ -27,7 +28,9 @@ impl Source for ManagerSource {
             is_leader: leader == Some(record.raft_id),
         };
         let all = records.iter().filter(|record| record.role == NodeRole::Manager).map(describe);
-        Managers { all: all.collect(), no_quorum }
+        let rehearsal = Rehearsal::of(self.manager.view.read().setting_annotations());
+        let rehearsal = rehearsal.as_ref().map(Rehearsal::summary);
+        Managers { all: all.collect(), no_quorum, rehearsal }
     }
 
     fn copies(&self) -> BoxFuture<'_, Vec<CopyOfVolume>> {
@@ -46,7 +49,7 @@ impl Source for ManagerSource {
                 claim: copy.claim,
                 node,
                 name: copy.name,
-                is_former: copy.purpose == CopyPurpose::Former,
+                is_former: matches!(copy.purpose, CopyPurpose::Former | CopyPurpose::Migration),
                 at: copy.created.as_second(),
             });
             describe.collect()

@@ -17,6 +17,8 @@ pub struct Managers {
     pub all: Vec<Manager>,
     /// Why nothing can be written, and what to do.
     pub no_quorum: Option<String>,
+    /// If the cluster is a rehearsal, what it does not allow.
+    pub rehearsal: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

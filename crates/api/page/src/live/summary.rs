@@ -17,6 +17,8 @@ pub(super) struct Cluster {
     managers: Vec<Manager>,
     #[serde(skip_serializing_if = "Option::is_none")]
     no_quorum: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rehearsal: Option<String>,
     namespaces: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stack_namespaces: Vec<String>,
@@ -62,6 +64,7 @@ pub(super) fn cluster(scene: Scene<'_>) -> Cluster {
     Cluster {
         managers: managers.all.clone(),
         no_quorum: managers.no_quorum.as_deref().map(cut),
+        rehearsal: managers.rehearsal.clone(),
         namespaces: known().collect(),
         stack_namespaces: known().filter(|name| access.within(name).has(STACKS)).collect(),
         nodes: nodes.map(|(readiness, ..)| readiness),

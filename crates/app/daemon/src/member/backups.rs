@@ -44,12 +44,13 @@ impl ClusterMember {
     /// Brings back the containers of a lost node, as a manager asks.
     pub(super) async fn restore_containers(
         &self,
+        volumes: &LocalVolumes,
         body: Incoming,
     ) -> Result<Response<Body>, RpcError> {
         let server = self.inner.docker.get();
         let server =
             server.ok_or_else(|| RpcError::unavailable("this node is starting; try again"))?;
         let (engine, images) = (server.engine().clone(), self.images().clone());
-        Ok(json(&containers::serve(engine, images, read_json(body).await?).await?))
+        Ok(json(&containers::serve(engine, images, volumes, read_json(body).await?).await?))
     }
 }

@@ -139,10 +139,14 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::ReturnPaths
         | Kind::FirewallCheck
         | Kind::PoolAddresses
+        | Kind::Rehearsal
         | Kind::Policies => Ailment::NetworkIncomplete,
-        Kind::SourceFilter | Kind::PidsLimit | Kind::AppArmor | Kind::KubeletDir => {
-            Ailment::HostLimited
-        }
+        Kind::SourceFilter
+        | Kind::PidsLimit
+        | Kind::AppArmor
+        | Kind::KubeletDir
+        | Kind::DrbdModule => Ailment::HostLimited,
+        Kind::Replication => Ailment::ReplicationAtRisk,
         Kind::Leftovers => Ailment::CleanupFailing,
         Kind::Ipv6 => Ailment::Ipv6Unavailable,
         Kind::Dns => Ailment::NamesUnavailable,

@@ -56,7 +56,7 @@ impl ClusterMember {
     ) {
         let (context, is_first) = (self.context(), self.inner.docker.get().is_none());
         let Some(manager) = context.manager.clone().filter(|_| is_first) else { return };
-        let Some(own) = &self.inner.manager else { return };
+        let (Some(own), Ok(volumes)) = (&self.inner.manager, self.volumes()) else { return };
 
         self.spawn_until_stop(pontoon_admin::share(daemon, &*manager.kube));
         self.spawn_until_stop(pontoon_registry::run(
@@ -73,6 +73,7 @@ impl ClusterMember {
             address: context.membership.addresses().public,
             builder: server.builder().clone(),
             images,
+            volumes,
             services: Box::new(StackServices { server: server.clone(), access }),
             stop: context.stop.clone(),
         });

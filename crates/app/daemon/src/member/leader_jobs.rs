@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_api_kube::KubeApi;
-use pontoon_backup::offsite::{BackupCoordinator, run_schedule};
+use pontoon_backup::offsite::{BackupCoordinator, run_schedule, sweep_clones};
 use pontoon_backup::restore_cluster::finish_restores;
 use pontoon_notify::NotifyHost;
 use pontoon_stacks::StackHost;
@@ -23,6 +23,7 @@ const JOBS: &[Job] = &[
     |parts| parts.once_synced(pontoon_notify::run(&parts.notify).boxed()),
     |parts| parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed()),
     |parts| parts.once_synced(run_schedule(&parts.backups).boxed()),
+    |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed()),
     |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed()),
     |parts| parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed()),
     // These read the store, so Consul's locks expire even if the view cannot be synced.

@@ -34,8 +34,10 @@ use pontoon_manager::report::{self, ReportLimiter, Reporter, WireReport};
 use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::{self, ClusterUsage};
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{NAMESPACES, NETWORKS};
 use pontoon_model::settings::ENCRYPTION;
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_store::{FIRST_PROTOCOL, Read, Store};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -269,6 +271,22 @@ impl ManagerService {
         Ok(if has_some { Encryption::SomeNetworks } else { Encryption::Off })
     }
 
+    /// Fails if a joining node is too old to keep the silence of a rehearsal.
+    async fn check_rehearsal(&self, request: &JoinRequest) -> Result<(), RpcError> {
+        if request.protocol >= STACK_SECRETS_PROTOCOL {
+            return Ok(());
+        }
+
+        let system = self.reports.objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await;
+        let system = system.map_err(|status| RpcError::unavailable(status.message))?;
+        match Rehearsal::of(Some(&system.meta.annotations)) {
+            Some(rehearsal) if !rehearsal.closed().is_empty() => Err(RpcError::conflict(
+                "the cluster is a rehearsal, and this node's version would not keep silent; upgrade it first",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Admits a joining node.
     async fn join(
         &self,
@@ -276,6 +294,7 @@ impl ManagerService {
         client_address: Option<IpAddr>,
     ) -> Result<Response<Body>, RpcError> {
         let (_permit, request) = self.read_unauthenticated::<JoinRequest>(body).await?;
+        self.check_rehearsal(&request).await?;
         let name = request.name.clone();
         let response =
             admit(&self.records, request, client_address, self.encryption().await?).await?;

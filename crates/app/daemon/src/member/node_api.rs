@@ -119,7 +119,7 @@ async fn handle(
     }
     match path.as_str() {
         containers::PATH => {
-            let restored = member.restore_containers(request.into_body()).await;
+            let restored = member.restore_containers(&served.volumes, request.into_body()).await;
             restored.unwrap_or_else(RpcError::into_response)
         }
         readiness::PATH => json(&member.readiness()),

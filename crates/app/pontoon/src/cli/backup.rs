@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use jiff::civil::Time;
 use pontoon_model::backups::EVERY_SECONDS;
+use pontoon_volumes::restore_choice::Moment;
 
-use super::restore::BackupRestore;
+use super::restore::{BackupRestore, RehearsalCommand};
 use super::values;
 
 /// Commands on backups off the cluster.
@@ -33,6 +34,17 @@ pub(crate) enum BackupCommand {
         after_help = "Examples:\n  export RESTIC_PASSWORD=… AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup restore s3:https://s3.example.com/backups\n  pontoon backup restore /mnt/backups --wait-for-nodes 3\n  pontoon backup restore /mnt/backups --time 2026-01-31T14:30 --rehearsal\n\nIf the command is interrupted, or exits with 1 because something is not back, run it again. For one volume, see `pontoon volume restore`."
     )]
     Restore(Box<BackupRestore>),
+    /// Show or extend what a cluster may do that was restored with --rehearsal
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon backup rehearsal status\n  pontoon backup rehearsal allow network"
+    )]
+    Rehearsal(RehearsalCommand),
+    /// Replace a database by one of its dumps
+    #[command(
+        after_help = "Examples:\n  pontoon backup load shop_db\n  pontoon backup load shop_db --backup 2026-01-31 --as shop_db_january\n\nThe dump is loaded aside, and the application stops only for the swap. The former data stays on its node as a copy for 7 days."
+    )]
+    Load(BackupLoad),
     /// List the backups at the target
     #[command(
         visible_alias = "list",
@@ -45,10 +57,43 @@ pub(crate) enum BackupCommand {
         #[arg(long, short, default_value = "default")]
         namespace: String,
     },
-    /// Show the schedule, and the last backup of everything; exits with 1 if there is a problem
-    #[command(after_help = "Examples:\n  pontoon backup status")]
-    Status,
-    /// Verify that the backups are complete, and read a part of their data
+    /// Show what is saved and when, and what is not; exits with 1 if there is a problem
+    #[command(
+        after_help = "Examples:\n  pontoon backup status\n  pontoon backup status --node b    what would be lost with this server\n  pontoon backup status -o wide     also snapshots, users and scratch directories\n\nThe label or pod annotation pontoon.io/backup-paths=/photos saves the bind at this path of the\ncontainer, and pontoon.io/backup-exclude=/cache opts a path out. A path without either is\nlisted as not saved, which is not a problem."
+    )]
+    Status {
+        /// List only the data on this node
+        #[arg(long, value_name = "NODE")]
+        node: Option<String>,
+    },
+    /// List the files in a volume's backup
+    #[command(
+        after_help = "Examples:\n  pontoon backup files uploads\n  pontoon backup files uploads photos/2026 --time 2026-01-31"
+    )]
+    Files {
+        #[command(flatten)]
+        saved: SavedVolumeOptions,
+        /// A directory or a file, from the volume's root
+        #[arg(default_value = "/")]
+        path: String,
+    },
+    /// Get one file or directory from a volume's backup; the volume stays as it is
+    #[command(
+        after_help = "Examples:\n  pontoon backup get uploads photos/cat.jpg --file cat.jpg\n  pontoon backup get uploads photos --tar --time 2026-01-31 | tar -x\n  pontoon backup get uploads photos --tar | docker cp -a - web:/uploads"
+    )]
+    Get {
+        #[command(flatten)]
+        saved: SavedVolumeOptions,
+        /// The file or directory, from the volume's root
+        path: String,
+        /// Write to this new file [default: standard output]
+        #[arg(long, short, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Write a tar archive, with owners, modes and times; needed for a directory
+        #[arg(long)]
+        tar: bool,
+    },
+    /// Verify that the backups are complete, read a part of their data, and repair damage
     #[command(
         after_help = "Examples:\n  pontoon backup check\n  pontoon backup check --read-data\n\nThe cluster does this by itself once a week."
     )]
@@ -57,16 +102,66 @@ pub(crate) enum BackupCommand {
         #[arg(long)]
         read_data: bool,
     },
+    /// Restore volumes aside, and try their applications on them without a network
+    #[command(
+        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify chat_db\n\nThe running applications are not touched. PROOF says how far a test went: files, started, healthy or query. The label or annotation pontoon.io/backup-verify of a service or pod is its query. The cluster does this by itself once a week."
+    )]
+    Verify {
+        /// Claims or Docker volumes; those that were saved with them are tested, too [default: all]
+        #[arg(value_name = "VOLUME")]
+        volumes: Vec<String>,
+        /// Namespace of the volumes
+        #[arg(long, short, default_value = "default")]
+        namespace: String,
+    },
     /// Remove the backups that are no longer kept, and free their space
     #[command(
         after_help = "Examples:\n  pontoon backup prune\n\nThe cluster does this by itself once a day."
     )]
     Prune,
+    /// Change the password of all backups
+    #[command(
+        after_help = "Examples:\n  pontoon backup password --new-password-file new.txt\n\nKeep the new password outside of the cluster first. If the command is interrupted, run it again. Other clusters with the same target need `pontoon backup setup` with the new password."
+    )]
+    Password {
+        /// File with the new password
+        #[arg(long, value_name = "FILE")]
+        new_password_file: PathBuf,
+    },
     /// Stop taking backups; the existing ones stay, and can be restored
     #[command(
         after_help = "Examples:\n  pontoon backup off\n\n`pontoon backup setup` turns them on again."
     )]
     Off,
+}
+
+/// Options of `backup load`.
+#[derive(Args)]
+pub(crate) struct BackupLoad {
+    /// The database's claim, or its volume in Docker; NAME@NODE if several nodes have one
+    pub volume: String,
+    /// The last dump until a day or time in UTC, or the one with an ID from `pontoon backup ls`
+    #[arg(long, value_name = "TIME", default_value = "latest")]
+    pub backup: Moment,
+    /// Make a new volume with this name, and leave the database as it is
+    #[arg(long = "as", value_name = "NAME")]
+    pub new_name: Option<String>,
+    /// Namespace of the volume
+    #[arg(long, short, default_value = "default")]
+    pub namespace: String,
+}
+
+/// Chooses one backup of a volume.
+#[derive(Args)]
+pub(crate) struct SavedVolumeOptions {
+    /// A claim or a Docker volume, which may have been deleted
+    pub volume: String,
+    /// The last backup until this day or time in UTC, or the backup with this ID
+    #[arg(long, value_name = "TIME", default_value = "latest")]
+    pub time: Moment,
+    /// Namespace of the volume
+    #[arg(long, short, default_value = "default")]
+    pub namespace: String,
 }
 
 /// Options of `backup setup`.
@@ -81,12 +176,19 @@ pub(crate) struct BackupSetup {
     /// Time of day of a backup, in UTC [default: that of the first setup]
     #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
     pub at: Option<Time>,
+    /// Time between test restores of each volume; 0 for none [default: 7d]
+    #[arg(long, value_name = "TIME", value_parser = interval_or_zero)]
+    pub verify_every: Option<u32>,
     /// Upload limit of each job in bytes per second, such as 500K or 20M; 0 for none
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
     /// Accept a target that some nodes cannot reach; their backups will fail
     #[arg(long)]
     pub force: bool,
+    /// Keep everything in one repository, whose password and keys all nodes with data get
+    /// [default in a new bucket or prefix: a repository for each set of volumes]
+    #[arg(long)]
+    pub single_repository: bool,
     #[command(flatten)]
     pub access: TargetAccess,
     /// Keep the newest N backups [default: 5]
@@ -135,6 +237,10 @@ fn interval(text: &str) -> Result<u32, String> {
         |seconds: &u32| (EVERY_SECONDS.0..=EVERY_SECONDS.1).contains(&(*seconds).into());
     let seconds = values::time_to_live(text).ok().filter(is_allowed);
     seconds.ok_or_else(|| format!("{text:?} is not a duration from 1m to 365d, such as 1h or 7d"))
+}
+
+fn interval_or_zero(text: &str) -> Result<u32, String> {
+    if text == "0" { Ok(0) } else { interval(text) }
 }
 
 fn time_of_day(text: &str) -> Result<Time, String> {

@@ -77,6 +77,9 @@ pub(crate) struct DaemonOptions {
     /// which are made when the pod starts and not updated
     #[arg(long, env = "PONTOON_WRITABLE_CONFIG_VOLUMES", hide_env_values = true)]
     pub writable_config_volumes: bool,
+    /// Erase the data of a deleted volume at once, instead of keeping it for 7 days
+    #[arg(long, env = "PONTOON_ERASE_DELETED_VOLUMES", hide_env_values = true)]
+    pub erase_deleted_volumes: bool,
     /// Give containers no AppArmor profile
     #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
     pub no_apparmor: bool,

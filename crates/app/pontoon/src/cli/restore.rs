@@ -1,8 +1,10 @@
-//! Options of `pontoon backup restore`.
+//! Options of `pontoon backup restore` and `pontoon backup rehearsal`.
 
 use std::net::IpAddr;
 
-use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{Args, Subcommand};
+use pontoon_model::rehearsal::{ALL_OUTLETS, Outlet};
 use pontoon_volumes::restore_choice::Moment;
 
 use super::backup::TargetAccess;
@@ -27,9 +29,12 @@ pub(crate) struct BackupRestore {
     /// Restore the volumes of NFS and CSI to the nodes' disks, too, because their storage is lost
     #[arg(long)]
     pub all_local: bool,
-    /// The original still runs: take no backups, and keep away from its volumes on other storage
+    /// The original still runs: take no backups, keep away from its storage, and keep silent
     #[arg(long)]
     pub rehearsal: bool,
+    /// What the rehearsal may do from its start, with commas between the names
+    #[arg(long, value_name = "NAME", requires = "rehearsal", value_delimiter = ',', value_parser = outlet())]
+    pub allow: Vec<String>,
     /// Set the state of this server's cluster aside; its volumes and images stay
     #[arg(long)]
     pub replace: bool,
@@ -41,4 +46,31 @@ pub(crate) struct BackupRestore {
     pub node_name: Option<String>,
     #[command(flatten)]
     pub access: TargetAccess,
+}
+
+/// Commands on a cluster that was restored with `--rehearsal`.
+#[derive(Subcommand)]
+pub(crate) enum RehearsalCommand {
+    /// Show what the rehearsal may do
+    #[command(after_help = "Examples:\n  pontoon backup rehearsal status")]
+    Status,
+    /// Let the rehearsal act on the world, with the original's Secrets
+    #[command(
+        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nNodes follow within seconds, and pods that have waited start within a minute."
+    )]
+    Allow {
+        /// What to allow
+        #[arg(value_name = "NAME", required = true, value_delimiter = ',', value_parser = outlet())]
+        outlets: Vec<String>,
+    },
+    /// Make this cluster the original's successor, which may do everything
+    #[command(
+        after_help = "Examples:\n  pontoon backup rehearsal promote\n\nStop the original first."
+    )]
+    Promote,
+}
+
+fn outlet() -> PossibleValuesParser {
+    let names = Outlet::ALL.map(Outlet::as_str).into_iter().chain([ALL_OUTLETS]);
+    PossibleValuesParser::new(names.map(PossibleValue::new))
 }

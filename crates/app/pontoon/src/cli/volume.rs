@@ -13,7 +13,7 @@ pub(crate) enum VolumeCommand {
     /// List the claims and Docker's named volumes, with their users and copies
     #[command(
         visible_alias = "list",
-        after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       each copy, with its node and age"
+        after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       each copy, with its node and age\n  pontoon volume ls --deleted      what `pontoon volume undelete` can bring back"
     )]
     Ls {
         #[command(flatten)]
@@ -21,12 +21,26 @@ pub(crate) enum VolumeCommand {
         /// List the copies instead
         #[arg(long)]
         copies: bool,
+        /// List the deleted volumes instead, whose data is kept for 7 days
+        #[arg(long, conflicts_with = "copies")]
+        deleted: bool,
     },
+    /// Bring back a volume that was deleted in the last 7 days
+    #[command(
+        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     a new volume has the name by now\n  pontoon volume undelete db-data --as db-old\n\nA node erases deleted volumes earlier if its disk is short, the oldest first.\n`pontoon volume restore --backup` brings those back from a backup."
+    )]
+    Undelete(UndeleteOptions),
+    /// Erase the data of a deleted volume now, with its copies on the nodes
+    #[command(
+        after_help = "Examples:\n  pontoon volume erase db-data     each deleted volume with this name\n  pontoon volume erase --all -A\n\nThis cannot be undone. Backups, and volumes that exist, stay as they are."
+    )]
+    Erase(EraseOptions),
     /// Write a volume to a tar archive; its application is only paused for a moment
     #[command(
-        after_help = "Examples:\n  pontoon volume backup db-data --file db.tar\n  pontoon volume backup db-data | zstd | ssh backup 'cat > db.tar.zst'"
+        visible_alias = "backup",
+        after_help = "Examples:\n  pontoon volume export db-data --file db.tar\n  pontoon volume export db-data | zstd | ssh backup 'cat > db.tar.zst'"
     )]
-    Backup {
+    Export {
         /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
         claim: String,
         /// Namespace
@@ -35,8 +49,8 @@ pub(crate) enum VolumeCommand {
         /// The archive, which must not exist [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// How long the pods may be paused, such as 5m; with 0, they are not, and the backup may be
-        /// inconsistent [default: 20s]
+        /// How long the pods may be paused, such as 5m; with 0, they are not, and the archive may
+        /// be inconsistent [default: 20s]
         #[arg(long, value_name = "TIME", value_parser = pause)]
         pause: Option<String>,
         /// Bandwidth limit in bytes per second, such as 500K or 20M
@@ -45,10 +59,11 @@ pub(crate) enum VolumeCommand {
     },
     /// Replace a volume's data by a copy, a backup or an archive
     #[command(
-        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the newest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node for 7 days: as a copy,\nor in the images of a replicated volume."
+        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the newest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node for 7 days: as a copy,\nor in the images of a replicated volume."
     )]
     Restore {
-        /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
+        /// A PersistentVolumeClaim, a volume of Docker, or the path of a saved bind on its host;
+        /// NAME@NODE if several nodes have one
         claim: String,
         /// A tar archive, which may be compressed; `-` reads standard input [default: the newest
         /// copy]
@@ -71,9 +86,15 @@ pub(crate) enum VolumeCommand {
         /// more
         #[arg(long)]
         node_is_off: bool,
+        /// Restore what is left of a damaged backup, and name each file that is left out
+        #[arg(long, requires = "backup")]
+        skip_damaged: bool,
         /// Restore this claim alone, without those that were copied together with it
         #[arg(long, conflicts_with = "file")]
         only: bool,
+        /// Restore a bind although its directory has files; they are moved aside, not deleted
+        #[arg(long, conflicts_with_all = ["file", "copy"])]
+        overwrite: bool,
         /// Namespace
         #[arg(long, short, default_value = "default")]
         namespace: String,
@@ -129,6 +150,40 @@ pub(crate) enum VolumeCommand {
         #[arg(long, required = true)]
         accept_loss: bool,
     },
+}
+
+#[derive(Args)]
+pub(crate) struct UndeleteOptions {
+    /// The deleted claim or volume of Docker; NAME@NODE if several nodes have one
+    pub volume: String,
+    /// Its ID in `pontoon volume ls --deleted` [default: the newest with this name]
+    #[arg(long)]
+    pub id: Option<String>,
+    /// Give the data to the volume that has the name now. Its application is stopped for a moment,
+    /// and its own data stays as a copy for 7 days
+    #[arg(long)]
+    pub replace: bool,
+    /// Bring the volume back under this name
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "replace")]
+    pub new_name: Option<String>,
+    /// Namespace, which is created if it is gone
+    #[arg(long, short, default_value = "default")]
+    pub namespace: String,
+}
+
+#[derive(Args)]
+pub(crate) struct EraseOptions {
+    /// The deleted claim or volume of Docker; NAME@NODE for that of one node
+    #[arg(required_unless_present = "all", conflicts_with = "all_namespaces")]
+    pub volume: Option<String>,
+    /// Only the volume with this ID in `pontoon volume ls --deleted`
+    #[arg(long)]
+    pub id: Option<String>,
+    /// Erase all deleted volumes of the namespace
+    #[arg(long, conflicts_with_all = ["volume", "id"])]
+    pub all: bool,
+    #[command(flatten)]
+    pub scope: NamespaceOptions,
 }
 
 #[derive(Args)]

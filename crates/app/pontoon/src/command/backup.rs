@@ -1,15 +1,19 @@
 //! `pontoon backup`.
 
 pub(super) mod access;
+mod files;
+mod rehearsal;
 mod status;
+mod verify;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use http::Method;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use pontoon_backup::offsite::SetupRequest;
+use pontoon_backup::offsite::{PasswordRequest, SetupRequest};
 use pontoon_cluster::rpc::RpcReason;
 use pontoon_http::full;
 use pontoon_http::percent::encode;
@@ -44,17 +48,31 @@ pub(super) async fn run(
         BackupCommand::Restore(options) => {
             return super::restore::run(global, client, &options).await;
         }
+        BackupCommand::Rehearsal(command) => rehearsal::run(client, output, command).await?,
+        BackupCommand::Load(options) => super::volume::load_dump(client, output, options).await?,
         BackupCommand::Ls { volume, namespace } => list(client, output, &namespace, volume).await?,
-        BackupCommand::Status => return status::print(output, &client.get(PATH).await?),
+        BackupCommand::Files { saved, path } => files::list(client, output, &saved, &path).await?,
+        BackupCommand::Get { saved, path, file, tar } => {
+            files::get(client, output, &saved, &path, file.as_deref(), tar).await?;
+        }
+        BackupCommand::Status { node } => {
+            let query = node.map(|node| format!("?node={}", encode(&node))).unwrap_or_default();
+            return status::print(output, &client.get(&format!("{PATH}{query}")).await?);
+        }
         BackupCommand::Check { read_data } => {
             let checked = work(client, "check", &json!({ "readData": read_data })).await?;
             let message = format!(
-                "found no damage in {} snapshots; read {} of {}",
+                "found no {}damage in {} snapshots; read {} of {}",
+                if checked["warning"].is_null() { "" } else { "new " },
                 checked["snapshots"],
                 size(&checked["read"]),
                 size(&checked["size"])
             );
             output::print_result(output, &checked, &message)?;
+        }
+        BackupCommand::Verify { volumes, namespace } => {
+            let request = json!({ "namespace": namespace, "volumes": volumes });
+            verify::print(output, &work(client, "verify", &request).await?)?;
         }
         BackupCommand::Prune => {
             let pruned = work(client, "prune", &Value::Null).await?;
@@ -65,6 +83,9 @@ pub(super) async fn run(
                 size(&pruned["size"])
             );
             output::print_result(output, &pruned, &message)?;
+        }
+        BackupCommand::Password { new_password_file } => {
+            change_password(client, output, &new_password_file).await?
         }
         BackupCommand::Off => {
             let result = client.post(&format!("{PATH}/off"), &Value::Null).await?;
@@ -116,9 +137,11 @@ async fn set_up(
         ca_certificate,
         upload_limit: options.rate,
         every_seconds: options.every.map(i64::from),
+        verify_seconds: options.verify_every.map(i64::from),
         start: start.transpose()?,
         keep: keep.collect(),
         force: options.force,
+        single_repository: options.single_repository,
     };
     let result = work(client, "setup", &json!(request)).await?;
     output::print_result(output, &result, &setup_message(&result))
@@ -137,12 +160,40 @@ fn setup_message(result: &Value) -> String {
         retention(&settings["keep"])
     );
 
+    for offer in result["offers"].as_array().into_iter().flatten() {
+        message += &format!("\n{}", text(offer));
+    }
+    message += &exposure(result);
     if let Some(password) = result["password"].as_str() {
         message += &format!(
             "\n\nThe backups are encrypted with this password:\n\n    {password}\n\nKeep it outside of the cluster, now. It is not shown again, and NOTHING CAN BE RESTORED WITHOUT IT."
         );
     }
     message
+}
+
+/// A line for each way in which nodes can reach the backups of others.
+fn exposure(result: &Value) -> String {
+    let sentences = result["exposure"].as_array().into_iter().flatten();
+    sentences.flat_map(|sentence| ["\n".to_owned(), text(sentence)]).collect()
+}
+
+/// `pontoon backup password`.
+async fn change_password(
+    client: &DaemonClient,
+    output: OutputFormat,
+    file: &Path,
+) -> anyhow::Result<()> {
+    let request = PasswordRequest { password: access::read(file)?.trim().into() };
+    let result = work(client, "password", &json!(request)).await?;
+
+    let message = match result["changed"] == true {
+        true => {
+            "The new password opens all backups, and the former opens none. Keep it outside of the cluster."
+        }
+        false => "The backups have this password already.",
+    };
+    output::print_result(output, &result, &format!("{message}{}", exposure(&result)))
 }
 
 /// `pontoon backup now`.
@@ -181,16 +232,18 @@ async fn list(
     namespace: &str,
     volume: Option<String>,
 ) -> anyhow::Result<()> {
-    ensure!(
-        !volume.as_deref().is_some_and(is_target),
-        "`pontoon backup ls` lists the backups of this node's cluster, and takes no target; {NEW_SERVER_ADVICE}"
-    );
-
+    let may_be_target = volume.as_deref().is_some_and(is_target);
     let volume = volume.map(|volume| format!("&volume={}", encode(&volume))).unwrap_or_default();
     let spinner = output::spinner("reading the list of backups");
     let listed =
         client.get(&format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace))).await;
     drop(spinner);
+
+    // The path of a saved bind looks like a target, too.
+    ensure!(
+        !may_be_target || listed.as_ref().is_ok_and(|listed| listed["snapshots"][0].is_object()),
+        "`pontoon backup ls` lists the backups of this node's cluster, and takes no target, and no path but that of a saved bind; {NEW_SERVER_ADVICE}"
+    );
     if listed.as_ref().is_err_and(|error| has_reason(error, RpcReason::NotInCluster)) {
         bail!("this node is not in a cluster; {NEW_SERVER_ADVICE}");
     }
@@ -207,7 +260,7 @@ async fn list(
                 time.strftime("%F %T").to_string(),
                 age(&snapshot["time"], now),
                 size(&snapshot["bytes"]),
-                content(snapshot),
+                content(snapshot) + if snapshot["damaged"] == true { " (damaged)" } else { "" },
                 text(&snapshot["node"]),
                 text(&snapshot["files"]),
                 size(&snapshot["added"]),
@@ -238,7 +291,11 @@ fn content(snapshot: &Value) -> String {
         Some("node") => format!("containers of {}", text(&snapshot["node"])),
         Some("volumes") => {
             let volumes = snapshot["volumes"].as_array().into_iter().flatten();
-            let remark = if snapshot["consistent"] == false { " (not paused)" } else { "" };
+            let remark = match (snapshot["dump"] == true, snapshot["consistent"] == false) {
+                (true, _) => " (dump)",
+                (false, true) => " (not paused)",
+                (false, false) => "",
+            };
             volumes.map(name).collect::<Vec<_>>().join(", ") + remark
         }
         _ => text(&snapshot["kind"]),

@@ -315,6 +315,7 @@ pub(super) async fn status(client: &DaemonClient, output: OutputFormat) -> anyho
         ("Version", "version"),
         ("Protocol", "protocol"),
         ("Cluster", "cluster"),
+        ("Rehearsal", "rehearsal"),
         ("Role", "role"),
         ("Address", "address"),
         ("Leader", "leader"),
@@ -357,6 +358,9 @@ fn field_text(status: &Value, key: &str) -> Option<String> {
                 conditions.iter().map(text).filter(|condition| !problem.contains(condition));
             let others: Vec<String> = others.collect();
             (!others.is_empty()).then(|| others.join("; "))
+        }
+        ("rehearsal", rehearsal) => {
+            Some(format!("{}; see `pontoon backup rehearsal`", text(&rehearsal["summary"])))
         }
         ("backups", backups) => Some(super::backup::summary(backups)),
         ("certificates", certificates) => Some(super::ingress::certificates_text(certificates)),

@@ -103,6 +103,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         allow_metadata: options.forwarding.allow_metadata,
         allow_spoofing: options.forwarding.allow_spoofing,
         writable_config_volumes: options.writable_config_volumes,
+        erase_deleted_volumes: options.erase_deleted_volumes,
         apparmor: !options.no_apparmor,
         docker_pod_network: options.docker_pod_network,
         ipv6_ports: !options.no_ipv6_ports,

@@ -8,7 +8,7 @@ use pontoon_join::doctor::{self, DoctorOptions, JoinTarget, Verdict};
 use serde_json::{Value, json};
 
 use super::secret;
-use crate::cli::{self, OutputFormat};
+use crate::cli::{self, Global};
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable, text};
 
@@ -17,8 +17,8 @@ use crate::output::{self, TextTable, text};
 /// # Errors
 /// Without root or a token.
 pub(super) async fn run(
+    global: &Global,
     client: &DaemonClient,
-    output: OutputFormat,
     options: cli::DoctorOptions,
 ) -> anyhow::Result<ExitCode> {
     if !rustix::process::geteuid().is_root() {
@@ -37,6 +37,7 @@ pub(super) async fn run(
     let (ports, defaults) = (options.ports, ClusterPorts::default());
     let status = client.get("/pontoon/v1/status").await.unwrap_or_default();
     let options = DoctorOptions {
+        data_dir: std::path::absolute(&global.data_dir)?,
         ports: Ports {
             manager: ports.manager_port,
             gossip: ports.gossip_port,
@@ -54,7 +55,7 @@ pub(super) async fn run(
     let spinner = output::spinner("checking");
     let findings = doctor::examine(options).await;
     drop(spinner);
-    output::print(output, &json!(findings), table)?;
+    output::print(global.output, &json!(findings), table)?;
     let has_failed = findings.iter().any(|finding| finding.result == Verdict::Failed);
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

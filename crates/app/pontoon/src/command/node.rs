@@ -31,6 +31,7 @@ pub(super) async fn run(
         NodeCommand::Drain { name } => {
             kube::cordon(client, &name).await?;
             kube::evict_all(client, &name).await?;
+            note_volumes(client, &name).await;
             output::print_result(
                 output,
                 &json!({ "node": name, "drained": true }),
@@ -52,6 +53,23 @@ pub(super) async fn run(
             let response = client.call(Method::DELETE, &path, None).await?;
             output::print_result(output, &response, &format!("{name} is no longer in the cluster"))
         }
+    }
+}
+
+/// Names the volumes in use that stay on a drained node, if the user may list them.
+async fn note_volumes(client: &DaemonClient, node: &str) {
+    let Ok(list) = client.get("/pontoon/v1/volumes").await else { return };
+    let stays = |volume: &&Value| {
+        volume["node"] == node && volume["replicas"].is_null() && !volume["users"][0].is_null()
+    };
+
+    let volumes = list["volumes"].as_array().into_iter().flatten().filter(stays);
+    let names = Vec::from_iter(volumes.filter_map(|volume| volume["name"].as_str())).join(", ");
+    if !names.is_empty() {
+        output::note(&format!(
+            "these volumes stay on {node}, and evicted pods wait for them: {names}; `pontoon volume \
+             move VOLUME NODE` takes one to another node"
+        ));
     }
 }
 

@@ -60,19 +60,21 @@ pub(super) async fn run(
     let plan: RestorePlan = serde_json::from_value(result["plan"].take())?;
     let backup = format!("the backup {} of {:.0}", short_id(&plan.snapshot), plan.time);
     if result["already"] == true {
-        let message = format!("This cluster was restored from {backup}; nothing is left to do.");
+        let message = format!("This cluster was restored from {backup}; nothing is left to do.")
+            + &lost_note(&plan);
         return output::print_result(global.output, &result, &message).map(|()| ExitCode::SUCCESS);
     }
     note(&format!("the cluster has the state of {backup}"));
     plan.notes.iter().for_each(|line| note(line));
 
     let progress = follow(client, &plan).await?;
-    let message = summary(&plan, &progress) + &former_state_note(&result);
+    let message = summary(&plan, &progress) + &lost_note(&plan) + &former_state_note(&result);
     result["backup"] = json!({"id": plan.snapshot, "time": plan.time});
     result["complete"] = json!(progress.is_complete());
     result["volumes"] = json!(progress.volumes);
     result["containers"] = json!(progress.containers.len());
     result["notes"] = json!([plan.notes, progress.notes.clone()].concat());
+    result["lost"] = json!(plan.lost);
     result["problems"] = json!(progress.problems);
     result.as_object_mut().and_then(|fields| fields.remove("plan"));
 
@@ -97,6 +99,7 @@ fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
         allow_empty: options.allow_empty,
         all_local: options.all_local,
         rehearsal: options.rehearsal,
+        allow: options.rehearsal.then(|| options.allow.clone()),
         replace: options.replace,
     })
 }
@@ -207,6 +210,17 @@ async fn invitation(client: &DaemonClient, nodes: u32) -> anyhow::Result<String>
     ))
 }
 
+fn lost_note(plan: &RestorePlan) -> String {
+    if plan.lost.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\n\nThese paths were in no backup, and are NOT restored:\n\n  {}\n\n\
+         Their applications start without those files, or wait until the path exists.",
+        plan.lost.join("\n  ")
+    )
+}
+
 fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {
     let count = |number: usize, noun: &str| {
         format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
@@ -222,7 +236,9 @@ fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {
     }
 
     let backups = match plan.rehearsal {
-        true => "This is a rehearsal, so backups are off.",
+        true => {
+            "This is a rehearsal, so backups are off.\n`pontoon backup rehearsal status` shows what else is off until you allow it."
+        }
         false => "Point your sites' names at the new servers.",
     };
     format!(

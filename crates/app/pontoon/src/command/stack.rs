@@ -1,6 +1,7 @@
 //! `pontoon stack` and `pontoon rollback`.
 
 pub(super) mod client;
+mod data;
 pub(super) mod grants;
 pub(super) mod plan;
 mod show;
@@ -119,13 +120,21 @@ async fn go_back(
     target: &StackDeployment,
     is_exact: bool,
 ) -> anyhow::Result<()> {
-    let restore = |Stack { metadata, spec, .. }: &mut Stack| {
-        (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(target.spec.number));
-        let exact = is_exact.then(|| (ANNOTATION_EXACT.to_owned(), "true".to_owned()));
-        metadata.annotations.get_or_insert_default().extend(exact);
+    let restore = |stack: &mut Stack| {
+        set_rollback(stack, target, is_exact);
         Ok(())
     };
     deploy_change(deployer, restore).await
+}
+
+fn set_rollback(
+    Stack { metadata, spec, .. }: &mut Stack,
+    target: &StackDeployment,
+    is_exact: bool,
+) {
+    (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(target.spec.number));
+    let exact = is_exact.then(|| (ANNOTATION_EXACT.to_owned(), "true".to_owned()));
+    metadata.annotations.get_or_insert_default().extend(exact);
 }
 
 /// Stops or starts the version that has last succeeded. A start is like any deployment, since a
@@ -276,12 +285,20 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
         "deployment {number} has not succeeded; {advice}"
     );
 
+    let migration = options.restore_data.map(|chosen| data::choose(&history, number, chosen));
+    let migration = migration.transpose()?;
+
     let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
     output::note(&format!("going back to deployment {number}{until}"));
     note_reverted(&stack.spec.version, &target.spec.version);
 
     let deployer = Deployer { client, options: options.plan, output: global.output };
-    go_back(deployer, target, options.exact).await
+    if let Some(migration) = migration {
+        return data::roll_back(deployer, target, migration, options.exact).await;
+    }
+    let result = go_back(deployer, target, options.exact).await;
+    data::offer(client, &history, number);
+    result
 }
 
 /// Warns of what later deployments would have kept, and what goes back because it chooses the

@@ -1,5 +1,6 @@
 //! `pontoon volume`.
 
+mod deleted;
 mod replicated;
 
 use std::io::{self, IsTerminal};
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::image::{copy_archive, upload};
 use super::new_file::NewFile;
-use crate::cli::{NamespaceOptions, OutputFormat, VolumeCommand};
+use crate::cli::{BackupLoad, NamespaceOptions, OutputFormat, VolumeCommand};
 use crate::client::{DaemonClient, error_for_status, follow_progress, request};
 use crate::output::{self, Stdout, TextTable, age, text};
 
@@ -28,10 +29,15 @@ pub(super) async fn run(
     command: VolumeCommand,
 ) -> anyhow::Result<()> {
     match command {
-        VolumeCommand::Ls { scope, copies } => list(client, output, &scope, copies).await,
-        VolumeCommand::Backup { claim, namespace, file, pause, rate } => {
+        VolumeCommand::Ls { scope, deleted: true, .. } => {
+            deleted::list(client, output, &scope).await
+        }
+        VolumeCommand::Ls { scope, copies, .. } => list(client, output, &scope, copies).await,
+        VolumeCommand::Undelete(options) => deleted::undelete(client, output, options).await,
+        VolumeCommand::Erase(options) => deleted::erase(client, output, options).await,
+        VolumeCommand::Export { claim, namespace, file, pause, rate } => {
             let claim = VolumeClaim { client, namespace, name: claim };
-            backup(output, &claim, file.as_deref(), pause, rate).await
+            export(output, &claim, file.as_deref(), pause, rate).await
         }
         VolumeCommand::Restore {
             claim,
@@ -42,11 +48,14 @@ pub(super) async fn run(
             node,
             node_is_off,
             only,
+            overwrite,
+            skip_damaged,
             namespace,
         } => {
             let claim = VolumeClaim { client, namespace, name: claim };
             let is_off = ("nodeIsOff", node_is_off.then(|| "true".to_owned()));
-            let backup = backup.or(new_name.as_ref().map(|_| Default::default()));
+            let is_bind = overwrite || (claim.name.starts_with('/') && copy.is_none());
+            let backup = backup.or((is_bind || new_name.is_some()).then(Default::default));
             let options = [
                 ("node", node),
                 is_off,
@@ -54,6 +63,8 @@ pub(super) async fn run(
                 ("only", only.then(|| "true".to_owned())),
                 ("backup", backup.map(String::from)),
                 ("as", new_name),
+                ("overwrite", overwrite.then(|| "true".to_owned())),
+                ("skipDamaged", skip_damaged.then(|| "true".to_owned())),
             ];
             restore(output, &claim, file.as_deref(), &options).await
         }
@@ -84,10 +95,10 @@ pub(super) async fn run(
 }
 
 /// A claim, and the daemon that is asked about it.
-struct VolumeClaim<'a> {
-    client: &'a DaemonClient,
-    namespace: String,
-    name: String,
+pub(super) struct VolumeClaim<'a> {
+    pub client: &'a DaemonClient,
+    pub namespace: String,
+    pub name: String,
 }
 
 impl std::fmt::Display for VolumeClaim<'_> {
@@ -100,28 +111,36 @@ impl VolumeClaim<'_> {
     /// The path of a request about the claim, with the options that are given.
     fn path(&self, action: &str, options: &[(&str, Option<String>)]) -> String {
         let (namespace, name) = (encode(&self.namespace), encode(&self.name));
-        let mut path = format!("/pontoon/v1/volumes/{namespace}/{name}/{action}");
-        let given = options.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
-        for (index, (key, value)) in given.enumerate() {
-            let separator = if index == 0 { '?' } else { '&' };
-            path.push_str(&format!("{separator}{key}={}", encode(value)));
-        }
-        path
+        with_options(format!("/pontoon/v1/volumes/{namespace}/{name}/{action}"), options)
     }
 
-    /// Starts long work, shows its progress and returns its result.
-    async fn work(
+    /// Runs [`work`] on the claim.
+    pub(super) async fn work(
         &self,
         action: &str,
         options: &[(&str, Option<String>)],
     ) -> anyhow::Result<Value> {
-        let request = request(Method::POST, &self.path(action, options), full(""))?;
-        let response = error_for_status(self.client.send(request).await?).await?;
-        let mut last_line = follow_progress(response).await?;
-        let result = last_line["result"].take();
-        ensure!(!result.is_null(), "the daemon stopped before the work was done");
-        Ok(result)
+        work(self.client, &self.path(action, options)).await
     }
+}
+
+fn with_options(mut path: String, options: &[(&str, Option<String>)]) -> String {
+    let given = options.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+    for (index, (key, value)) in given.enumerate() {
+        let separator = if index == 0 { '?' } else { '&' };
+        path.push_str(&format!("{separator}{key}={}", encode(value)));
+    }
+    path
+}
+
+/// Starts long work, shows its progress and returns its result.
+async fn work(client: &DaemonClient, path: &str) -> anyhow::Result<Value> {
+    let request = request(Method::POST, path, full(""))?;
+    let response = error_for_status(client.send(request).await?).await?;
+    let mut last_line = follow_progress(response).await?;
+    let result = last_line["result"].take();
+    ensure!(!result.is_null(), "the daemon stopped before the work was done");
+    Ok(result)
 }
 
 /// `pontoon volume ls`.
@@ -265,8 +284,8 @@ fn size(copy: &Value) -> String {
     }
 }
 
-/// `pontoon volume backup`: the node makes a copy first, because a download may take long.
-async fn backup(
+/// `pontoon volume export`: the node makes a copy first, because a download may take long.
+async fn export(
     output: OutputFormat,
     claim: &VolumeClaim<'_>,
     file: Option<&Path>,
@@ -336,7 +355,8 @@ async fn restore(
         Some(file) => file.display().to_string(),
         None if restored["backup"].is_string() => {
             let taken = age(&restored["copied"], jiff::Timestamp::now());
-            format!("backup {}, which is {taken} old", text(&restored["backup"]))
+            let time = text(&restored["copied"]).parse::<jiff::Timestamp>().unwrap_or_default();
+            format!("backup {} of {time:.0}, which is {taken} old", text(&restored["backup"]))
         }
         None => format!("copy {}", text(&restored["copy"])),
     };
@@ -345,6 +365,10 @@ async fn restore(
     let others: Vec<String> = names.into_iter().flatten().skip(1).map(text).collect();
     let message = if restored["already"] == true {
         format!("{claim} was restored with another claim of its pod; its data is on node {node}")
+    } else if let Some(path) = restored["path"].as_str() {
+        let former =
+            restored["former"].as_str().map(|path| format!("; its former files are in {path}"));
+        format!("restored {path} on node {node} from {from}{}", former.unwrap_or_default())
     } else if let Some(created) = restored["created"].as_str() {
         format!("created the volume {created} from {from}; its data is on node {node}")
     } else if others.is_empty() {
@@ -355,7 +379,31 @@ async fn restore(
             "restored the volumes of {claim} and {others} from {from}; their data is on node {node}"
         )
     };
-    output::print_result(output, &restored, &message)
+    output::print_result(output, &restored, &(message + &left_out(&restored)))
+}
+
+/// A line for each damaged file that a restore has left out.
+fn left_out(restored: &Value) -> String {
+    let line = |file: &Value| {
+        let path = output::one_line(&text(&file["path"]));
+        format!("\nleft out of {}, because it is damaged: {path}", text(&file["volume"]))
+    };
+    restored["leftOut"].as_array().into_iter().flatten().map(line).collect()
+}
+
+/// `pontoon backup load`: a restore that chooses only among dumps.
+pub(super) async fn load_dump(
+    client: &DaemonClient,
+    output: OutputFormat,
+    load: BackupLoad,
+) -> anyhow::Result<()> {
+    let claim = VolumeClaim { client, namespace: load.namespace, name: load.volume };
+    let options = [
+        ("backup", Some(String::from(load.backup))),
+        ("dump", Some("true".to_owned())),
+        ("as", load.new_name),
+    ];
+    restore(output, &claim, None, &options).await
 }
 
 #[cfg(test)]

@@ -156,3 +156,19 @@ fn a_job_that_a_user_has_started_counts_as_a_success() {
     let (_, status) = settled_plan(cron_job, &[by_hand]);
     assert_eq!(status, json!({"lastSuccessfulTime": "2026-11-23T08:05:00Z"}));
 }
+
+#[test]
+fn a_rehearsal_starts_no_job_until_that_is_allowed() {
+    for (allowed, expected) in [("git", ""), ("cronjobs", "start 2026-11-23T10:00:00Z, wait 3600s")]
+    {
+        let mut cache = Cache::default();
+        let hourly = cron_job(json!({"schedule": "0 * * * *"}), "2026-11-23T09:30:00Z");
+        add_object(&mut cache, resource::CRON_JOBS, hourly);
+        let annotations = json!({names::ANNOTATION_REHEARSAL: allowed});
+        let system = json!({"name": names::NAMESPACE_SYSTEM, "annotations": annotations});
+        add_object(&mut cache, resource::NAMESPACES, json!({"metadata": system}));
+
+        let key = Key::new(resource::CRON_JOBS, Some("default"), "cron");
+        assert_eq!(outcome(&reconcile(now(), &key, &cache)), expected);
+    }
+}

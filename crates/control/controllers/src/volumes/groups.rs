@@ -49,8 +49,7 @@ type Ties<'c> = BTreeMap<&'c str, BTreeMap<String, Tie>>;
 /// bindings are not written yet.
 pub(super) fn place_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<GroupPlace> {
     let (_, workload) = workload_of(pod, cache)?;
-    let schedule = workload.controller().and_then(|uid| cache.by_uid(uid));
-    let service = schedule.map_or(workload, |(_, cron_job)| cron_job);
+    let service = service_of(cache, workload);
     let group = VolumeGroup::of(&service.meta().annotations)?;
     let namespace = pod.metadata.namespace.as_deref()?;
     if claim_names(pod).any(|claim| node_of_claim(cache, namespace, &claim).is_some()) {
@@ -74,6 +73,12 @@ pub(super) fn place_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> 
     let strongest = ties.values().map(|volumes| strength(volumes, &own)).max();
     ties.retain(|_, volumes| Some(strength(volumes, &own)) == strongest);
     beside(&ties).or_else(|| new_place(cache, &group))
+}
+
+/// The CronJob of a scheduled Job, or else the workload itself.
+pub(super) fn service_of<'c>(cache: &'c Cache, workload: &'c CachedObject) -> &'c CachedObject {
+    let schedule = workload.controller().and_then(|uid| cache.by_uid(uid));
+    schedule.map_or(workload, |(_, cron_job)| cron_job)
 }
 
 /// The task's own volumes count before the others of its group.

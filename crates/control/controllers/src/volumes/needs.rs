@@ -7,11 +7,10 @@ use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, TopologySelectorTerm, Volume,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
-use pontoon_cache::{Cache, Liveness};
+use pontoon_cache::Cache;
 use pontoon_model::names::{
     ANNOTATION_BIND_COMPLETED, ANNOTATION_SELECTED_NODE, PROVISIONER_LOCAL, PROVISIONER_NONE,
 };
-use pontoon_model::pod_state::PodExt;
 use pontoon_model::replicated::is_replicated_class;
 use pontoon_model::volumes::{self, Sharing, requested_size};
 use pontoon_scheduler::fnv::FnvMap;
@@ -21,9 +20,9 @@ use serde_json::json;
 
 use super::claim::{selected_node, waits_for_pod};
 use super::conditions::BOUND;
-use super::{annotation, choice, claim_key, drivers, name_of, provisioning, tasks};
+use super::{annotation, binds, choice, claim_key, drivers, name_of, provisioning, tasks};
 use crate::plan::{PatchedPart, PlanAction};
-use crate::{edit, failover, replication};
+use crate::{edit, replication};
 
 /// Whether the claims of a pod have their volumes.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,29 +85,6 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
     snapshot.set_volume_needs(all_needs);
 }
 
-/// Which of the pod's volumes is on a node that does not respond, or for which node a task waits.
-/// No other node can run the pod.
-#[must_use]
-pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
-    if pod.node_name().is_none()
-        && let Some(why) =
-            why_task_waits(&tasks::nodes_of_task(cache, &ClusterSnapshot::new(), pod))
-    {
-        return Some(format!("- {why}"));
-    }
-    claims(cache, pod).find_map(|claim| {
-        let volume = cache.get::<PersistentVolume>(None, volumes::volume_name(claim)?)?;
-        let node = volumes::only_node(volume)?;
-        let state = match cache.liveness(node) {
-            _ if cache.node(node).is_none() => "is not in the cluster any more",
-            None | Some(Liveness::Alive) => return None,
-            Some(_) => "does not respond",
-        };
-        let claim = name_of(&claim.metadata).1;
-        Some(format!("The volume of claim \"{claim}\" is on node \"{node}\", which {state}."))
-    })
-}
-
 /// How much storage the pod's new volumes need, and what the best of the nodes that lack it has.
 #[must_use]
 pub fn storage_shortage(cache: &Cache, pod: &Pod) -> Option<String> {
@@ -120,7 +96,7 @@ pub fn storage_shortage(cache: &Cache, pod: &Pod) -> Option<String> {
 }
 
 /// The existing claims of a pod.
-fn claims<'c>(
+pub(super) fn claims<'c>(
     cache: &'c Cache,
     pod: &'c Pod,
 ) -> impl Iterator<Item = &'c Arc<PersistentVolumeClaim>> {
@@ -149,6 +125,7 @@ fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Volu
         }
     }
     drivers::add_drivers(cache, pod, &mut needs);
+    binds::add_needs(cache, pod, &mut needs);
     add_named_volumes(tasks::nodes_of_task(cache, snapshot, pod), &mut needs);
     // Former versions have no lease on the pods of StatefulSets.
     let needs_lease = volumes::runs_once(pod, |_| None);
@@ -184,23 +161,6 @@ fn add_named_volumes(nodes: tasks::TaskNodes, needs: &mut VolumeNeeds) {
         let fields = vec![Requirement { key: "metadata.name".to_owned(), operator }];
         needs.affinity.push(vec![NodeTerm { labels: Vec::new(), fields }]);
     }
-}
-
-/// What the named volumes of a task without a node have to do with that.
-fn why_task_waits(nodes: &tasks::TaskNodes) -> Option<String> {
-    if let Some(node) = nodes.held.first() {
-        return Some(format!("waiting for the move or restore of a volume on node {node}"));
-    }
-
-    let (volume, first) = nodes.required.first()?;
-    let node = first.first()?;
-    Some(match nodes.required.iter().find(|(_, others)| !others.contains(node)) {
-        Some((other, _)) => format!(
-            "the volumes {volume} and {other} are on different nodes; `pontoon volume move` brings \
-             them together"
-        ),
-        None => failover::waiting_message(node, volume),
-    })
 }
 
 /// Whether the pod has NFS volumes or mount propagation, which former versions do not support.

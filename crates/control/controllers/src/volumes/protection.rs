@@ -6,14 +6,17 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use pontoon_cache::relations::{self, Relation};
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::names::{
-    FINALIZER_ATTRIBUTES_PROTECTION, FINALIZER_CLAIM_PROTECTION, FINALIZER_VOLUME_PROTECTION,
+    ANNOTATION_DELETED_CLAIM, FINALIZER_ATTRIBUTES_PROTECTION, FINALIZER_CLAIM_PROTECTION,
+    FINALIZER_VOLUME_PROTECTION,
 };
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::volume_undo::DeletedClaim;
 use pontoon_model::{resource, volumes};
+use serde_json::json;
 
-use super::{pods_naming_claim, reclaim};
+use super::{claim_ref, pods_naming_claim, reclaim, volume_key};
 use crate::edit;
-use crate::plan::Plan;
+use crate::plan::{PatchedPart, Plan, PlanAction};
 
 /// The claim, or the claims of a pod, if they are being deleted.
 pub(crate) fn claim_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
@@ -41,7 +44,28 @@ pub(crate) fn reconcile_claim(_now: Timestamp, key: &Key, cache: &Cache) -> Plan
             && pod.metadata.deletion_grace_period_seconds == Some(0)
     };
     let is_used = pods.iter().any(|pod| pod.node_name().is_some() && !is_removed_owner(pod));
-    release(key, cache, FINALIZER_CLAIM_PROTECTION, is_used)
+
+    let mut plan = release(key, cache, FINALIZER_CLAIM_PROTECTION, is_used);
+    if let Some(note) = note_deleted_claim(key, cache).filter(|_| !plan.actions.is_empty()) {
+        plan.actions.insert(0, note);
+    }
+    plan
+}
+
+/// Tells the node of a claim's volume whether to keep the data, and how to bring the claim back.
+fn note_deleted_claim(key: &Key, cache: &Cache) -> Option<PlanAction> {
+    let claim = cache.get::<PersistentVolumeClaim>(key.namespace.as_deref(), &key.name)?;
+    let volume = cache.get::<PersistentVolume>(None, volumes::volume_name(claim)?)?;
+    let is_own =
+        volumes::is_provisioned_here(volume) && claim_ref(volume)?.uid == claim.metadata.uid;
+    let deleted = DeletedClaim::new(claim);
+    if !is_own || deleted == DeletedClaim::of(volume) {
+        return None;
+    }
+
+    let text = deleted.map(|deleted| json!(deleted).to_string());
+    let patch = json!({"metadata": {"annotations": {ANNOTATION_DELETED_CLAIM: text}}});
+    Some(PlanAction::Patch { key: volume_key(volume), sub: PatchedPart::Whole, patch })
 }
 
 pub(crate) fn volume_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {

@@ -4,12 +4,15 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_model::docker;
-use pontoon_model::docker_volumes::{VolumeUse, has_run, recorded_name, slot_of};
-use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, LABEL_UNNAMED_VOLUME};
+use pontoon_model::docker_volumes::{VolumeUse, has_run, may_leave, recorded_name, slot_of};
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_DOCKER_LABELS, LABEL_UNNAMED_VOLUME,
+};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_record::{TaskEnd, TaskRecord};
 use pontoon_model::volumes::{claim_names, hold, only_node};
@@ -43,6 +46,8 @@ struct Candidate<'c> {
     is_empty: bool,
     /// Whether a stack has named it, for this slot alone.
     is_unnamed: bool,
+    /// Whether its name depends on its node, so that each node is meant to have its own.
+    is_per_node: bool,
     /// When the last task of the slot that had this volume was created.
     used_at: Option<i64>,
 }
@@ -81,29 +86,80 @@ pub(super) fn nodes_of_task(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod
 enum SlotVolumes {
     /// Those that the slot has had, and must keep.
     Own(Vec<(String, Vec<String>)>),
-    /// The data that the only replica of a service finds by its name.
+    /// The data that the only task of a service or job finds by its name.
     Found((String, Vec<String>)),
+}
+
+/// What decides whether a task waits for the node of a volume.
+struct Rules<'c> {
+    cache: &'c Cache,
+    workload: &'c CachedObject,
+    /// The service's labels in Docker.
+    labels: BTreeMap<String, String>,
+    constraints: Option<NodeConstraints>,
+    is_guarded: bool,
+}
+
+impl<'c> Rules<'c> {
+    fn of(cache: &'c Cache, pod: &Pod, workload: &'c CachedObject) -> Self {
+        let service = groups::service_of(cache, workload);
+        let annotations = Some(&service.meta().annotations);
+        Self {
+            cache,
+            workload: service,
+            labels: docker::annotation(annotations, ANNOTATION_DOCKER_LABELS).unwrap_or_default(),
+            constraints: NodeConstraints::of_pod(pod),
+            is_guarded: failover::guards_volumes(cache),
+        }
+    }
+
+    /// Whether the task's constraints allow a node. A removed node may join again.
+    fn allow(&self, node: &str) -> bool {
+        let both = self.constraints.as_ref().zip(self.cache.node(node));
+        both.is_none_or(|(constraints, node)| constraints.accept(node))
+    }
+
+    fn stay_with(&self, volume: &str, node: &str) -> bool {
+        let needs_consent =
+            self.is_guarded && !may_leave(&self.labels, &format!("{volume}@{node}"));
+        failover::stays_on(self.cache, self.workload, node) && (self.allow(node) || needs_consent)
+    }
+
+    /// An empty volume counts, too: a program may write its first file as it stops.
+    fn keep(&self, volume: &Candidate<'_>) -> bool {
+        let is_open = || self.allow(volume.node) && !failover::is_drained(self.cache, volume.node);
+        self.stay_with(volume.name, volume.node) && (!volume.is_per_node || is_open())
+    }
 }
 
 fn volumes_of_slot(cache: &Cache, pod: &Pod, candidates: &[Candidate<'_>]) -> Option<SlotVolumes> {
     let first_volume = docker::local_volume(&pod.metadata)?;
-    let (slot, (_, workload)) = (slots::of_pod(pod)?, workload_of(pod, cache)?);
+    let (_, workload) = workload_of(pod, cache)?;
+    let rules = Rules::of(cache, pod, workload);
 
-    let stays_on = |node: &str| {
-        let is_allowed = |node| NodeConstraints::of_pod(pod).is_none_or(|rules| rules.accept(node));
-        cache.node(node).is_none_or(|node| is_allowed(node))
-            && failover::stays_on(cache, workload, node)
-    };
     // A task that was stopped for a move or restore waits for its end in any case.
-    let binds = |one: &&Candidate<'_>| one.is_held || stays_on(one.node);
-    let require = |one: &Candidate<'_>| (one.name.to_owned(), vec![one.node.to_owned()]);
+    let binds = |volume: &&Candidate<'_>| volume.is_held || rules.keep(volume);
+    let require = |volume: &Candidate<'_>| (volume.name.to_owned(), vec![volume.node.to_owned()]);
+    let found = || {
+        let attracts =
+            |volume: &&Candidate<'_>| volume.is_held || (rules.allow(volume.node) && binds(volume));
+        let found = with_most_data(candidates.iter().filter(attracts));
+        found.filter(|_| has_one_task(workload)).map(SlotVolumes::Found)
+    };
+    let Some(slot) = slots::of_pod(pod) else {
+        return found().filter(|_| rules.is_guarded && workload.get::<Job>().is_some());
+    };
 
     let last = last_node(cache, workload, slot);
     let is_unrecorded = |node: &&str| cache.node(node).is_some() && !records_volumes(cache, node);
     let own = of_slot(candidates);
     let on_last: Vec<_> = candidates.iter().filter(|one| Some(one.node) == last).collect();
     let required: Vec<_> = if let Some(node) = last.filter(is_unrecorded) {
-        stays_on(node).then(|| (first_volume, vec![node.to_owned()])).into_iter().collect()
+        rules
+            .stay_with(&first_volume, node)
+            .then(|| (first_volume, vec![node.to_owned()]))
+            .into_iter()
+            .collect()
     } else if !own.is_empty() {
         own.into_iter().filter(binds).map(require).collect()
     } else if !on_last.is_empty() {
@@ -111,8 +167,7 @@ fn volumes_of_slot(cache: &Cache, pod: &Pod, candidates: &[Candidate<'_>]) -> Op
     } else if let Some(unnamed) = candidates.iter().filter(binds).find(|volume| volume.is_unnamed) {
         vec![require(unnamed)]
     } else {
-        let found = with_most_data(candidates.iter().filter(binds));
-        return found.filter(|_| has_one_replica(workload)).map(SlotVolumes::Found);
+        return found();
     };
     Some(SlotVolumes::Own(required))
 }
@@ -130,7 +185,8 @@ fn until_restored(candidates: &[Candidate<'_>]) -> Vec<(String, Vec<String>)> {
 fn candidates<'c>(cache: &'c Cache, pod: &Pod) -> Vec<Candidate<'c>> {
     let slot = slot_of(pod);
     // Only the slot finds the volumes whose names depend on their node.
-    let by_name = names_on(cache, pod, "").into_iter().map(Relation::RecordOf);
+    let names = names_on(cache, pod, "");
+    let by_name = names.iter().cloned().map(Relation::RecordOf);
     let relations: Vec<Relation> = by_name.chain(slot.clone().map(Relation::UsedInSlot)).collect();
     let records = relations.iter().flat_map(|one| cache.related::<PersistentVolume>(one));
     let records: BTreeMap<_, _> =
@@ -146,6 +202,7 @@ fn candidates<'c>(cache: &'c Cache, pod: &Pod) -> Vec<Candidate<'c>> {
             is_awaited: annotation(&record.metadata, ANNOTATION_AWAITS_RESTORE).is_some(),
             is_empty: used.bytes == Some(0),
             is_unnamed: used.labels.contains_key(LABEL_UNNAMED_VOLUME),
+            is_per_node: !names.iter().any(|fixed| fixed == name),
             used_at: slot.as_ref().and_then(|slot| used.slots.get(slot).copied()),
         })
     };
@@ -175,8 +232,10 @@ fn with_most_data<'a, 'c: 'a>(
     Some((name.to_owned(), by_node.into_keys().map(str::to_owned).collect()))
 }
 
-fn has_one_replica(workload: &CachedObject) -> bool {
-    workload.get::<Deployment>().is_some_and(|one| one.spec.replicas.unwrap_or(1) == 1)
+fn has_one_task(workload: &CachedObject) -> bool {
+    let replicas = workload.get::<Deployment>().map(|deployment| deployment.spec.replicas);
+    let at_once = || Some(workload.get::<Job>()?.spec.as_ref()?.parallelism);
+    replicas.or_else(at_once).is_some_and(|count| count.unwrap_or(1) == 1)
 }
 
 /// The node of the slot's last task. It decides only where no record names the slot: a node before

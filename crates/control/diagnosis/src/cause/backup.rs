@@ -31,6 +31,8 @@ pub enum BackupCause {
     },
     CheckFailed(String),
     PruneFailed(String),
+    /// A test restore of the volume has failed.
+    RestoreFailed(String),
     InvalidSettings(String),
     /// Nothing is saved while a restore of the cluster is unfinished.
     AwaitsRestore,
@@ -73,6 +75,9 @@ impl BackupCause {
                 format!("The check of the backups has failed: {}", clause(why))
             }
             Self::PruneFailed(why) => format!("Old backups cannot be removed: {}", clause(why)),
+            Self::RestoreFailed(why) => {
+                format!("A test restore of the volume has failed: {}", clause(why))
+            }
             Self::InvalidSettings(why) => format!(
                 "No backups are taken, because their settings are invalid: {why}; run `pontoon backup setup` again"
             ),

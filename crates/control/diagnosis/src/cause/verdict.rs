@@ -113,6 +113,7 @@ impl Cause {
             Self::Claim(ClaimCause::Unusable(_)) => "Unusable",
             Self::Claim(ClaimCause::Unreplicated(_)) => "Not replicated",
             Self::Claim(ClaimCause::Split(_)) => "Split",
+            Self::Claim(ClaimCause::Twin { .. }) => "Left behind",
             Self::Channel(_, ChannelCause::Refused(_)) => "Recipient refused",
             Self::Channel(..) => "Not delivering",
             Self::Fit(_)
@@ -200,6 +201,7 @@ fn of_backup(cause: &BackupCause) -> &'static str {
         BackupCause::Failed { .. } => "Backup failed",
         BackupCause::Overdue { .. } => "Backup overdue",
         BackupCause::CheckFailed(_) => "Check failed",
+        BackupCause::RestoreFailed(_) => "Restore failed",
         BackupCause::PruneFailed(_) => "Not pruned",
         BackupCause::InvalidOption(_) => "Invalid option",
         BackupCause::CopiesStopped(_) => "Copies stopped",

@@ -17,6 +17,7 @@ use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_cache::{CacheChange, Key};
 use pontoon_controllers::ingress::certificate_keys;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::rehearsal::Outlet;
 use pontoon_model::resource::{INGRESS_CLASSES, INGRESSES, NAMESPACES, SECRETS};
 use pontoon_model::status::Status;
 use tokio::sync::broadcast::error::RecvError;
@@ -29,8 +30,8 @@ use super::queue::ReconcileQueue;
 use crate::view::View;
 use steps::Certifier;
 
-/// How often the protocol version is checked until it has Ingresses.
-const PROTOCOL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often it is checked whether the protocol version has Ingresses, and a rehearsal allows ACME.
+const START_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait for a time of day, because the clock may be set meanwhile.
 const WAIT_MAX: Duration = Duration::from_hours(1);
 /// The most keys that are started before changes are read again.
@@ -46,11 +47,15 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
 
 async fn reconcile_all(leader: Leader) {
     while leader.objects.store().protocol() < TRAFFIC_PROTOCOL {
-        tokio::time::sleep(PROTOCOL_INTERVAL).await;
+        tokio::time::sleep(START_INTERVAL).await;
     }
     let view = Arc::clone(&leader.view);
     // Custom kinds count, too: Gateways own hosts, and cert-manager's Certificates own Secrets.
     view.wait_until_listed(&[]).await;
+    while Outlet::Acme.is_closed(view.read().setting_annotations()) {
+        tokio::time::sleep(START_INTERVAL).await;
+    }
+
     let certifier = Arc::new(Certifier::new(leader));
     let (mut changes, mut queue) = (view.subscribe(), ReconcileQueue::default());
     // A task a key. They take turns at the store and at the CA.

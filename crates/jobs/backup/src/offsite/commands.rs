@@ -11,6 +11,8 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::{is_restoring, jobs};
 use pontoon_docker_types::names::object_name;
 use pontoon_model::backups::{BackupSettings, JOB_CHECK};
+use pontoon_model::mounted_paths::normal_path;
+use pontoon_restic::split_snapshot_id;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, read_settings};
 use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
@@ -18,13 +20,18 @@ use serde_json::{Value, json};
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::{Occasion, sized};
+use super::paths::{self, Reports};
 use super::plan::{Job, Plan, is_damaged};
 use super::requests::{JobError, Outcome, client};
 use crate::restore_cluster::is_rehearsal;
 
 /// Whether a user means this volume by a name in a namespace, or by `NAMESPACE/NAME`. The name is
-/// that of its claim, or that in Docker.
-fn is_meant(volume: &SavedVolume, namespace: &str, name: &str) -> bool {
+/// that of its claim, or that in Docker. A bind has its path, in any namespace.
+pub(super) fn is_meant(volume: &SavedVolume, namespace: &str, name: &str) -> bool {
+    if name.starts_with('/') {
+        return volume.bind_path() == Some(normal_path(name).as_str());
+    }
+
     let (namespace, name) = name.split_once('/').unwrap_or((namespace, name));
     // The claim of a volume whose driver is a StorageClass has a name that follows from Docker's.
     let has_name = volume.claim.name == name || volume.claim.name == object_name(name);
@@ -41,17 +48,12 @@ fn allow_empty(job: &mut Job, namespace: &str, names: &[String]) {
     }
 }
 
-/// What users call a volume.
-fn title(volume: &SavedVolume) -> String {
-    volume.docker_name.clone().unwrap_or_else(|| volume.claim.to_string())
-}
-
 /// What users call the subject of a job.
 fn job_title(job: &Job) -> String {
     match job {
         Job::Node { name, .. } => format!("containers of {name}"),
         Job::Volumes(set) => {
-            Vec::from_iter(set.volumes.iter().map(|(it, _)| title(&it.saved))).join(", ")
+            Vec::from_iter(set.volumes.iter().map(|(volume, _)| volume.saved.title())).join(", ")
         }
         other => other.subjects().concat(),
     }
@@ -66,7 +68,7 @@ impl BackupCoordinator {
     }
 
     /// Fails unless the repository may be changed.
-    async fn begin(&self, report: Arc<ReportStep>) -> Result<Occasion, RpcError> {
+    pub(super) async fn begin(&self, report: Arc<ReportStep>) -> Result<Occasion, RpcError> {
         if self.settings().await?.is_off && is_rehearsal(&self.volumes.objects).await? {
             return Err(RpcError::conflict(
                 "this cluster is a rehearsal, and leaves the original's backups alone; give it a target of its own with `pontoon backup setup TARGET`",
@@ -94,6 +96,10 @@ impl BackupCoordinator {
         report: Arc<ReportStep>,
     ) -> Result<Value, RpcError> {
         let occasion = self.begin(report).await?;
+        let reports = match saves_state {
+            true => self.record_paths(&self.settings().await?.target).await,
+            false => Reports::new(),
+        };
         let mut plan = Plan::of(&self.volumes.view.read());
         let mut unreachable = std::mem::take(&mut plan.unreachable);
         let mut jobs = plan.into_backups();
@@ -124,9 +130,12 @@ impl BackupCoordinator {
         let mut warnings = Vec::new();
         for (volume, why) in &unreachable {
             self.record_unreachable(volume, why).await?;
-            warnings.push(format!("{} was not saved: {why}", title(&volume.saved)));
+            warnings.push(format!("{} was not saved: {why}", volume.saved.title()));
         }
         let backups = self.run_all(jobs, &occasion).await;
+        if names.is_empty() {
+            warnings.extend(paths::warning(&paths::list(&self.volumes.view.read(), &reports)));
+        }
         let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
         Ok(json!({ "backups": backups, "warning": warning }))
     }
@@ -182,7 +191,7 @@ impl BackupCoordinator {
     }
 
     /// The user gets the result even if it cannot be recorded.
-    async fn record_quietly(&self, job: &Job, result: &Result<Outcome, JobError>) {
+    pub(super) async fn record_quietly(&self, job: &Job, result: &Result<Outcome, JobError>) {
         if let Err(status) = self.record(job, result).await {
             tracing::warn!(error = status.message, "cannot record a backup job");
         }
@@ -204,15 +213,21 @@ impl BackupCoordinator {
         };
         snapshots
             .retain(|it| it.snapshot.host == self.cluster && name.is_none_or(|name| has(it, name)));
+        let damage = self.known_damage().await?;
         let describe = |TaggedSnapshot { snapshot, tags }: TaggedSnapshot| {
+            let (id, nested) = split_snapshot_id(&snapshot.id);
+            let target = &repository.target;
             json!({
-                "id": snapshot.id,
+                "id": id,
+                "repository": nested.map_or_else(|| target.clone(), |name| target.nested(name)),
                 "time": snapshot.time,
                 "kind": tags.kind,
                 "round": tags.round,
                 "node": tags.node,
                 "volumes": tags.volumes,
                 "consistent": tags.is_consistent,
+                "dump": tags.is_dump,
+                "damaged": damage.has(&snapshot.id),
                 "paths": snapshot.paths,
                 "files": snapshot.files,
                 "bytes": snapshot.bytes,
@@ -222,7 +237,7 @@ impl BackupCoordinator {
         Ok(json!({ "snapshots": snapshots.into_iter().map(describe).collect::<Vec<_>>() }))
     }
 
-    fn has_found_damage(&self) -> bool {
+    pub(super) fn has_found_damage(&self) -> bool {
         jobs(&self.volumes.view.read()).get(JOB_CHECK).is_some_and(is_damaged)
     }
 
@@ -234,7 +249,7 @@ impl BackupCoordinator {
         let occasion = self.begin(report).await?;
         if self.has_found_damage() {
             return Err(RpcError::conflict(
-                "the last check has found damage; repair the repository, and run `pontoon backup check`",
+                "the last check has found damage; run `pontoon backup now`, and then `pontoon backup check`",
             ));
         }
 
@@ -244,7 +259,7 @@ impl BackupCoordinator {
         Ok(json!(pruned?))
     }
 
-    /// Checks the repository. After damage, only a check of all data can clear the problem.
+    /// Checks and repairs the repository. After damage, only a check of all data ends the problem.
     ///
     /// # Errors
     /// When backups are not set up, the target does not work, or the repository is damaged.

@@ -79,8 +79,8 @@ impl BackupCoordinator {
         futures::future::join_all(requests).await;
     }
 
-    /// Lets a node run a job, and waits for its end. Dropping the future ends the job.
-    pub(super) async fn run_on(
+    /// Sends a job as it is, and waits for its end. Only [`Self::run_on`] calls this.
+    pub(super) async fn follow_job(
         &self,
         node: &str,
         request: &NodeRequest,
@@ -93,15 +93,21 @@ impl BackupCoordinator {
             match line {
                 JobReport::Progress(step) => report(step),
                 JobReport::Done(outcome) => return Ok(outcome),
-                JobReport::Failed(JobError { kind, message }) => {
-                    return Err(JobError::new(kind, format!("on node {node}, {message}")));
+                JobReport::Failed(error) => {
+                    let message = format!("on node {node}, {}", error.message);
+                    return Err(JobError { message, ..error });
                 }
             }
         }
         Err(silent(node))
     }
 
-    async fn send(&self, node: &str, request: &str, body: Vec<u8>) -> Result<Incoming, JobError> {
+    pub(super) async fn send(
+        &self,
+        node: &str,
+        request: &str,
+        body: Vec<u8>,
+    ) -> Result<Incoming, JobError> {
         self.check_node(node)?;
         let path = format!("{PREFIX}{request}");
         let sending = async {

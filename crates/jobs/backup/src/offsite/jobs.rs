@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_cluster::tags;
 use pontoon_distribution::records::{ImageRecords, SharedImages};
 use pontoon_model::backups::FailureKind;
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_store::Read;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_layout::{BackupKind, BackupTags};
-use pontoon_volumes::backup_sets::BackupSet;
+use pontoon_volumes::backup_sets::{BackupSet, BackupVolumes};
 
 use super::coordinator::BackupCoordinator;
 use super::plan::Job;
@@ -86,15 +88,126 @@ impl BackupCoordinator {
             return Err(JobError::new(FailureKind::Other, message));
         }
 
+        if set.dump.is_none() {
+            return self.save_one_moment(set, occasion).await;
+        }
+        let mut refusal = match self.save_dump(set, occasion).await {
+            Ok(Some(outcome)) => return Ok(outcome),
+            Ok(None) => return self.save_without_dump(set, occasion).await,
+            Err(error) if error.kind == FailureKind::Pause => error,
+            Err(error) => return Err(error),
+        };
+
+        // The failure stays, because the user has asked for a backup without a pause.
+        let result = self.save_without_dump(set, occasion).await;
+        refusal.message += &format!(". Its files are {}", fate(&result));
+        Err(JobError { fallback: result.ok().map(Box::new), ..refusal })
+    }
+
+    /// Saves the volume of a dump as files, together with the other volumes of its pods.
+    async fn save_without_dump(
+        &self,
+        set: &BackupSet,
+        occasion: &Occasion,
+    ) -> Result<Outcome, JobError> {
+        let volume = &set.volumes[0].0.saved;
+        let whole = BackupVolumes::set_without_dump(&self.volumes.view.read(), volume);
+        let whole = whole.filter(|whole| !whole.is_held).ok_or_else(|| {
+            JobError::new(FailureKind::Other, "a volume of its pod is being moved or restored")
+        })?;
+
+        let outcome = Box::pin(self.save_one_moment(&whole, occasion)).await?;
+        let sizes = whole.volumes.iter().zip(&outcome.volume_bytes);
+        let own = sizes.filter(|((member, _), _)| member.saved == *volume);
+        let bytes = own.map(|(_, bytes)| *bytes).sum();
+        Ok(Outcome { bytes, volume_bytes: vec![bytes], ..outcome })
+    }
+
+    async fn save_one_moment(
+        &self,
+        set: &BackupSet,
+        occasion: &Occasion,
+    ) -> Result<Outcome, JobError> {
+        if let Some(outcome) = self.save_clones(set, occasion).await? {
+            return Ok(outcome);
+        }
+        match self.save_files(set, false, occasion).await {
+            Ok(outcome) => Ok(outcome),
+            Err(error) => Err(self.save_hook_output(set, error, occasion).await),
+        }
+    }
+
+    /// `None` if the set is to be saved as files.
+    async fn save_dump(
+        &self,
+        set: &BackupSet,
+        occasion: &Occasion,
+    ) -> Result<Option<Outcome>, JobError> {
+        let source = set.dump.clone().filter(|_| self.knows_dumps(&set.node));
+        let (Some(source), [(volume, files)]) = (source, &set.volumes[..]) else { return Ok(None) };
+
+        let mut job = self.snapshot_job(BackupKind::Volumes, &set.node, occasion).await?;
+        job.tags.volumes = vec![volume.saved.clone()];
+        job.tags.is_dump = true;
+
+        let volume = (volume.saved.claim.clone(), files.clone());
+        let request = NodeRequest::Dump { job, volume, source };
+        let outcome = self.run_on(&set.node, &request, &*occasion.report).await?;
+        Ok(outcome.snapshot.is_some().then_some(outcome))
+    }
+
+    /// Whether a node can make a dump, and every manager can restore it.
+    fn knows_dumps(&self, node: &str) -> bool {
+        let members = self.volumes.gossip_members.borrow();
+        let mut named = members.iter().filter(|member| member.name == node);
+        named.any(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
+            && self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
+    }
+
+    /// Saves what the hooks of a set have written before its pause failed, and says so in `error`.
+    async fn save_hook_output(
+        &self,
+        set: &BackupSet,
+        mut error: JobError,
+        occasion: &Occasion,
+    ) -> JobError {
+        let mut output = BackupSet { pause_seconds: 0, is_partial: true, ..set.clone() };
+        output.volumes.retain(|(volume, _)| error.hook_output.contains(&volume.saved.claim));
+        if output.volumes.is_empty() {
+            return error;
+        }
+
+        let result = self.save_files(&output, true, occasion).await;
+        let names = Vec::from_iter(output.volumes.iter().map(|(volume, _)| volume.saved.title()));
+        error.message +=
+            &format!(". The hook's output in {} is {}", names.join(", "), fate(&result));
+        error
+    }
+
+    pub(super) async fn save_files(
+        &self,
+        set: &BackupSet,
+        skips_hooks: bool,
+        occasion: &Occasion,
+    ) -> Result<Outcome, JobError> {
         let mut job = self.snapshot_job(BackupKind::Volumes, &set.node, occasion).await?;
         job.tags.volumes = set.volumes.iter().map(|(volume, _)| volume.saved.clone()).collect();
+        job.tags.is_partial = set.is_partial;
         job.tags.is_consistent = set.pause_seconds > 0;
         let volumes = set.volumes.iter().map(|(it, files)| (it.saved.claim.clone(), files.clone()));
         let pause_seconds = set.pause_seconds.unsigned_abs();
 
         let (volumes, filled) = (volumes.collect(), set.filled_directories());
-        let request = NodeRequest::Volumes { job, volumes, filled, pause_seconds };
+        let request = NodeRequest::Volumes { job, volumes, filled, pause_seconds, skips_hooks };
         self.run_on(&set.node, &request, &*occasion.report).await
+    }
+}
+
+/// What has become of a backup that was made in place of a failed one.
+fn fate(result: &Result<Outcome, JobError>) -> String {
+    match result {
+        Ok(outcome) => format!("saved as {:.8}", outcome.snapshot.as_deref().unwrap_or_default()),
+        Err(error) => format!("not saved either: {}", error.message),
     }
 }
 

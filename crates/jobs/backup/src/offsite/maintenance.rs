@@ -1,12 +1,14 @@
-//! Removes the backups that are no longer kept, and checks the others.
+//! Removes the backups that are no longer kept.
+
+use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_model::backups::FailureKind;
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_restic::{Checked, Subset};
 use pontoon_store::Read;
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_layout::TaggedSnapshot;
@@ -15,14 +17,15 @@ use serde::Serialize;
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
 use super::requests::{JobError, client};
-use super::retention::{MissingSince, Owner, expired, missing};
+use super::retention::{Owner, expired, missing};
 
-/// A regular check reads one of so many parts of the data, and another one each week.
-const CHECK_PARTS: u32 = 12;
-const WEEK_SECONDS: i64 = 7 * 86_400;
-/// The ConfigMap with [`MissingSince`], and its entry. Without them, the days count anew.
+/// The ConfigMap with [`Owner::missing`]. Without it, the days count anew.
 const MISSING_NAME: &str = "pontoon-backup-deleted";
-const MISSING_KEY: &str = "since.json";
+/// The entry of a ConfigMap that has [`Times`].
+const TIMES_KEY: &str = "since.json";
+
+/// Since when something holds for each of some keys.
+type Times = BTreeMap<String, Timestamp>;
 
 /// The result of a prune.
 #[derive(Serialize)]
@@ -40,22 +43,42 @@ impl BackupCoordinator {
         let client = client(&repository, occasion.is_awaited, &occasion.report);
 
         // The snapshots first: a claim that is created in between must not count as deleted.
+        let (damage, listed_at) = (self.known_damage().await?, Timestamp::now());
         let snapshots = TaggedSnapshot::among(client.snapshots().await?);
+        if self.vanished(&snapshots, listed_at).await?.iter().any(|lost| !damage.has(&lost.id)) {
+            let message = "snapshots have vanished from the target; run `pontoon backup check`";
+            return Err(JobError::new(FailureKind::Damaged, message));
+        }
+
         let (mut owner, now) = (self.owner().await?, pontoon_clock::expiry_time());
         let found = missing(&snapshots, &owner, now);
         if found != owner.missing {
-            self.write_missing(&found).await?;
+            self.write_times(MISSING_NAME, &found).await?;
             owner.missing = found;
         }
 
-        let forgotten = expired(&snapshots, &owner, now);
+        let forgotten = damage.spare_intact(&snapshots, |all| expired(all, &owner, now));
+        self.note_witnesses(&snapshots, &forgotten).await?;
         if !forgotten.is_empty() {
             client.forget(&forgotten).await?;
         }
 
         // Also without forgotten snapshots, because interrupted backups leave data behind.
-        let pruned = client.prune().await?;
-        Ok(Pruned { forgotten: forgotten.len(), freed: pruned.freed, size: pruned.size })
+        let mut total = Pruned { forgotten: forgotten.len(), freed: 0, size: 0 };
+        let mut failure = None;
+        for repository in client.repositories().await? {
+            match repository.accept_damage(damage.ids()).prune().await {
+                Ok(pruned) => {
+                    total.freed += pruned.freed;
+                    total.size += pruned.size;
+                }
+                Err(error) if error.is_outage() => return Err(error.into()),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+
+        client.remove_empty_nested().await?;
+        failure.map_or(Ok(total), |error| Err(error.into()))
     }
 
     /// Read from the store and not from the view, which may lag.
@@ -73,28 +96,28 @@ impl BackupCoordinator {
             every: SignedDuration::from_secs(settings.every_seconds),
             claims: claims.into_iter().filter_map(|claim| claim.metadata.uid).collect(),
             nodes: nodes.into_iter().map(|node| node.name).collect(),
-            missing: self.read_missing().await?,
+            missing: self.read_times(MISSING_NAME).await?,
         })
     }
 
-    async fn read_missing(&self) -> Result<MissingSince, RpcError> {
+    pub(super) async fn read_times(&self, name: &str) -> Result<Times, RpcError> {
         let objects = &self.volumes.objects;
-        let data = match objects.get_as::<ConfigMap>(Some(NAMESPACE_SYSTEM), MISSING_NAME).await {
+        let data = match objects.get_as::<ConfigMap>(Some(NAMESPACE_SYSTEM), name).await {
             Err(status) if status.is_not_found() => None,
             found => found?.data,
         };
-        let text = data.and_then(|mut data| data.remove(MISSING_KEY)).unwrap_or_default();
+        let text = data.and_then(|mut data| data.remove(TIMES_KEY)).unwrap_or_default();
         Ok(serde_json::from_str(&text).unwrap_or_default())
     }
 
-    async fn write_missing(&self, missing: &MissingSince) -> Result<(), RpcError> {
+    pub(super) async fn write_times(&self, name: &str, times: &Times) -> Result<(), RpcError> {
         let metadata = ObjectMeta {
             namespace: Some(NAMESPACE_SYSTEM.to_owned()),
-            name: Some(MISSING_NAME.to_owned()),
+            name: Some(name.to_owned()),
             ..ObjectMeta::default()
         };
-        let text = serde_json::to_string(missing).expect("plain data becomes JSON");
-        let data = Some([(MISSING_KEY.to_owned(), text)].into());
+        let text = serde_json::to_string(times).expect("plain data becomes JSON");
+        let data = Some([(TIMES_KEY.to_owned(), text)].into());
         let config_map = ConfigMap { metadata, data, ..ConfigMap::default() };
 
         let objects = &self.volumes.objects;
@@ -103,17 +126,5 @@ impl BackupCoordinator {
             updated => updated?,
         };
         Ok(())
-    }
-
-    pub(super) async fn check_now(
-        &self,
-        reads_all: bool,
-        occasion: &Occasion,
-    ) -> Result<Checked, JobError> {
-        let week = u32::try_from(Timestamp::now().as_second() / WEEK_SECONDS).unwrap_or(0);
-        let data = if reads_all { Subset::ALL } else { Subset { part: week, of: CHECK_PARTS } };
-
-        let repository = read_repository(&self.volumes.objects).await?;
-        Ok(client(&repository, occasion.is_awaited, &occasion.report).check(Some(data)).await?)
     }
 }

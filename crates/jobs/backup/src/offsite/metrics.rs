@@ -1,12 +1,16 @@
 //! The diagnosis of backups and copies as metrics.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::backup::Survey;
 use pontoon_diagnosis::cause::BackupCause;
 use pontoon_manager::view::View;
 use pontoon_metrics::series::Output;
-use pontoon_model::backups::{JOB_NODE_PREFIX, JobRecord};
+use pontoon_model::backups::{JOB_NODE_PREFIX, JobRecord, RestoreRecord};
+
+use super::paths;
 
 /// The values of the label `cause`. Each always has a series, so that alerts end.
 const CAUSES: [&str; 6] = ["failed", "overdue", "check", "prune", "settings", "copies"];
@@ -15,7 +19,7 @@ fn label(cause: &BackupCause) -> &'static str {
     match cause {
         BackupCause::Failed { .. } | BackupCause::Unreachable(_) => "failed",
         BackupCause::Overdue { .. } | BackupCause::AwaitsRestore => "overdue",
-        BackupCause::CheckFailed(_) => "check",
+        BackupCause::CheckFailed(_) | BackupCause::RestoreFailed(_) => "check",
         BackupCause::PruneFailed(_) => "prune",
         BackupCause::CopiesStopped(_) => "copies",
         BackupCause::InvalidSettings(_)
@@ -24,11 +28,48 @@ fn label(cause: &BackupCause) -> &'static str {
     }
 }
 
+fn write_paths(view: &View, out: &mut Output<'_>) {
+    let writable = paths::list_recorded(&view.read());
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for path in paths::unsaved(&writable) {
+        *counts.entry(&path.node).or_default() += 1;
+    }
+
+    let help = "The writable paths without a claim that are not saved, and have not opted out.";
+    out.gauges("pontoon_backup_unsaved_paths", help, |family| {
+        for (node, count) in &counts {
+            family.add(&[("node", *node)], *count);
+        }
+    });
+}
+
+fn write_restores(survey: &Survey, out: &mut Output<'_>) {
+    let mut write = |name: &str, help: &str, value: fn(&RestoreRecord) -> Option<f64>| {
+        out.gauges(name, help, |family| {
+            for volume in &survey.volumes {
+                let labels = [("namespace", &*volume.namespace), ("name", &*volume.claim)];
+                value(&volume.restore).into_iter().for_each(|value| family.add(&labels, value));
+            }
+        });
+    };
+    write(
+        "pontoon_backup_last_restore_timestamp_seconds",
+        "When a volume's backup last passed a test restore.",
+        |record| record.restored.map(|time| time.as_second() as f64),
+    );
+    write("pontoon_backup_last_restore_duration_seconds", "How long that took.", |record| {
+        record.seconds.map(|seconds| seconds as f64)
+    });
+}
+
 pub fn write_metrics(view: &View, out: &mut Output<'_>) {
     let survey = Survey::of(&view.read(), &Clock::new(Timestamp::now().as_second()));
 
     let is_enabled = survey.settings.as_ref().is_some_and(|settings| !settings.is_off);
     out.gauge("pontoon_backup_enabled", "Whether backups are scheduled.", u64::from(is_enabled));
+    let exposures = survey.settings.as_ref().map_or(0, |settings| settings.exposure().len());
+    let help = "Whether a node could read or delete the backups of others.";
+    out.gauge("pontoon_backup_exposed", help, u64::from(exposures > 0));
     let help = "The volumes that have neither copies nor backups, and have not opted out.";
     out.gauge("pontoon_backup_unprotected_volumes", help, survey.unprotected().count());
     out.gauges("pontoon_backup_problems", "The problems of backups and copies.", |family| {
@@ -37,6 +78,9 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
             family.add(&[("cause", cause)], count);
         }
     });
+
+    write_paths(view, out);
+    write_restores(&survey, out);
 
     let is_idle_node = |job: &str, record: &JobRecord| {
         job.starts_with(JOB_NODE_PREFIX) && record.snapshot.is_none() && record.failure.is_none()

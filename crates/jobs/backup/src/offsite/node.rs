@@ -1,8 +1,12 @@
 //! Runs the jobs that managers give to a node. The node keeps nothing of them but a cache.
 
+mod dump;
 mod engine;
 mod hook;
+mod hook_output;
+mod paths;
 mod slots;
+mod standstill;
 mod volumes;
 
 use std::io;
@@ -18,13 +22,14 @@ use pontoon_cluster::rpc::{RpcError, json, lines, read_json};
 use pontoon_http::Body;
 use pontoon_image::ImageStore;
 use pontoon_model::backups::FailureKind;
-use pontoon_restic::{Reason, Repository, Target};
+use pontoon_restic::{Client, Reason, Repository, Target};
 use pontoon_volumes::{LocalVolumes, ReportStep};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::slots::Slots;
-use super::requests::{JobError, JobReport, NodeRequest, Outcome, client};
+use self::volumes::Interruptions;
+use super::requests::{JobError, JobReport, NodeRequest, Outcome, SnapshotJob, for_job};
 use super::staging;
 
 /// How often the progress of a job is sent. That also tells the manager that the node is alive.
@@ -66,6 +71,9 @@ impl LocalBackups {
             "has-containers" => {
                 let found = self.block("look for containers", Self::has_engine_records).await;
                 found.map(|found| json(&found)).map_err(RpcError::from)
+            }
+            "paths" => {
+                self.writable_paths().await.map(|paths| json(&paths)).map_err(RpcError::from)
             }
             "remove-cache" => {
                 let data_dir = self.data_dir.clone();
@@ -114,17 +122,40 @@ impl LocalBackups {
             NodeRequest::Probe { repository, marker } => {
                 self.probe(&repository, marker, &report).await.map(|()| Outcome::default())
             }
-            NodeRequest::Volumes { job, volumes, filled, pause_seconds } => {
+            NodeRequest::Volumes { job, volumes, filled, pause_seconds, skips_hooks } => {
                 let claims = volumes.iter().map(|(claim, _)| claim.to_string()).collect();
                 let _slot = self.slots.take(claims, &*report).await;
                 let pause = Duration::from_secs(pause_seconds);
-                self.save_volumes(job, volumes, filled, pause, &report).await
+                let interruptions = Interruptions { pause, skips_hooks };
+                self.save_volumes(job, volumes, filled, interruptions, &report).await
+            }
+            NodeRequest::Dump { job, volume, source } => {
+                let _slot = self.slots.take(vec![volume.0.to_string()], &*report).await;
+                self.save_dump(&job, volume, &source, &report).await
+            }
+            NodeRequest::Standstill { id, volumes, pause_seconds } => {
+                let claims = volumes.iter().map(|(claim, _)| claim.to_string()).collect();
+                let _slot = self.slots.take(claims, &*report).await;
+                let limit = Duration::from_secs(pause_seconds);
+                self.stand_still(id, volumes, limit, &*report).await.map(|()| Outcome::default())
+            }
+            NodeRequest::Verify { repository, request } => {
+                let _slot = self.slots.take(vec!["verify".to_owned()], &*report).await;
+                let client = self.volumes.backup_client(repository);
+                let client = for_job(client, request.is_awaited, &report);
+                let proofs = self.volumes.verify(&client, &request, &*report).boxed().await;
+                Ok(Outcome { proofs, ..Outcome::default() })
             }
             NodeRequest::Engine { job } => {
                 let _slot = self.slots.take(vec!["engine".to_owned()], &*report).await;
                 self.save_engine(&job, &report).await
             }
         }
+    }
+
+    fn client(&self, job: &SnapshotJob, report: &Arc<ReportStep>) -> Client {
+        let client = self.volumes.backup_client(job.repository.clone());
+        for_job(client, job.is_awaited, report).cache(staging::cache_in(&self.data_dir))
     }
 
     /// Fails unless this node reaches the target, which need not have a repository yet.
@@ -135,7 +166,8 @@ impl LocalBackups {
         report: &Arc<ReportStep>,
     ) -> Result<(), JobError> {
         let (Target::Directory(directory), Some(marker)) = (&repository.target, marker) else {
-            return match client(repository, true, report).open().await {
+            let client = self.volumes.backup_client(repository.clone());
+            return match for_job(client, true, report).open().await {
                 Err(error) if error.reason != Reason::NoRepository => Err(error.into()),
                 _ => Ok(()),
             };

@@ -2,15 +2,18 @@
 //!
 //! Backups come in rounds. Each round saves everything that existed at its start, so the cluster's
 //! state in a round knows all volumes of that round. A job is due until it has succeeded in the
-//! current round.
+//! current round. A new volume joins the current round after some minutes, and the state is then
+//! saved again.
+
+use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use pontoon_cache::Cache;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_model::backups::{
     BackupSettings, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
-    JobRecord,
+    JobRecord, RestoreRecord,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
@@ -22,12 +25,18 @@ const JOBS_MAX: usize = 8;
 /// The pause after the first failure, which doubles up to the longest one.
 const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(30);
 const RETRY_MAX: SignedDuration = SignedDuration::from_hours(1);
-/// The pause after a check has found damage. The next one reads all data.
+/// The pause after a check has first found damage, in which the backups that heal it begin.
+const RETRY_HEALED: SignedDuration = SignedDuration::from_mins(1);
+/// The longest time for which damage holds up the prunes.
+const DAMAGE_HOLD_MAX: SignedDuration = SignedDuration::from_hours(3 * 24);
+/// The pause after three checks have found damage. The next one reads all data.
 const RETRY_DAMAGED: SignedDuration = SignedDuration::from_hours(24);
 /// The least time between two prunes, and between two checks. Both are a little short of a day and
 /// a week, so that they do not slip to the next round.
 const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
 const CHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(7 * 24 - 4);
+/// The age at which a new volume is first saved. Its application has set itself up by then.
+const FIRST_BACKUP_DELAY: SignedDuration = SignedDuration::from_mins(5);
 /// How far another manager's clock may be ahead. A later time is that of a wrong clock.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
@@ -106,12 +115,37 @@ struct Subject {
     record: JobRecord,
 }
 
+impl Subject {
+    fn is_ripe(&self, now: Timestamp) -> bool {
+        now.duration_since(self.created) >= FIRST_BACKUP_DELAY
+    }
+}
+
+/// For each node, when the last volume was created that has joined the current round.
+struct Newcomers(BTreeMap<String, Timestamp>);
+
+impl Newcomers {
+    /// Whether a job has to run for them. A restore knows only the volumes in the cluster's state.
+    fn need(&self, job: &Job, subjects: &[Subject], now: Timestamp) -> bool {
+        subjects.iter().any(|subject| {
+            let succeeded = subject.record.succeeded.as_ref();
+            match job {
+                Job::Volumes(_) => succeeded.is_none() && subject.is_ripe(now),
+                Job::Node { name, .. } => succeeded < self.0.get(name),
+                _ => succeeded < self.0.values().max(),
+            }
+        })
+    }
+}
+
 /// All jobs of a cluster.
 pub(super) struct Plan {
     /// The cluster's state comes first.
     backups: Vec<(Job, Vec<Subject>)>,
     prune: JobRecord,
     check: JobRecord,
+    /// When the test of a restore has last met damage.
+    test_damage: Option<Timestamp>,
     /// The volumes that no node can read, with the reason.
     pub unreachable: Vec<(BackupVolume, &'static str)>,
 }
@@ -147,12 +181,29 @@ impl Plan {
             let subjects = subjects.collect();
             backups.push((Job::Volumes(set), subjects));
         }
-        Self { backups, prune: prune.record, check: check.record, unreachable }
+
+        let volumes = cache.list::<PersistentVolume>(None);
+        let failures = volumes.filter_map(|volume| RestoreRecord::of(volume).failure);
+        let damaged = failures.filter(|failure| failure.kind == FailureKind::Damaged);
+        let test_damage = damaged.map(|failure| failure.at).max();
+        Self { backups, prune: prune.record, check: check.record, test_damage, unreachable }
     }
 
     /// All jobs that save something.
     pub(super) fn into_backups(self) -> Vec<Job> {
         self.backups.into_iter().map(|(job, _)| job).collect()
+    }
+
+    fn newcomers(&self, round: Timestamp, now: Timestamp) -> Newcomers {
+        let mut newest = BTreeMap::new();
+        for (job, subjects) in &self.backups {
+            let Job::Volumes(set) = job else { continue };
+            for subject in subjects.iter().filter(|new| new.created > round && new.is_ripe(now)) {
+                let created = newest.entry(set.node.clone()).or_insert(subject.created);
+                *created = subject.created.max(*created);
+            }
+        }
+        Newcomers(newest)
     }
 
     /// The jobs that are due, the most urgent first.
@@ -163,11 +214,14 @@ impl Plan {
             // A backup that a user has asked for is retried, too.
             (existed || subject.record.failure.is_some()) && is_pending(&subject.record, round, now)
         };
+        let newcomers = self.newcomers(round, now);
         let mut due = self.backups;
         due.retain(|(job, subjects)| {
             let is_held = matches!(job, Job::Volumes(set) if set.is_held);
             let may_run = subjects.iter().all(|it| may_retry(&it.record, settings, now));
-            !is_held && may_run && subjects.iter().any(is_due)
+            !is_held
+                && may_run
+                && (subjects.iter().any(is_due) || newcomers.need(job, subjects, now))
         });
         // A job that fails slowly must not keep the others waiting again and again.
         due.sort_by_key(|(_, subjects)| subjects.iter().any(|it| it.record.failure.is_some()));
@@ -181,9 +235,17 @@ impl Plan {
             let is_wanted = is_pending(record, round, now) && record.succeeded.is_none_or(is_old);
             (is_wanted || record.failure.is_some()) && may_retry(record, settings, now)
         };
-        // A prune of a damaged repository could remove what a repair needs.
+        let prune_damage = self.prune.failure.as_ref().filter(|_| is_damaged(&self.prune));
+        let met = prune_damage.map(|failure| failure.at).max(self.test_damage);
+        if awaits_repair(met, &self.check, now) {
+            return vec![Job::Check { reads_all: true }];
+        }
+
+        // A prune gives up what is lost, so the user first gets time to bring that back.
         let is_damaged = is_damaged(&self.check);
-        if !is_damaged && is_due(&self.prune, PRUNE_INTERVAL) {
+        let since = self.check.failure.as_ref().map_or(now, |failure| failure.since);
+        let is_held = is_damaged && now.duration_since(since) < DAMAGE_HOLD_MAX;
+        if !is_held && is_due(&self.prune, PRUNE_INTERVAL) {
             return vec![Job::Prune];
         }
         let check = Job::Check { reads_all: is_damaged };
@@ -191,9 +253,14 @@ impl Plan {
     }
 }
 
-/// Whether this record of the check says that it has found damage.
+/// Whether this record of a job says that it has found damage.
 pub(super) fn is_damaged(check: &JobRecord) -> bool {
     check.failure.as_ref().is_some_and(|failure| failure.kind == FailureKind::Damaged)
+}
+
+/// Whether no check has looked at the damage that another job has `met`.
+fn awaits_repair(met: Option<Timestamp>, check: &JobRecord, now: Timestamp) -> bool {
+    check.failure.is_none() && check.succeeded < met.filter(|at| *at <= now)
 }
 
 /// Whether a job has yet to succeed in this round, or has failed since.
@@ -209,6 +276,8 @@ fn may_retry(record: &JobRecord, settings: &BackupSettings, now: Timestamp) -> b
     let Some(failure) = &record.failure else { return true };
     let longest = RETRY_MAX.min(SignedDuration::from_secs(settings.every_seconds));
     let pause = match failure.kind {
+        FailureKind::Damaged if failure.attempts == 1 => RETRY_HEALED,
+        FailureKind::Damaged if failure.attempts == 2 => RETRY_MAX,
         FailureKind::Damaged => RETRY_DAMAGED,
         // Each attempt stops the application three times, so there is one in a round.
         FailureKind::Pause if failure.at < settings.round(now) => SignedDuration::ZERO,

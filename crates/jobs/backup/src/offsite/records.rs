@@ -109,7 +109,16 @@ impl BackupCoordinator {
     }
 
     async fn write_volume(&self, volume: &BackupVolume, record: &JobRecord) -> Result<(), Status> {
-        let annotations = json!({ ANNOTATION_BACKUP_STATUS: json!(record).to_string() });
+        self.annotate_volume(volume, ANNOTATION_BACKUP_STATUS, json!(record)).await
+    }
+
+    pub(super) async fn annotate_volume(
+        &self,
+        volume: &BackupVolume,
+        annotation: &str,
+        record: Value,
+    ) -> Result<(), Status> {
+        let annotations = json!({ annotation: record.to_string() });
         let change = json!({"metadata": {"annotations": annotations}});
         match self.patch(PERSISTENT_VOLUMES, None, &volume.volume, change).await {
             Err(status) if status.is_not_found() => Ok(()),
@@ -154,7 +163,13 @@ impl BackupCoordinator {
         Ok(())
     }
 
-    fn tell(&self, volume: &BackupVolume, kind: EventType, reason: &'static str, message: String) {
+    pub(super) fn tell(
+        &self,
+        volume: &BackupVolume,
+        kind: EventType,
+        reason: &'static str,
+        message: String,
+    ) {
         let (reason, at) = (reason.into(), Timestamp::now());
         let event = EventDetails { kind, reason, message, at, component: COMPONENT, host: None };
         self.recorder.record(volume.reference(), event);
@@ -180,7 +195,11 @@ fn after(before: JobRecord, result: &Result<Outcome, JobError>, now: Timestamp) 
                 kind: error.kind,
                 message: cut_at(&error.message, MESSAGE_MAX),
             };
-            JobRecord { failure: Some(failure), skipped: None, ..before }
+            let saved = match error.fallback.clone() {
+                Some(outcome) => after(before, &Ok(*outcome), now),
+                None => before,
+            };
+            JobRecord { failure: Some(failure), skipped: None, ..saved }
         }
     }
 }

@@ -10,8 +10,8 @@ use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
 use pontoon_units::format_progress;
 use pontoon_volumes::backup_layout::BackupTags;
-use pontoon_volumes::backup_sets::VolumeFiles;
-use pontoon_volumes::{ClaimName, ReportStep};
+use pontoon_volumes::backup_sets::{DumpSource, VolumeFiles};
+use pontoon_volumes::{ClaimName, Proof, ReportStep, VerifyRequest};
 use serde::{Deserialize, Serialize};
 
 use super::staging::cache_in;
@@ -33,9 +33,41 @@ pub(super) enum NodeRequest {
         /// The job fails if one of these volumes is empty.
         filled: Vec<ClaimName>,
         pause_seconds: u64,
+        /// Set if the hooks have just run.
+        #[serde(default)]
+        skips_hooks: bool,
     },
+    /// Makes no snapshot if the container has stopped.
+    Dump { job: SnapshotJob, volume: (ClaimName, VolumeFiles), source: DumpSource },
+    /// Runs the hooks of volumes, and leaves their pods in a pause with this id.
+    Standstill { id: String, volumes: Vec<(ClaimName, VolumeFiles)>, pause_seconds: u64 },
+    /// Tests a snapshot of volumes.
+    Verify { repository: Repository, request: VerifyRequest },
     /// Saves the records of the node's engine.
     Engine { job: SnapshotJob },
+}
+
+/// What a job needs of the target.
+pub(super) enum Need<'a> {
+    Probe,
+    Read { snapshot: &'a str },
+    Save { tags: &'a BackupTags, is_awaited: bool },
+}
+
+impl NodeRequest {
+    /// The repository that the request would give to its node, and what the job needs of that.
+    pub(super) fn access(&mut self) -> Option<(&mut Repository, Need<'_>)> {
+        Some(match self {
+            Self::Probe { repository, .. } => (repository, Need::Probe),
+            Self::Verify { repository, request } => {
+                (repository, Need::Read { snapshot: &request.snapshot })
+            }
+            Self::Volumes { job, .. } | Self::Dump { job, .. } | Self::Engine { job } => {
+                (&mut job.repository, Need::Save { tags: &job.tags, is_awaited: job.is_awaited })
+            }
+            Self::Standstill { .. } => return None,
+        })
+    }
 }
 
 /// A snapshot to make.
@@ -79,6 +111,9 @@ pub(super) struct Outcome {
     /// By how much the repository has grown.
     pub added: u64,
     pub paused_milliseconds: u64,
+    /// Of a test restore, one for each volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proofs: Vec<Proof>,
 }
 
 impl From<Saved> for Outcome {
@@ -89,6 +124,7 @@ impl From<Saved> for Outcome {
             volume_bytes: saved.source_bytes,
             added: saved.snapshot.added,
             paused_milliseconds: saved.paused.as_millis().try_into().unwrap_or(u64::MAX),
+            proofs: Vec::new(),
         }
     }
 }
@@ -98,11 +134,17 @@ impl From<Saved> for Outcome {
 pub(super) struct JobError {
     pub kind: FailureKind,
     pub message: String,
+    /// After a pause that was too short: the volumes that nothing but the hooks has written to.
+    #[serde(default)]
+    pub hook_output: Vec<ClaimName>,
+    /// The backup of files that the manager has made in place of a refused dump.
+    #[serde(skip)]
+    pub fallback: Option<Box<Outcome>>,
 }
 
 impl JobError {
     pub(super) fn new(kind: FailureKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), hook_output: Vec::new(), fallback: None }
     }
 
     /// A node cannot do something on its own disk.
@@ -115,7 +157,7 @@ impl From<pontoon_restic::Error> for JobError {
     fn from(error: pontoon_restic::Error) -> Self {
         let kind = match error.reason {
             Reason::Damaged => FailureKind::Damaged,
-            Reason::Local => FailureKind::Node,
+            Reason::Local | Reason::NoRoom { .. } => FailureKind::Node,
             Reason::NotPaused => FailureKind::Pause,
             Reason::Invalid | Reason::Crashed | Reason::NotFound => FailureKind::Other,
             _ => FailureKind::Target,
@@ -145,8 +187,13 @@ pub(super) fn client(
     is_awaited: bool,
     report: &Arc<ReportStep>,
 ) -> Client {
+    for_job(Client::new(repository.clone()), is_awaited, report)
+}
+
+/// Lets a client report its progress, and gives it the patience and the priority of a job.
+pub(super) fn for_job(client: Client, is_awaited: bool, report: &Arc<ReportStep>) -> Client {
     let report = Arc::clone(report);
-    let client = Client::new(repository.clone()).on_progress(move |step| report(describe(step)));
+    let client = client.on_progress(move |step| report(describe(step)));
     if is_awaited { client.patience(SHORT_PATIENCE) } else { client.in_background() }
 }
 
@@ -159,6 +206,7 @@ fn describe(progress: Progress) -> String {
         Phase::Restoring => "restoring",
         Phase::Pruning => "removing unused data",
         Phase::Checking => "checking",
+        Phase::Repairing => "repairing",
     };
     format!("{verb}, {}", format_progress(progress.bytes, progress.total_bytes))
 }

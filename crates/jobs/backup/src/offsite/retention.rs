@@ -165,8 +165,14 @@ fn thin<'a>(history: &[&'a TaggedSnapshot], keep: Retention) -> Vec<&'a str> {
         }),
     ];
 
-    let mut kept: Vec<&TaggedSnapshot> = history.to_vec();
-    kept.truncate(keep.last.max(1) as usize);
+    // Rounds count, because anybody can cause further snapshots in a round: a node by a job that
+    // fails at its end, and a tenant by a new volume.
+    let rounds = history.chunk_by(|newer, older| newer.tags.round == older.tags.round);
+    let mut kept: Vec<&TaggedSnapshot> = Vec::new();
+    for round in rounds.take(keep.last.max(1) as usize) {
+        kept.push(round[0]);
+        kept.extend(round.last().filter(|first| first.tags.kind == BackupKind::Cluster));
+    }
     for (count, period) in periods {
         let mut last_of_each = history.to_vec();
         last_of_each.dedup_by_key(|it| period(it.tags.round));

@@ -13,11 +13,15 @@ use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_store::WatchRequest;
 use pontoon_volumes::backup_access::read_settings;
-use tokio::task::{Id, JoinSet};
+use pontoon_volumes::backup_sets::BackupSet;
+use tokio::task::{AbortHandle, Id, JoinSet};
+use tokio::time::Instant;
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
+use super::path_records::RECORD_INTERVAL;
 use super::plan::{Job, Plan};
+use super::verify::rules::next_due;
 
 /// How often the leader looks for jobs that are due, or for settings that it could not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -58,15 +62,23 @@ struct Schedule<'a> {
     /// The running jobs. They are aborted when this is dropped.
     tasks: JoinSet<()>,
     running: HashMap<Id, Job>,
+    /// The last test restore.
+    test: Option<AbortHandle>,
 }
 
 impl<'a> Schedule<'a> {
     fn new(coordinator: &'a BackupCoordinator, settings: BackupSettings) -> Self {
-        Self { coordinator, settings, tasks: JoinSet::new(), running: HashMap::new() }
+        Self { coordinator, settings, tasks: JoinSet::new(), running: HashMap::new(), test: None }
     }
 
     async fn run(mut self) {
+        let mut next_record = Instant::now();
         loop {
+            if Instant::now() >= next_record && !is_restoring(&self.coordinator.volumes.view.read())
+            {
+                self.coordinator.record_paths(&self.settings.target).await;
+                next_record = Instant::now() + RECORD_INTERVAL;
+            }
             self.start_due().await;
             tokio::select! {
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -96,12 +108,21 @@ impl<'a> Schedule<'a> {
         let unreachable = std::mem::take(&mut plan.unreachable);
         let now = Timestamp::now();
         let round = self.settings.round(now);
+        let is_testing = self.test.as_ref().is_some_and(|test| !test.is_finished());
         for job in plan.due(&self.settings, now) {
-            if job.fits_beside(self.running.values()) {
+            // A test holds a lock on the repository.
+            let must_wait = is_testing && matches!(job, Job::Prune | Job::Check { .. });
+            if !must_wait && job.fits_beside(self.running.values()) {
                 let task =
                     self.tasks.spawn(run_job(coordinator.clone(), job.clone(), round).boxed());
                 self.running.insert(task.id(), job);
             }
+        }
+
+        if !is_testing && self.running.is_empty() {
+            let set = next_due(&coordinator.volumes.view.read(), &self.settings, now);
+            let test = set.map(|set| run_test(coordinator.clone(), set, round).boxed());
+            self.test = test.map(|test| self.tasks.spawn(test));
         }
 
         let mut result = coordinator.forget_former_nodes().await;
@@ -115,6 +136,14 @@ impl<'a> Schedule<'a> {
         if let Err(status) = result {
             tracing::warn!(error = status.message, "cannot update the status of the backups");
         }
+    }
+}
+
+async fn run_test(coordinator: BackupCoordinator, set: BackupSet, round: Timestamp) {
+    let occasion = Occasion { round, is_awaited: false, report: Arc::new(drop::<String>) };
+    if let Err(error) = coordinator.verify_set(&set, &occasion).await {
+        tracing::warn!(error = error.message, "cannot record a test restore");
+        tokio::time::sleep(UNRECORDED_PAUSE).await;
     }
 }
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_model::backups::{BackupSettings, EVERY_SECONDS};
+use pontoon_model::backups::{BackupSettings, EVERY_SECONDS, VERIFY_SECONDS};
 use pontoon_restic::{Credentials, Reason, Repository, Secret, Target};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{
-    read_repository, read_settings, write_repository, write_settings,
+    read_former_password, read_repository, read_settings, write_password, write_repository,
+    write_settings,
 };
 use pontoon_volumes::backup_sets::BackupVolumes;
 use rand::seq::IndexedRandom;
@@ -18,6 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::coordinator::BackupCoordinator;
+use super::isolation::isolation_of;
+use super::paths;
 use super::requests::client;
 
 const DAY_SECONDS: i64 = 86_400;
@@ -36,12 +39,18 @@ pub struct SetupRequest {
     /// In bytes a second; 0 for no limit.
     pub upload_limit: Option<u64>,
     pub every_seconds: Option<i64>,
+    /// The time between two test restores of a volume; 0 for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_seconds: Option<i64>,
     /// The start of one round.
     pub start: Option<Timestamp>,
     /// Some fields of the retention.
     pub keep: Map<String, Value>,
     /// Accepts a target that some nodes cannot reach.
     pub force: bool,
+    /// A new target in a bucket gets one repository, for which nodes get the password and the keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub single_repository: bool,
 }
 
 impl SetupRequest {
@@ -94,6 +103,12 @@ impl SetupRequest {
             return Err(RpcError::bad_request("the interval is not between 1m and 365d"));
         }
 
+        let verify_seconds = self.verify_seconds.or(present.map(|old| old.verify_seconds));
+        let verify_seconds = verify_seconds.unwrap_or(VERIFY_SECONDS);
+        if verify_seconds != 0 && !(EVERY_SECONDS.0..=EVERY_SECONDS.1).contains(&verify_seconds) {
+            return Err(RpcError::bad_request("the interval of tests is not between 1m and 365d"));
+        }
+
         let mut keep = json!(present.map(|it| it.keep).unwrap_or_default());
         for (rule, count) in &self.keep {
             let unknown = || RpcError::bad_request(format!("{rule} is no rule of the retention"));
@@ -105,7 +120,9 @@ impl SetupRequest {
             start: self.start.or(present.map(|it| it.start)).unwrap_or(now),
             since: now,
             keep: serde_json::from_value(keep).map_err(|e| RpcError::bad_request(e.to_string()))?,
+            verify_seconds,
             is_off: false,
+            isolation: None,
         })
     }
 }
@@ -138,16 +155,10 @@ impl BackupCoordinator {
         let former_id = present.as_ref().and_then(|it| it.id.clone());
         let before = read_settings(objects).await.ok().flatten();
         let shows_password = request.shows_password(present.as_ref(), before.is_some());
-        let (mut repository, is_random) = request.repository(present)?;
+        let (mut repository, is_random) = request.repository(present.clone())?;
         request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
 
-        let client = client(&repository, true, &report);
-        match client.open().await {
-            Err(error) if error.reason != Reason::NoRepository || repository.id.is_some() => {
-                return Err(refusal(error, &request, &repository));
-            }
-            _ => {}
-        }
+        repository.is_root = self.choose_layout(&request, &repository, &report).await?;
         report("trying the target from the nodes".to_owned());
         let mut warnings = self.try_from_nodes(&repository, request.force).await?;
 
@@ -155,12 +166,19 @@ impl BackupCoordinator {
         if is_random {
             write_repository(objects, &repository).await?;
         }
-        let client = client.patience(FIRST_WRITE_PATIENCE);
+        let client = client(&repository, true, &report).patience(FIRST_WRITE_PATIENCE);
         let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
-        repository.id = Some(opened.id);
+        (repository.id, repository.is_root) = (Some(opened.id), opened.is_root);
+        let reports = self.record_paths(&repository.target.to_string()).await;
 
-        let settings = request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
-        write_repository(objects, &repository).await?;
+        let mut settings =
+            request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
+        settings.isolation = isolation_of(&repository, present.as_ref().zip(before.as_ref()));
+        let replaced = read_former_password(objects).await.ok().flatten();
+        match replaced.filter(|_| former_id == repository.id) {
+            Some(replaced) => write_password(objects, &repository, &replaced).await?,
+            None => write_repository(objects, &repository).await?,
+        }
         write_settings(objects, &settings).await?;
         if former_id.is_some() && former_id != repository.id {
             self.forget_former_repository().await;
@@ -175,13 +193,42 @@ impl BackupCoordinator {
                 volume.saved.claim
             )
         }));
+        warnings.extend(paths::warning(&paths::list(&self.volumes.view.read(), &reports)));
         Ok(json!({
             "settings": settings,
+            "exposure": settings.exposure(),
             "created": opened.created,
             "password": shows_password.then(|| repository.password.expose()),
+            "offers": pontoon_diagnosis::backup::dump_offers(&self.volumes.view.read()),
             "volumes": volumes.sets.iter().map(|set| set.volumes.len()).sum::<usize>(),
             "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
         }))
+    }
+
+    /// Opens the target, and returns whether it has, or is to get, nested repositories.
+    async fn choose_layout(
+        &self,
+        request: &SetupRequest,
+        repository: &Repository,
+        report: &Arc<ReportStep>,
+    ) -> Result<bool, RpcError> {
+        let can_nest = self.can_isolate() && !request.single_repository;
+        match client(repository, true, report).open().await {
+            Ok(opened) if opened.is_root && request.single_repository => Err(RpcError::conflict(
+                "the target has a repository for each set of volumes; --single-repository needs an empty prefix",
+            )),
+            // A manager of an earlier version would hand the keys out.
+            Ok(opened) if opened.is_root && !can_nest && repository.id.is_none() => {
+                Err(RpcError::conflict(
+                    "this target needs a later version on all nodes, and on the managers for an hour; see `pontoon upgrade`",
+                ))
+            }
+            Ok(opened) => Ok(opened.is_root),
+            Err(error) if error.reason == Reason::NoRepository && repository.id.is_none() => {
+                Ok(can_nest && repository.credentials.is_some())
+            }
+            Err(error) => Err(refusal(error, request, repository)),
+        }
     }
 
     /// Stops the schedule. The backups and the way to them stay.

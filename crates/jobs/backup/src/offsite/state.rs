@@ -105,6 +105,8 @@ impl BackupCoordinator {
         let list: String = images.iter().map(line).collect();
         job.tags.images = Some(Digest::of(list.as_bytes()).hex());
 
+        // Images are in the root repository, so the nested ones need not be listed.
+        job.repository.is_root = false;
         let client = job.client(&self.data_dir, &occasion.report);
         let mut earlier = TaggedSnapshot::among(client.snapshots().await?);
         earlier.retain(|it| it.snapshot.host == job.host && it.tags.kind == BackupKind::Images);
@@ -113,6 +115,8 @@ impl BackupCoordinator {
         }
         earlier.retain(|it| it.tags.writer == job.tags.writer && it.tags.round <= job.tags.round);
         let newest = earlier.into_iter().max_by_key(|it| (it.tags.round, it.snapshot.time));
+        let damage = self.known_damage().await?;
+        let newest = newest.filter(|newest| !damage.has(&newest.snapshot.id));
         if let Some(TaggedSnapshot { snapshot, .. }) =
             newest.filter(|newest| newest.tags.images == job.tags.images)
         {

@@ -1,52 +1,122 @@
 //! The diagnosis of backups and copies, for `pontoon status` and `pontoon backup status`. It is
-//! read from the view, so it needs neither the target nor a quorum.
+//! read from the view and from the nodes that answer, so it needs neither the target nor a quorum.
+
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
-use pontoon_diagnosis::backup::{Protection, Survey, VolumeBackups, unprotected};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::volumes::binds::pods_saving;
+use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_diagnosis::backup::{Protection, Survey, VolumeBackups, dump_offers, unprotected};
 use pontoon_diagnosis::cause::{BackupCause, Saved};
 use pontoon_diagnosis::words::clause;
 use pontoon_diagnosis::{Clock, Finding};
-use pontoon_model::backups::{FailureKind, JOB_CLUSTER};
+use pontoon_model::backups::{BackupSettings, FailureKind, JOB_CLUSTER, JOB_NODE_PREFIX};
+use pontoon_model::binds::SavedBind;
+use pontoon_model::docker_volumes::VolumeUse;
+use pontoon_model::mounted_paths::{CONTAINER_PREFIX, user_of};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::{only_node, volume_name};
 use serde_json::{Value, json};
 
 use super::coordinator::BackupCoordinator;
+use super::path_records::refuse_target;
+use super::paths::{self, PATHS_MAX, Reports, WritablePath};
 
 /// What `pontoon status` says about backups, besides their problems.
 pub fn summarize(cache: &Cache) -> Value {
     let now = Timestamp::now();
-    overview(&Survey::of(cache, &Clock::new(now.as_second())), now)
+    overview(&Survey::of(cache, &Clock::new(now.as_second())), &paths::list_recorded(cache), now)
 }
 
 impl BackupCoordinator {
-    /// The settings, and how each job has fared.
-    pub fn status(&self) -> Value {
-        let now = Timestamp::now();
-        let survey = Survey::of(&self.volumes.view.read(), &Clock::new(now.as_second()));
-        let describe = |volume: &VolumeBackups| {
-            let sentences = volume.findings.iter().map(|finding| finding.cause.sentence());
-            json!({
-                "namespace": volume.namespace,
-                "claim": volume.claim,
-                "dockerName": volume.docker_name,
-                "protection": volume.protection,
-                "record": volume.record,
-                "hasProblem": volume.findings.iter().any(|finding| finding.is_problem),
-                "findings": sentences.collect::<Vec<_>>(),
-            })
-        };
+    /// The settings, how each job has fared, and the writable paths that no job saves. With a node,
+    /// the lists have only its data. The problems are always those of the whole cluster.
+    ///
+    /// # Errors
+    /// When the cluster knows no such node.
+    pub async fn status(&self, node: Option<&str>) -> Result<Value, RpcError> {
+        let mut reports = self.ask_for_paths(node).await;
+        let (cache, now) = (self.volumes.view.read(), Timestamp::now());
+        let mut survey = Survey::of(&cache, &Clock::new(now.as_second()));
+        let is_wanted = |name: &str| node.is_none_or(|node| node == name);
+        if let Some(settings) = &survey.settings {
+            reports.values_mut().for_each(|mounts| refuse_target(mounts, &settings.target));
+        }
 
-        let mut status = overview(&survey, now);
-        status["settings"] = json!(survey.settings);
-        status["round"] = json!(survey.settings.as_ref().map(|settings| settings.round(now)));
+        let mut volumes =
+            Vec::from_iter(survey.volumes.iter().filter_map(|it| describe(&cache, it)));
+        volumes.retain(|volume| is_wanted(volume["node"].as_str().unwrap_or_default()));
+        if let Some(node) = node.filter(|node| cache.node(node).is_none() && volumes.is_empty()) {
+            let message = format!("node {node:.253} not found; see `pontoon node ls`");
+            return Err(RpcError::not_found(message));
+        }
+        let mut writable = paths::list(&cache, &reports);
+        writable.retain(|path| is_wanted(&path.node));
+        survey.jobs.retain(|job, _| job.strip_prefix(JOB_NODE_PREFIX).is_none_or(is_wanted));
+        let nodes = cache.list::<Node>(None).flat_map(|node| &node.metadata.name);
+        let gaps = nodes.filter(|node| is_wanted(node)).filter_map(|node| gap(node, &reports));
+
+        let settings = survey.settings.as_ref();
+        let mut status = overview(&survey, &writable, now);
+        status["settings"] = json!(settings);
+        status["round"] = json!(settings.map(|settings| settings.round(now)));
         status["jobs"] = json!(survey.jobs);
-        status["volumes"] = survey.volumes.iter().map(describe).collect();
+        status["volumes"] = json!(volumes);
+        status["paths"] = json!(writable);
+        status["gaps"] = gaps.collect();
+        status["advice"] = json!(paths::advice(&writable));
+        status["offers"] = json!(dump_offers(&cache));
+        status["exposure"] = json!(settings.map(BackupSettings::exposure).unwrap_or_default());
         status["problems"] = json!(problems(&survey));
-        status
+        Ok(status)
     }
 }
 
-fn overview(survey: &Survey, now: Timestamp) -> Value {
+fn describe(cache: &Cache, volume: &VolumeBackups) -> Option<Value> {
+    let claim = cache.get::<PersistentVolumeClaim>(Some(&volume.namespace), &volume.claim)?;
+    let persistent = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
+    let mut pods = pods_using_claim(cache, &volume.namespace, &volume.claim);
+    pods.extend(pods_saving(cache, persistent));
+    pods.retain(|pod| !pod.is_finished());
+
+    let containers = VolumeUse::of(persistent).containers.into_iter();
+    let containers = containers.map(|name| format!("{CONTAINER_PREFIX}{name}"));
+    let users: BTreeSet<String> = pods.iter().map(|pod| user_of(pod)).chain(containers).collect();
+    // Such a volume need not name its node.
+    let is_host_path = persistent.spec.as_ref().is_some_and(|spec| spec.host_path.is_some());
+    let of_pod = pods.iter().find_map(|pod| pod.node_name()).filter(|_| is_host_path);
+
+    let sentences = volume.findings.iter().map(|finding| finding.cause.sentence());
+    Some(json!({
+        "namespace": volume.namespace,
+        "claim": volume.claim,
+        "dockerName": volume.docker_name,
+        "kind": if SavedBind::of(persistent).is_some() { "bind" } else { "volume" },
+        "node": only_node(persistent).or(of_pod),
+        "users": users,
+        "protection": volume.protection,
+        "record": volume.record,
+        "restore": volume.restore,
+        "hasProblem": volume.findings.iter().any(|finding| finding.is_problem),
+        "findings": sentences.collect::<Vec<_>>(),
+    }))
+}
+
+/// Why the list of a node's paths may be incomplete.
+fn gap(node: &str, reports: &Reports) -> Option<String> {
+    match reports.get(node).map(Vec::len) {
+        Some(..PATHS_MAX) => None,
+        Some(_) => Some(format!("Only {PATHS_MAX} paths of node {node} are listed.")),
+        None => Some(format!(
+            "Node {node} does not answer, or has an older version, so its list may be incomplete."
+        )),
+    }
+}
+
+fn overview(survey: &Survey, writable: &[WritablePath], now: Timestamp) -> Value {
     let active = survey.settings.as_ref().filter(|settings| !settings.is_off);
     let count = survey.unprotected().count();
     let sentence = |finding: Finding| finding.cause.sentence();
@@ -60,6 +130,7 @@ fn overview(survey: &Survey, now: Timestamp) -> Value {
         "last": survey.jobs.get(JOB_CLUSTER).and_then(|record| record.succeeded),
         "next": active.map(|settings| settings.next_round(now)),
         "unsaved": survey.volumes.iter().filter(is_unsaved).count(),
+        "unsavedPaths": paths::unsaved(writable).count(),
         "unprotected": count,
         "note": unprotected(count).map(sentence),
     })

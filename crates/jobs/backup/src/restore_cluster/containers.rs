@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::Method;
 use pontoon_agent::ImageSource;
-use pontoon_cluster::dialer::{NodeDialer, Reader};
+use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::rpc::{RpcError, error_chain, read_json};
 use pontoon_distribution::Images;
 use pontoon_engine::Engine;
@@ -19,11 +19,13 @@ use pontoon_engine::containers::{self, ContainerRecord, DockerRun};
 use pontoon_engine::networks::{BridgeNetwork, DEFAULT_ID, create_bridge};
 use pontoon_http::full;
 use pontoon_image::{Image, ImageReference, Keychain};
+use pontoon_model::mounted_paths::normal_path;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
 use pontoon_mounts::NamedVolumes;
-use pontoon_restic::{Client, Repository, Restore};
+use pontoon_restic::{Repository, Restore};
 use pontoon_volumes::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 use pontoon_volumes::restore_choice::short_id;
+use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -46,11 +48,14 @@ pub struct ContainersRequest {
     pub former_node: String,
     /// The short IDs of the containers that are back. A user may have removed some since.
     pub done: BTreeSet<String>,
-    /// The volumes of the former node that await their data.
+    /// The volumes and binds of the former node that await their data.
     pub awaited: BTreeSet<String>,
     /// The volumes whose data is on this node, each with the directory in its record.
     pub present: BTreeMap<String, String>,
     pub allow_empty: bool,
+    /// Brings back the images that only the former node had, and nothing else.
+    #[serde(default)]
+    pub only_images: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -63,12 +68,15 @@ pub struct ContainersAnswer {
 
 /// Sends the request. The connection's pings notice the node's death.
 pub(super) async fn request(
-    dialer: &NodeDialer,
+    volumes: &VolumeCoordinator,
     node: &str,
     request: &ContainersRequest,
 ) -> Result<ContainersAnswer, RpcError> {
-    let body = full(serde_json::to_vec(request).expect("plain data becomes JSON"));
-    let response = dialer.send(node, Method::POST, PATH, body, Reader::MayStall).await?;
+    let loan = volumes.lend_snapshot(node, &request.repository, &request.snapshot).await?;
+    let request = ContainersRequest { repository: loan.repository.clone(), ..request.clone() };
+
+    let body = full(serde_json::to_vec(&request).expect("plain data becomes JSON"));
+    let response = volumes.dialer.send(node, Method::POST, PATH, body, Reader::MayStall).await?;
     match response.status().is_success() {
         true => read_json(response.into_body()).await,
         false => Err(read_json(response.into_body()).await?),
@@ -82,10 +90,12 @@ pub(super) async fn request(
 pub async fn serve(
     engine: Engine,
     images: Images,
+    volumes: &LocalVolumes,
     request: ContainersRequest,
 ) -> Result<ContainersAnswer, RpcError> {
     static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
+    let client = volumes.backup_client(request.repository.clone());
     let work = async move {
         let _turn = ONE_AT_A_TIME.lock().await;
         let data_dir = engine.data_dir();
@@ -95,9 +105,12 @@ pub async fn serve(
 
         let (snapshot, path) = (request.snapshot.clone(), node_path(&request.former_node));
         let restore = Restore { snapshot, path, destination: saved.clone() };
-        let restored = Client::new(request.repository.clone()).restore(&restore).await;
+        let restored = client.restore(&restore).await;
         restored.map_err(|error| RpcError::unavailable(error.message))?;
         images::load(&images.store, &saved.join(NODE_IMAGES_DIRECTORY)).await?;
+        if request.only_images {
+            return Ok(ContainersAnswer::default());
+        }
 
         Heir { engine, images, request, saved }.restore().await
     };
@@ -247,10 +260,11 @@ impl Heir {
         for mount in &record.mounts {
             let source = &mount.source;
             let lacks = match mount.r#type.as_str() {
+                "bind" if self.request.awaited.contains(&normal_path(source)) => {
+                    return Err(Hindrance::Waits(format!("its directory {source} is not back")));
+                }
                 "bind" if !Path::new(source).exists() => {
-                    format!(
-                        "it mounts {source}, and backups have no files of the host; copy that here"
-                    )
+                    format!("it mounts {source}, which was not saved; copy that here")
                 }
                 "volume" if self.request.awaited.contains(source) => {
                     return Err(Hindrance::Waits(format!("its volume {source} is not back")));

@@ -23,7 +23,9 @@ use pontoon_volumes::backup_access::{read_repository, write_repository};
 use pontoon_volumes::backup_layout::{
     CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE, TaggedSnapshot,
 };
-use pontoon_volumes::restore_choice::{Moment, choose_state, companions, short_id};
+use pontoon_volumes::restore_choice::{
+    Moment, choose_state, companions, notes_on_late_backups, short_id,
+};
 use serde_json::{Value, json};
 
 use super::request::RestoreRequest;
@@ -49,8 +51,10 @@ impl ChosenBackup {
     pub async fn open(mut request: RestoreRequest, report: &ReportStep) -> Result<Self, RpcError> {
         report(format!("opening {}", request.repository.target));
         let client = Client::new(request.repository.clone()).patience(OPENING_PATIENCE);
-        request.repository.id = Some(client.open().await.map_err(target_error)?.id);
+        let opened = client.open().await.map_err(target_error)?;
+        (request.repository.id, request.repository.is_root) = (Some(opened.id), opened.is_root);
 
+        let client = Client::new(request.repository.clone()).patience(OPENING_PATIENCE);
         let snapshots = TaggedSnapshot::among(client.snapshots().await.map_err(target_error)?);
         Ok(Self { request, snapshots })
     }
@@ -76,6 +80,9 @@ impl ChosenBackup {
             && (!has_chosen || self.state().is_ok_and(|it| it.snapshot.id == plan.snapshot));
         if !is_same || (progress.is_complete() && request.replace) {
             return Ok(None);
+        }
+        if let Some(outlets) = &request.allow {
+            status::allow(objects, outlets).await?;
         }
         if progress.is_complete() {
             let plan = RestorePlan { attempt: progress.attempt, ..plan };
@@ -186,7 +193,8 @@ impl Download {
         let ChosenBackup { request, snapshots } = &self.backup;
         let companions = companions(snapshots, &self.state, &request.moment);
         let source = state::Source { request, state: &self.state, companions: &companions };
-        let plan = state::rewrite(&mut detached, &source, &keys, dialect_keys)?;
+        let mut plan = state::rewrite(&mut detached, &source, &keys, dialect_keys)?;
+        plan.notes.extend(notes_on_late_backups(snapshots, &self.state, &companions));
 
         let manager =
             crate::keep_only_manager(detached, node, (Some(address), internal), dialect_keys)?;

@@ -11,11 +11,15 @@ use pontoon_cluster::records::{
 };
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
-use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
+use pontoon_model::names::{
+    ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE, NAMESPACE_SYSTEM,
+    RESTORE_STATUS_NAME,
+};
 use pontoon_model::object::Object;
+use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{
-    CONFIG_MAPS, CSI_NODES, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS,
-    Resource, SECRETS, VOLUME_ATTACHMENTS,
+    CONFIG_MAPS, CSI_NODES, LEASES, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES, PODS, Resource, SECRETS, VOLUME_ATTACHMENTS,
 };
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
@@ -24,6 +28,7 @@ use pontoon_volumes::backup_layout::{BackupKind, TaggedSnapshot};
 use pontoon_volumes::restore_awaited::keep_on_node;
 use serde_json::{Value, json};
 
+use super::lost::lost_paths;
 use super::pods::{begin_deletion, is_inherited, unbind};
 use super::request::RestoreRequest;
 use super::status::{self, FormerNode, RestorePlan, add_line};
@@ -56,6 +61,7 @@ pub(super) fn rewrite(
         allow_empty: request.allow_empty,
         former_nodes: state.former_nodes(source)?,
         notes: state.mark_volumes(source)?,
+        lost: state.lost_paths()?,
     };
 
     state.remove_nodes(request.rehearsal, dialect_keys, now)?;
@@ -70,6 +76,14 @@ pub(super) fn rewrite(
         }
     }
 
+    // The clones of a backup that was running go with their owners.
+    for (lease, _) in state.objects(LEASES)? {
+        if lease.meta.labels.contains_key(LABEL_BACKUP_CLONE) {
+            state.write(DeleteRange::key(lease.key()))?;
+        }
+    }
+
+    state.mark_rehearsal(request)?;
     state.set_target(request, keys)?;
     state.put(CONFIG_MAPS, plan.config_map())?;
     Ok(plan)
@@ -111,6 +125,13 @@ impl Editor<'_> {
         Ok(nodes)
     }
 
+    fn lost_paths(&self) -> Result<Vec<String>, RpcError> {
+        let values = |resource| -> Result<Vec<Value>, RpcError> {
+            Ok(self.objects(resource)?.into_iter().map(|(_, value)| value).collect())
+        };
+        Ok(lost_paths(&values(CONFIG_MAPS)?, &values(PODS)?, &values(PERSISTENT_VOLUMES)?))
+    }
+
     /// Returns the notes for the user.
     fn mark_volumes(&mut self, source: &Source<'_>) -> Result<Vec<String>, RpcError> {
         let mut claims = BTreeMap::new();
@@ -127,6 +148,10 @@ impl Editor<'_> {
             let owner =
                 volume.spec.as_ref().and_then(|it| it.claim_ref.clone()).unwrap_or_default();
             let claim = claims.get(&owner.uid);
+            let labels = claim.and_then(|claim| claim.metadata.labels.as_ref());
+            if labels.is_some_and(|labels| labels.contains_key(LABEL_BACKUP_CLONE)) {
+                continue;
+            }
             known.extend(owner.uid);
             let name = [owner.namespace, owner.name].map(Option::unwrap_or_default).join("/");
 
@@ -182,6 +207,24 @@ impl Editor<'_> {
         let mut cluster = crate::cluster_of(self.0)?;
         cluster.gossip_keys = GossipKeys::new(GossipKey::random());
         self.write(Put::new(CLUSTER_KEY, encode(&cluster)))
+    }
+
+    /// Only the request counts: the backup may be that of another rehearsal.
+    fn mark_rehearsal(&mut self, request: &RestoreRequest) -> Result<(), RpcError> {
+        let stored = self.read(&Range::key(NAMESPACES.key(None, NAMESPACE_SYSTEM)))?;
+        let system = stored.first().and_then(|stored| decode_object(NAMESPACES, stored));
+        let (object, mut value) = system.ok_or_else(|| {
+            RpcError::conflict(format!("the backup lacks {NAMESPACE_SYSTEM}; choose another"))
+        })?;
+
+        let mut annotations = object.meta.annotations.clone();
+        annotations.remove(ANNOTATION_REHEARSAL);
+        if request.rehearsal {
+            let rehearsal = Rehearsal::default().allowing(request.allow.iter().flatten());
+            annotations.insert(ANNOTATION_REHEARSAL.to_owned(), rehearsal.to_string());
+        }
+        value["metadata"]["annotations"] = json!(annotations);
+        self.put(NAMESPACES, value)
     }
 
     /// Makes the cluster use the target and the keys that the user has given: those in the backup

@@ -8,8 +8,9 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use pontoon_apiserver::{Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::RESTORE_SETTLED_KEY;
-use pontoon_model::names::{NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
-use pontoon_model::resource::CONFIG_MAPS;
+use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
+use pontoon_model::rehearsal::Rehearsal;
+use pontoon_model::resource::{CONFIG_MAPS, NAMESPACES};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -36,6 +37,8 @@ pub struct RestorePlan {
     pub former_nodes: BTreeMap<String, FormerNode>,
     /// What the user has to know about the rewritten state.
     pub notes: Vec<String>,
+    /// The writable paths of the former nodes that were not saved, and had not opted out.
+    pub lost: Vec<String>,
 }
 
 /// A node that was lost.
@@ -132,6 +135,18 @@ pub(super) async fn read(
 /// Whether the cluster has come from a restore with `--rehearsal`.
 pub(crate) async fn is_rehearsal(objects: &Objects) -> Result<bool, RpcError> {
     Ok(read(objects).await?.is_some_and(|(plan, _)| plan.rehearsal))
+}
+
+/// Opens more outlets of a rehearsal. One that has ended, or is of an older version, has all.
+pub(super) async fn allow(objects: &Objects, outlets: &[String]) -> Result<(), RpcError> {
+    let system = objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await?;
+    let Some(rehearsal) = Rehearsal::of(Some(&system.meta.annotations)) else { return Ok(()) };
+
+    let annotations = json!({ANNOTATION_REHEARSAL: rehearsal.allowing(outlets).to_string()});
+    let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+    let options = WriteOptions::default();
+    objects.patch(NAMESPACES, None, NAMESPACE_SYSTEM, &patch, WrittenPart::None, &options).await?;
+    Ok(())
 }
 
 /// Reads the ConfigMap's data.

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_model::backups::JobRecord;
+use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::is_record;
+use pontoon_model::names::ANNOTATION_BACKUP_STATUS;
 use pontoon_model::volumes::{VolumeState, is_kept_by_node, is_provisioned_here, only_node};
 use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_volumes::restore_awaited::Awaited;
@@ -40,7 +43,9 @@ pub(super) fn fate(
     let backup = snapshots.iter().find(has_volume);
 
     let is_retained = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
-    let is_wanted = claim.is_some() || is_record(volume) || (is_retained && backup.is_some());
+    let is_wanted = claim.is_some()
+        || is_record(volume)
+        || (is_retained && backup.is_some() && SavedBind::of(volume).is_none());
     let was_created = !is_provisioned_here(volume) || VolumeState::of(volume).size.is_some();
     if !is_wanted || !was_created {
         return Fate::Unchanged;
@@ -56,15 +61,29 @@ pub(super) fn fate(
         owners.any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
     });
     let awaited = match backup {
-        Some(it) => Awaited::Backup { snapshot: it.snapshot.id.clone(), bytes: it.snapshot.bytes },
+        Some(it) => Awaited::Backup {
+            snapshot: it.snapshot.id.clone(),
+            time: Some(it.snapshot.time),
+            dump: it.tags.is_dump,
+            bytes: room_for(volume, it),
+        },
         None if is_scratch && is_kept_by_node(volume) => Awaited::Scratch,
         None if was_on_node => Awaited::Decision,
         None => Awaited::Never,
     };
-    let becomes_local = backup.filter(|_| !is_kept_by_node(volume));
+    let becomes_local =
+        backup.filter(|_| !is_kept_by_node(volume) && SavedBind::of(volume).is_none());
     let becomes_local =
         becomes_local.map(|it| only_node(volume).unwrap_or(&it.tags.node).to_owned());
     Fate::Awaits { awaited, becomes_local }
+}
+
+/// The least room that a snapshot needs in a data directory. Its binds may be on other disks.
+fn room_for(volume: &PersistentVolume, saved: &TaggedSnapshot) -> u64 {
+    match saved.tags.volumes.iter().any(|other| other.bind_path().is_some()) {
+        true => JobRecord::of_volume(volume, ANNOTATION_BACKUP_STATUS).bytes.unwrap_or(0),
+        false => saved.snapshot.bytes,
+    }
 }
 
 /// A note for each volume that has a backup, but was created after `state` was saved. `known` has
@@ -135,6 +154,7 @@ mod tests {
             allow_empty: false,
             all_local: false,
             rehearsal,
+            allow: None,
             replace: false,
         };
         let (volume, claim) = (serde_json::from_value(volume).unwrap(), Default::default());
@@ -156,7 +176,12 @@ mod tests {
 
     #[test]
     fn no_volume_of_a_lost_node_is_left_to_its_pods() {
-        let backup = || Awaited::Backup { snapshot: "s".to_owned(), bytes: 7 };
+        let backup = || Awaited::Backup {
+            snapshot: "s".to_owned(),
+            time: Some(Timestamp::UNIX_EPOCH),
+            dump: false,
+            bytes: 7,
+        };
         let awaits = |awaited, node: Option<&str>| Fate::Awaits {
             awaited,
             becomes_local: node.map(str::to_owned),

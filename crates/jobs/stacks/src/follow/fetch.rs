@@ -7,6 +7,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_image::Scratch;
+use pontoon_model::rehearsal::Outlet;
 use pontoon_model::stack::{GitSource, HostKey};
 use serde_json::json;
 
@@ -67,6 +68,10 @@ pub(super) async fn fetch(
     git: &GitSource,
     wants_files: bool,
 ) -> Result<(GitCommit, Checkout), Setback> {
+    if !keeper.host.reader.may_fetch() {
+        return Err(Setback { retry_in: None, ..Setback::own(Outlet::Git.refusal()) });
+    }
+
     let data = match git.secret_name.as_str() {
         "" => Default::default(),
         name => {

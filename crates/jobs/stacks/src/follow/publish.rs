@@ -127,7 +127,9 @@ impl Publication<'_> {
 /// Steps and jobs run only for the sake of a change.
 fn changes_nothing(plan: &DeploymentPlan) -> bool {
     let mut actions = plan.changes.iter().map(|change| change.action);
-    actions.all(|action| matches!(action, PlannedAction::Run | PlannedAction::Keep))
+    actions.all(|action| {
+        matches!(action, PlannedAction::Run | PlannedAction::Skip | PlannedAction::Keep)
+    })
 }
 
 /// The inner error is one that another attempt would have, too.

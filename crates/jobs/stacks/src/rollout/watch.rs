@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use pontoon_cache::CacheChange;
 use pontoon_compose::{DependencyCondition, DesiredService, Lifetime, StackEvent};
+use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::spec::LABEL_SCHEDULE;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
+use pontoon_services::mounted::constraints;
 use pontoon_services::tasks::{Task, TaskState};
 use pontoon_services::{FoundService, named};
 use tokio::sync::broadcast::Receiver;
@@ -19,6 +21,7 @@ use super::progress::{Progress, has_failed};
 use super::runs::{present_pod, tasks};
 use super::{Rollout, failure};
 use crate::account::Account;
+use crate::volumes::present_specs;
 
 /// The least time between two looks, in which changes gather.
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
@@ -34,6 +37,7 @@ pub(super) struct Watch<'w> {
     head_start_left: Duration,
     earlier_updates: BTreeMap<&'w str, UpdateStatus>,
     earlier_failures: BTreeSet<String>,
+    earlier_constraints: BTreeMap<String, Vec<String>>,
     probations: BTreeMap<&'w str, Probation>,
 }
 
@@ -78,6 +82,9 @@ impl<'w> Watch<'w> {
                 .insert(name, Probation::of_update(monitor, running.map(|task| task.id), now));
         }
 
+        let earlier = present_specs(rollout.desired, &rollout.account.access.view.read());
+        let earlier =
+            earlier.into_iter().map(|spec| (spec.name, spec.task_template.placement.constraints));
         let impatient_at = now + patience;
         Self {
             rollout,
@@ -86,6 +93,7 @@ impl<'w> Watch<'w> {
             head_start_left: HEAD_START,
             earlier_updates,
             earlier_failures,
+            earlier_constraints: earlier.collect(),
             probations,
         }
     }
@@ -222,6 +230,15 @@ impl<'w> Watch<'w> {
         tasks.retain(|task| {
             task.is_current && (self.is_crash(task) || present_pod(task, &cache).is_some())
         });
+        // A change of the constraints is no update, and its tasks are still to be moved.
+        let rules = constraints(&service.spec);
+        if self.earlier_constraints.get(name.as_str()).is_some_and(|earlier| earlier != rules) {
+            let allowed = nodes_meeting(&cache, rules);
+            tasks.retain(|task| {
+                task.status.state != TaskState::Running
+                    || task.node.as_ref().is_none_or(|node| allowed.contains(node))
+            });
+        }
         let states = Vec::from_iter(tasks.iter().map(|task| &task.status));
         let mut progress =
             Progress::new(stored.as_ref().unwrap_or(&service.spec), update.as_ref(), &states);

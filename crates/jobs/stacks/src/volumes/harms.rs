@@ -7,14 +7,18 @@ use pontoon_compose::{DesiredService, DesiredStack, IMAGE_LABEL};
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_VARIABLES};
 use pontoon_image::{ImageConfig, ImageReference};
+use pontoon_model::names::LABEL_LEAVE_VOLUMES;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::build_prefix;
 use pontoon_model::stack_plan::Harm;
 use pontoon_model::volumes::absolute_path;
+use pontoon_services::left_data::{
+    advice_to_move, describe_new_driver, excluded_volumes, outside_source,
+};
 
 use super::mounted::{Mounted, Storage, constraints, tasks};
 use super::unnamed::{Naming, is_ephemeral, is_of_image};
-use super::{ImageConfigs, groups, list, on_nodes};
+use super::{ImageConfigs, groups, list, on_nodes, present_specs};
 
 /// The name of a volume, and what would happen to it.
 type Finding = (String, String);
@@ -46,7 +50,7 @@ pub(super) fn find(
         findings.extend(comparison.apart(&group.members));
     }
     for (service, old) in comparison.services.iter().zip(&comparison.predecessors) {
-        findings.extend(comparison.out_of_reach(service, *old));
+        findings.extend(out_of_reach(&desired.name.namespace, service, *old, cache));
     }
     for old in present {
         let namesake = desired.services.iter().find(|new| new.spec.name == old.name);
@@ -54,7 +58,63 @@ pub(super) fn find(
             namesake.map_or_else(|| renamed_to(desired, old, present), |new| vec![new]);
         findings.extend(comparison.dropped_by_all(&successors, old));
     }
+    for (service, old) in comparison.services.iter().zip(&comparison.predecessors) {
+        findings.extend(comparison.hidden(service, *old));
+    }
     findings.into_iter().map(|(name, text)| Harm::new(format!("volume={name}"), text)).collect()
+}
+
+/// Lets tasks leave the volumes from which new constraints keep them. Without the label they would
+/// wait, although a deployment only begins once that harm is accepted.
+pub(super) fn release_nodes(desired: &mut DesiredStack, is_way_back: bool, cache: &Cache) {
+    let present = present_specs(desired, cache);
+    for service in &mut desired.services {
+        let old = present.iter().find(|old| old.name == service.spec.name);
+        // Nobody has accepted a way back, so it may only return to what the failure has left.
+        if is_way_back && !old.is_some_and(|old| old.labels.contains_key(LABEL_LEAVE_VOLUMES)) {
+            continue;
+        }
+
+        let mut items = Vec::from_iter(excluded_volumes(&service.spec, cache));
+        if items.is_empty() || out_of_reach(&desired.name.namespace, service, old, cache).is_empty()
+        {
+            continue;
+        }
+
+        items.extend(service.spec.labels.remove(LABEL_LEAVE_VOLUMES));
+        service.spec.labels.insert(LABEL_LEAVE_VOLUMES.to_owned(), items.join(","));
+    }
+}
+
+/// The volumes from whose nodes the constraints of a service would newly keep its tasks.
+fn out_of_reach(
+    namespace: &str,
+    service: &DesiredService,
+    old: Option<&DockerServiceSpec>,
+    cache: &Cache,
+) -> Vec<Finding> {
+    let spec = &service.spec;
+    if constraints(spec).is_empty() || spec.mode.tasks_at_once().is_none() {
+        return Vec::new();
+    }
+    let allowed = nodes_meeting(cache, constraints(spec));
+    let settled = Mounted::by_id(old.filter(|old| constraints(old) == constraints(spec)));
+    let tasks = tasks(namespace, spec, cache);
+    let has_task = |node: &String| tasks.iter().any(|task| task.node_name() == Some(node));
+
+    let finding = |volume: Mounted| {
+        // A task waits for its claim, or the claim follows it.
+        let nodes = volume.nodes(namespace, cache).filter(|_| volume.storage() == Storage::Node)?;
+        let away = &nodes - &allowed;
+        let is_left = !allowed.is_empty() && (away == nodes || away.iter().any(has_task));
+        let (name, user, place) = (volume.name(), &service.name, on_nodes(&away));
+        let text = format!(
+            "the constraints of {user} would start it away from the volume {name} {place}; {}",
+            advice_to_move(&name, old, spec, cache)
+        );
+        (is_left && !settled.contains_key(&volume.id())).then_some((name, text))
+    };
+    Mounted::all(spec).into_iter().filter_map(finding).collect()
 }
 
 /// The service of the same name, or else the one that only this service can be a new name of.
@@ -189,13 +249,8 @@ impl Comparison<'_> {
         let finding = |volume: Mounted| {
             let (name, path, user) = (volume.name(), volume.path(), &service.name);
             let mut mounts = containers.get(volume.container)?.mounts.iter();
-            let former =
-                mounts.find(|mount| absolute_path(&mount.target) == path && !mount.read_only)?;
-            let device = former.volume_options.driver_config.options.get("device");
-            let source = match former.r#type.as_str() {
-                "bind" => &former.source,
-                _ => device.filter(|device| *device != "tmpfs")?,
-            };
+            let source =
+                outside_source(mounts.find(|mount| absolute_path(&mount.target) == path)?)?;
 
             let is_empty = volume.storage() != Storage::Elsewhere && self.nodes(&volume).is_none();
             let text = format!(
@@ -207,34 +262,17 @@ impl Comparison<'_> {
         Mounted::all(&service.spec).into_iter().filter_map(finding).collect()
     }
 
-    /// The volumes from whose nodes the constraints of a service would newly keep its tasks.
-    fn out_of_reach(
-        &self,
-        service: &DesiredService,
-        old: Option<&DockerServiceSpec>,
-    ) -> Vec<Finding> {
-        let spec = &service.spec;
-        if constraints(spec).is_empty() || spec.mode.tasks_at_once().is_none() {
-            return Vec::new();
-        }
-        let allowed = nodes_meeting(self.cache, constraints(spec));
-        let settled = Mounted::by_id(old.filter(|old| constraints(old) == constraints(spec)));
-        let tasks = tasks(&self.desired.name.namespace, spec, self.cache);
-        let has_task = |node: &String| tasks.iter().any(|task| task.node_name() == Some(node));
+    /// The volumes that get another driver, also after their service or stack was removed.
+    fn hidden(&self, service: &DesiredService, old: Option<&DockerServiceSpec>) -> Vec<Finding> {
+        let former = Mounted::by_id(old);
+        let mut volumes = Mounted::all(&service.spec);
+        volumes.retain(|volume| {
+            !former.contains_key(&volume.id())
+                && volume.hides_namesake(&self.desired.name.namespace, self.cache)
+        });
 
-        let finding = |volume: Mounted| {
-            // A task waits for its claim, or the claim follows it.
-            let nodes = self.nodes(&volume).filter(|_| volume.storage() == Storage::Node)?;
-            let away = &nodes - &allowed;
-            let is_left = !allowed.is_empty() && (away == nodes || away.iter().any(has_task));
-            let (name, user, place) = (volume.name(), &service.name, on_nodes(&away));
-            let text = format!(
-                "the constraints of {user} would start it away from the volume {name} {place}; \
-                 first run `pontoon volume move {name} NODE`"
-            );
-            (is_left && !settled.contains_key(&volume.id())).then_some((name, text))
-        };
-        Mounted::all(spec).into_iter().filter_map(finding).collect()
+        let text = |volume: &Mounted| format!("{} {}", service.name, describe_new_driver(volume));
+        volumes.iter().map(|volume| (volume.name(), text(volume))).collect()
     }
 
     /// A new mount that links these services, although their data keeps them on different nodes.

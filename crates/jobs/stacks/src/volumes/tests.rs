@@ -1,12 +1,14 @@
 //! The rules for the volumes of the stack `shop`, on the nodes `a` and `b`.
 
+use pontoon_controllers::volumes::{record_on, twin_in_use};
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE,
     ANNOTATION_PROVISIONED_BY, ANNOTATION_SERVES_HANDOVERS, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME,
-    LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
+    LABEL_LEAVE_VOLUMES, LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
 };
 use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES, PODS};
+use pontoon_services::left_data;
 use serde_json::{Value, json};
 
 use super::*;
@@ -233,6 +235,7 @@ fn only_data_that_is_left_behind_is_harm() {
         (named, "a: {image: pg}, sql: {image: pg, volumes: ['x:/data']}", ""),
         (bound, "db: {image: pg, volumes: ['z:/data']}", "shop_z"),
         (bound, named, ""),
+        ("web: {image: app}", "db: {image: pg, volumes: ['fast:/data']}", "shop_x"),
     ] {
         let cache = cluster(before);
         for stack in [stack(after), completed(stack(after), &cache)] {
@@ -260,5 +263,82 @@ fn the_unnamed_volume_of_an_earlier_release_needs_an_heir() {
             let is_erasure = error.map(|error| error.contains("/data would be erased"));
             assert_eq!(is_erasure, is_refused.then_some(true), "from {before} to {after}");
         }
+    }
+}
+
+/// The service `db` with these mounts, and these fields in `deploy`.
+fn db(mounts: &str, deploy: &str) -> String {
+    format!("db: {{image: app, volumes: [{mounts}], deploy: {{{deploy}}}}}")
+}
+
+#[test]
+fn dockers_api_leaves_data_only_with_the_label_that_its_refusal_names() {
+    let on_b = "placement: {constraints: [node.hostname==b]}";
+    let free = format!("{on_b}, labels: [pontoon.wait-for-node=false]");
+    for (before, after, deploy, expected) in [
+        ("'x:/data'", "'x:/data', 'z:/z'", "", ""),
+        ("'x:/data'", "'x:/moved'", "", ""),
+        ("'x:/data'", "'z:/data'", "", "shop_x"),
+        ("'x:/data'", "'old:/data'", "", ""),
+        ("'x:/data'", "'y:/data'", "", "shop_x"),
+        ("'x:/data'", "'fast:/data'", "", "shop_x"),
+        ("'x:/data'", "/data", "", "shop_x"),
+        ("'x:/data'", "", "", "shop_x"),
+        ("'x:/data:ro'", "", "", ""),
+        ("'x:/data', 'z:/copy'", "'z:/data'", "", ""),
+        ("", "'fast:/data'", "", "shop_x"),
+        ("'/srv:/data'", "'z:/data'", "", "/srv"),
+        ("'x:/data'", "'x:/data'", on_b, "shop_x@a"),
+        ("'x:/data'", "'x:/data'", &free, ""),
+        ("'y:/data'", "'y:/data'", on_b, ""),
+    ] {
+        let cache = cluster(&db(before, ""));
+        let [old, mut new] =
+            [db(before, ""), db(after, deploy)].map(|file| stack(&file).services.remove(0).spec);
+        let refusal = left_data::check("default", Some(&old), &new, &cache).err();
+        let message = refusal.map(|error| error.message).unwrap_or_default();
+        assert_eq!(message.rsplit('=').next(), Some(expected), "from {before} to {after}");
+
+        new.labels.insert(LABEL_LEAVE_VOLUMES.to_owned(), expected.to_owned());
+        left_data::check("default", Some(&old), &new, &cache).unwrap();
+    }
+}
+
+#[test]
+fn only_a_constraint_whose_harm_was_accepted_releases_a_volume() {
+    let on =
+        |node: &str| db("'x:/x'", &format!("placement: {{constraints: [node.hostname=={node}]}}"));
+    for (before, after, expected) in
+        [("a", "b", Some("shop_x@a")), ("b", "b", None), ("a", "unknown", None)]
+    {
+        let stack = completed(stack(&on(after)), &cluster(&on(before)));
+        let label = stack.services[0].spec.labels.get(LABEL_LEAVE_VOLUMES);
+        assert_eq!(label.map(String::as_str), expected, "from {before} to {after}");
+    }
+
+    let mut way_back = stack(&on("b"));
+    complete(&mut way_back, &configs(), true, &cluster(&on("a"))).unwrap();
+    assert!(!way_back.services[0].spec.labels.contains_key(LABEL_LEAVE_VOLUMES));
+}
+
+#[test]
+fn a_volume_is_left_behind_unless_each_node_is_meant_to_have_one() {
+    let global = "agent: {image: app, volumes: ['x:/x'], deploy: {mode: global}}";
+    for (services, expected) in [
+        (db("'x:/x'", ""), [true, false]),
+        (db("'fast:/x'", ""), [true, true]),
+        (db("'x:/x'", "replicas: 2"), [false, false]),
+        (db("'x:/x'", "labels: [pontoon.wait-for-node=false]"), [false, false]),
+        (format!("{}, {global}", db("'x:/x'", "")), [false, false]),
+    ] {
+        let mut cache = cluster(&services);
+        add_record(&mut cache, "shop_x", "b", "shop_db");
+
+        let records = ["a", "b"].map(|node| record_on(&cache, node, "shop_x").unwrap());
+        assert_eq!(
+            records.map(|record| twin_in_use(&cache, &record).is_some()),
+            expected,
+            "{services}"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! The sets of small clusters.
 
 use pontoon_cache::{CachedObject, ClusterSettings, Key};
-use pontoon_model::names::ANNOTATION_BACKUP;
+use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource};
 use serde_json::{Value, json};
@@ -76,6 +76,33 @@ fn the_volumes_of_a_pod_are_one_set_with_the_longest_pause() {
     cluster.pod("db", "a", &["data", "wal", "cache"]);
 
     assert_eq!(cluster.sets(), ["data+wal on a, 10 s", "idle on b, 0 s"]);
+}
+
+#[test]
+fn a_volume_with_a_dump_is_a_set_of_its_own_while_its_database_runs() {
+    let sets_while = |state: &str| {
+        let mut cluster = Cluster::new();
+        let names = ["import", "mysql"];
+        names.iter().for_each(|name| cluster.claim(name, None, local("a")));
+        let mounts =
+            names.map(|name| json!({"name": name, "mountPath": format!("/var/lib/{name}")}));
+        let volumes =
+            names.map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+        let annotations = json!({ANNOTATION_BACKUP_DUMP: "mysql"});
+        let container = json!({"name": "db", "volumeMounts": mounts});
+        let pod = json!({
+            "metadata": {"namespace": "n", "name": "db", "uid": "db", "annotations": annotations},
+            "spec": {"nodeName": "a", "containers": [container], "volumes": volumes},
+            "status": {"containerStatuses": [{"name": "db", "state": {state: {}}}]},
+        });
+        cluster.add(PODS, pod);
+
+        let sets = BackupVolumes::of(&cluster.0).sets.into_iter();
+        Vec::from_iter(sets.map(|set| (set.volumes.len(), set.dump.is_some())))
+    };
+
+    assert_eq!(sets_while("running"), [(1, false), (1, true)]);
+    assert_eq!(sets_while("waiting"), [(2, false)]);
 }
 
 #[test]

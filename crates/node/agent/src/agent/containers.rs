@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::StartFailure;
 use pontoon_agent_state::pod_spec::{self, docker_settings, is_docker_container};
 use pontoon_container::{
-    AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec, WindowSize,
+    AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec,
+    SandboxRuntime, WindowSize,
 };
 use pontoon_model::task_id::container_id;
 use pontoon_mounts::PodDirs;
@@ -17,6 +18,8 @@ use tokio::sync::oneshot;
 
 use super::Agent;
 use crate::access::AccessError;
+use crate::aside::twin::TwinLayers;
+use crate::images::NodeImages;
 use crate::pod::worker::{PodHandle, PodSnapshot};
 use crate::probe::health::ContainerHealth;
 use crate::shared::{FindContainer, RunningContainer};
@@ -67,6 +70,18 @@ impl Agent {
         let pods = self.lock();
         let mut present = pods.values().filter(|handle| !handle.is_finished());
         present.any(|handle| handle.id.namespace == namespace && handle.id.name == name)
+    }
+
+    pub(crate) fn runtime(&self) -> &SandboxRuntime {
+        &self.inner.runtime
+    }
+
+    pub(crate) fn node_images(&self) -> &NodeImages {
+        &self.inner.images
+    }
+
+    pub(crate) fn twin_layers(&self) -> &TwinLayers {
+        &self.inner.twin_layers
     }
 
     /// The directory with the writable layers of a pod's containers.

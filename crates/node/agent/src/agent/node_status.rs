@@ -52,6 +52,7 @@ impl Agent {
             if cgroups_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
                 cgroups_checked_at = Some(Instant::now());
                 self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
+                self.check_drbd_module().await;
                 if config.apparmor && !apparmor::is_loaded() {
                     let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
                     self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
@@ -89,6 +90,16 @@ impl Agent {
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }
+    }
+
+    /// Another version is only advice on a node without copies, whose owner may want that version.
+    async fn check_drbd_module(&self) {
+        let warning =
+            tokio::task::spawn_blocking(pontoon_drbd::module_warning).await.ok().flatten();
+        let has_copies = warning.is_some() && pontoon_drbd::has_copies();
+
+        self.inner.problems.set(ProblemKind::Replication, warning.clone().filter(|_| has_copies));
+        self.inner.problems.set(ProblemKind::DrbdModule, warning.filter(|_| !has_copies));
     }
 
     /// Why this machine's cgroups cannot limit pods; `None` if they can.

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::{Mutex, MutexGuard};
+use pontoon_container::PauseTimer;
+use pontoon_model::binds::is_bind_name;
 use pontoon_model::volumes::claim_names;
 use pontoon_mounts::users;
 
@@ -37,11 +40,39 @@ impl UsedVolumes {
 /// can pause one pod at the same time. The first to finish ends the pause of both, and the other
 /// must notice that even if a third has paused the pod again.
 #[derive(Default)]
-pub(super) struct Pauses(Mutex<BTreeMap<String, Arc<()>>>);
+pub(super) struct Pauses {
+    tokens: Mutex<BTreeMap<String, Arc<()>>>,
+    /// Those of all [`PausedPods`].
+    limits: Mutex<Vec<Weak<Limit>>>,
+}
+
+/// When a timer may resume some sandboxes. It tells nobody, so the time has to.
+struct Limit {
+    sandboxes: Vec<String>,
+    began: Instant,
+    duration: Duration,
+}
 
 impl Pauses {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<()>>> {
-        self.0.lock()
+        self.tokens.lock()
+    }
+
+    /// The limit counts for as long as the result lives.
+    fn add_limit(&self, sandboxes: Vec<String>, duration: Duration) -> Arc<Limit> {
+        let limit = Arc::new(Limit { sandboxes, began: Instant::now(), duration });
+        let mut limits = self.limits.lock();
+        limits.retain(|limit| limit.strong_count() > 0);
+        limits.push(Arc::downgrade(&limit));
+        limit
+    }
+
+    /// Whether the timer of this pause, or of another, may have resumed one of its sandboxes.
+    fn has_expired(&self, own: &Limit) -> bool {
+        self.limits.lock().iter().filter_map(Weak::upgrade).any(|limit| {
+            limit.began.elapsed() >= limit.duration
+                && limit.sandboxes.iter().any(|sandbox| own.sandboxes.contains(sandbox))
+        })
     }
 }
 
@@ -53,6 +84,8 @@ pub struct PausedPods {
     containers: RunningContainers,
     /// See [`Pauses`].
     tokens: Vec<Weak<()>>,
+    limit: Arc<Limit>,
+    timer: Option<PauseTimer>,
 }
 
 impl Agent {
@@ -76,33 +109,39 @@ impl Agent {
         Ok(uids.filter_map(|uid| Some(self.lock().get(&uid)?.snapshot()?.pod)).collect())
     }
 
-    /// Stops all processes of the pods that use the directories of volumes.
+    /// Stops all processes of the pods that use the directories of volumes. They continue after
+    /// `limit` at the latest, whatever becomes of the daemon.
     ///
     /// # Errors
     /// When one of them does not stop. None stays paused then.
-    pub async fn pause_users(&self, directories: Vec<PathBuf>) -> io::Result<PausedPods> {
-        self.pause_users_of(UsedVolumes { directories, claims: Vec::new() }).await
+    pub async fn pause_users(
+        &self,
+        directories: Vec<PathBuf>,
+        limit: Duration,
+    ) -> io::Result<PausedPods> {
+        self.pause_users_of(UsedVolumes { directories, claims: Vec::new() }, limit).await
     }
 
     /// Like [`Self::pause_users`], for any volumes.
     ///
     /// # Errors
     /// When a pod does not stop. None stays paused then.
-    pub async fn pause_users_of(&self, volumes: UsedVolumes) -> io::Result<PausedPods> {
+    pub async fn pause_users_of(
+        &self,
+        volumes: UsedVolumes,
+        limit: Duration,
+    ) -> io::Result<PausedPods> {
         let containers = self.containers_with(&volumes)?;
         let token = |sandbox: &String| {
             Arc::downgrade(self.inner.pauses.lock().entry(sandbox.clone()).or_default())
         };
         let tokens = containers.keys().map(token).collect();
+        let limit = self.inner.pauses.add_limit(containers.keys().cloned().collect(), limit);
 
         // Dropped on an error, so that all pods continue.
-        let paused = PausedPods { agent: self.clone(), volumes, containers, tokens };
-        let pause = tokio::task::spawn_blocking(move || -> io::Result<PausedPods> {
-            for sandbox in paused.containers.keys() {
-                paused.agent.inner.runtime.pause(sandbox).map_err(io::Error::other)?;
-            }
-            Ok(paused)
-        });
+        let paused =
+            PausedPods { agent: self.clone(), volumes, containers, tokens, limit, timer: None };
+        let pause = tokio::task::spawn_blocking(|| paused.begin().map_err(io::Error::other));
         pause.await.map_err(io::Error::other)?
     }
 
@@ -122,6 +161,12 @@ impl Agent {
             uids.extend(pods.filter_map(|pod| pod.metadata.uid));
         }
 
+        if volumes.claims.iter().any(|(namespace, name)| is_bind_name(namespace, name)) {
+            let pods = self.pods_with_bind(&|source, mount| {
+                !mount.is_read_only && volumes.directories.iter().any(|saved| saved == source)
+            });
+            uids.extend(pods.into_iter().filter_map(|pod| pod.metadata.uid));
+        }
         for uid in uids {
             // A pod without a worker has no containers.
             let Some(snapshot) = self.lock().get(&uid).map(PodHandle::snapshot) else { continue };
@@ -136,6 +181,17 @@ impl Agent {
 }
 
 impl PausedPods {
+    /// Blocking.
+    fn begin(mut self) -> pontoon_container::Result<Self> {
+        let runtime = &self.agent.inner.runtime;
+        let sandboxes = Vec::from_iter(self.containers.keys().map(String::as_str));
+        if !sandboxes.is_empty() {
+            self.timer = Some(runtime.start_pause_timer(&sandboxes, self.limit.duration)?);
+        }
+        sandboxes.into_iter().try_for_each(|sandbox| runtime.pause(sandbox))?;
+        Ok(self)
+    }
+
     /// Whether there was nothing to pause.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -147,6 +203,7 @@ impl PausedPods {
     pub fn is_complete(&self) -> bool {
         let mut sandboxes = self.containers.keys();
         sandboxes.all(|sandbox| self.agent.inner.runtime.is_paused(sandbox))
+            && !self.agent.inner.pauses.has_expired(&self.limit)
             && self.tokens.iter().all(|token| token.strong_count() > 0)
             && self.agent.containers_with(&self.volumes).is_ok_and(|now| now == self.containers)
     }
@@ -154,11 +211,33 @@ impl PausedPods {
 
 impl Drop for PausedPods {
     fn drop(&mut self) {
+        // The timer must not end a later pause.
+        self.timer = None;
         for sandbox in self.containers.keys() {
             // Held until the pod runs, so that no new pause gets a token before that.
             let mut pauses = self.agent.inner.pauses.lock();
             pauses.remove(sandbox);
             self.agent.inner.runtime.resume(sandbox);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timer_ends_all_pauses_of_its_sandboxes() {
+        let pauses = Pauses::default();
+        let add = |sandbox: &str, duration| pauses.add_limit(vec![sandbox.to_owned()], duration);
+        let (backup, unrelated) = (add("db", Duration::MAX), add("web", Duration::MAX));
+        assert!(!pauses.has_expired(&backup));
+
+        let copy = add("db", Duration::ZERO);
+        assert!(pauses.has_expired(&copy) && pauses.has_expired(&backup));
+        assert!(!pauses.has_expired(&unrelated));
+
+        drop(copy);
+        assert!(!pauses.has_expired(&add("db", Duration::MAX)));
     }
 }

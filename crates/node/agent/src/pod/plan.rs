@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent_state::pod_spec::{
     containers, ephemeral_containers, init_containers, is_sidecar, spec,
 };
-use pontoon_model::names::ANNOTATION_RUNTIME_HANDLER;
+use pontoon_model::names::{ANNOTATION_RUNTIME_HANDLER, LABEL_BACKUP_CLONE};
 use pontoon_model::runtime_class::HANDLERS;
 
 use super::restart::RestartPolicy;
@@ -96,9 +96,15 @@ pub(crate) fn plan(now: Timestamp, pod: &Pod, state: &PodState) -> PodPlan {
             plan.act(PodAction::PrepareSandbox);
         }
         SandboxState::Failed { retry_at } => plan.wake(retry_at),
+        SandboxState::Ready if only_mounts(pod) => {}
         SandboxState::Ready => sync_containers(now, pod, state, &mut plan),
     }
     plan
+}
+
+/// Whether the pod exists only so that a backup can read its volumes. It needs no image.
+fn only_mounts(pod: &Pod) -> bool {
+    pod.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_BACKUP_CLONE))
 }
 
 /// Why this node cannot run the pod as its RuntimeClass asks. A pod that is meant for a sandbox,

@@ -72,7 +72,7 @@ pub struct HealthResult {
 /// The health check of a container.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HealthCommand {
-    argv: Vec<String>,
+    pub argv: Vec<String>,
     interval: Duration,
     timeout: Duration,
     /// How long after the start failures do not count.

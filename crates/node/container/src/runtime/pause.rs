@@ -2,11 +2,23 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::{SandboxRuntime, hierarchies};
 use crate::error::{ContainerError, Result};
+use crate::pause_timer::PauseTimer;
 
 impl SandboxRuntime {
+    /// Starts a process that resumes the sandboxes after `limit`, or when the daemon dies. Call it
+    /// before [`Self::pause`].
+    pub fn start_pause_timer(&self, sandboxes: &[&str], limit: Duration) -> Result<PauseTimer> {
+        let sandboxes = sandboxes.iter().map(|id| (self.cgroup(id), self.pause_mark(id)));
+        PauseTimer::start(self.inner.spawner.command(), limit, sandboxes).map_err(|source| {
+            let path = self.inner.config.exe.clone();
+            ContainerError::File { action: "start the timer of a pause from", path, source }
+        })
+    }
+
     /// Stops all processes of a sandbox's containers. Blocks until they are stopped, which can take
     /// 2 s. If the daemon ends before [`Self::resume`], the next one resumes the sandbox when it
     /// recovers.

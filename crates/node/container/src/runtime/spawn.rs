@@ -55,10 +55,14 @@ impl ShimExe {
         Ok(Self { file, path })
     }
 
+    fn command(&self) -> std::process::Command {
+        std::process::Command::new(format!("/proc/self/fd/{}", self.file.as_raw_fd()))
+    }
+
     /// Starts the spawner process and returns the socket to it.
     fn start_spawner(&self) -> io::Result<UnixStream> {
         let (socket, spawner_end) = UnixStream::pair()?;
-        let mut command = Command::new(format!("/proc/self/fd/{}", self.file.as_raw_fd()));
+        let mut command = Command::from(self.command());
         // No `current_dir`: with it a static binary forks instead of using vfork, which copies the
         // daemon's page tables.
         command
@@ -84,6 +88,11 @@ pub(super) struct Spawner {
 impl Spawner {
     pub(super) fn new(exe: &Path) -> Result<Self> {
         Ok(Self { exe: ShimExe::open(exe)?, socket: Mutex::new(None) })
+    }
+
+    /// A command that executes the shims' binary.
+    pub(super) fn command(&self) -> std::process::Command {
+        self.exe.command()
     }
 
     /// Starts a shim and waits until it listens on its socket.

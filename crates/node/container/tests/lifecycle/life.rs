@@ -344,6 +344,20 @@ pub(crate) async fn paused_sandboxes_continue() {
     assert_eq!(state(), 'T');
     fixture.runtime.resume("s");
     assert_ne!(state(), 'T');
+
+    fixture.runtime.pause("s").unwrap();
+    drop(fixture.runtime.start_pause_timer(&["s"], Duration::from_hours(1)).unwrap());
+    assert_eq!(state(), 'T');
+    let timer = fixture.runtime.start_pause_timer(&["s"], Duration::from_millis(1)).unwrap();
+    let resumed = async {
+        while fixture.runtime.is_paused("s") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_mins(1), resumed).await.unwrap();
+    assert_ne!(state(), 'T');
+    drop(timer);
+
     fixture.runtime.pause("s").unwrap();
     drop(sandbox);
     // The daemon has restarted.

@@ -6,6 +6,7 @@ use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::docker::DeviceMapping;
 use pontoon_model::drain;
 use pontoon_model::ingress_label::{self, LABEL_ROUTES};
+use pontoon_model::names::LABEL_LEAVE_VOLUMES;
 use pontoon_routes::ingress::own::{self as site_options, names as option_names};
 
 use super::service::{DockerServiceSpec, ServiceMode};
@@ -24,14 +25,15 @@ pub const LABEL_SIDECARS: &str = "pontoon.sidecars";
 pub const LABEL_VARIABLES: &str = "pontoon.variables";
 pub const LABEL_RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
 const DRAIN_TIMEOUT: &str = "pontoon.drain-timeout";
-const WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
+pub const LABEL_WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
 const KNOWN: &[&str] = &[
     LABEL_SCHEDULE,
     TIME_ZONE,
     LABEL_PRIVILEGED,
     LABEL_DEVICES,
     LABEL_RESTART_ON_CHANGE,
-    WAIT_FOR_NODE,
+    LABEL_WAIT_FOR_NODE,
+    LABEL_LEAVE_VOLUMES,
     LABEL_ROUTES,
     LABEL_AUTOSCALE,
     LABEL_READY_PORT,
@@ -100,12 +102,16 @@ impl OwnLabels {
                 LABEL_RESTART_ON_CHANGE => {
                     own.restarts_on_change = Some(boolean(LABEL_RESTART_ON_CHANGE, &value)?);
                 }
-                WAIT_FOR_NODE => own.waits_for_node = Some(boolean(WAIT_FOR_NODE, &value)?),
+                LABEL_WAIT_FOR_NODE => {
+                    own.waits_for_node = Some(boolean(LABEL_WAIT_FOR_NODE, &value)?)
+                }
                 LABEL_ROUTES => {
                     ingress_label::parse(&value)
                         .map_err(|why| invalid(format!("the label {LABEL_ROUTES}: {why}")))?;
                     own.routes = Some(value);
                 }
+                // It has no field, and stays a label.
+                LABEL_LEAVE_VOLUMES => drop(labels.insert(name, value)),
                 LABEL_AUTOSCALE => own.autoscale = Some(value),
                 LABEL_READY_PORT => own.ready_port = Some(port(LABEL_READY_PORT, &value)?),
                 LABEL_EXPECTED_PORT => own.expected_port = Some(port(LABEL_EXPECTED_PORT, &value)?),
@@ -145,7 +151,7 @@ impl OwnLabels {
             (LABEL_PRIVILEGED, self.privileged.then(|| "true".to_owned())),
             (LABEL_DEVICES, (!devices.is_empty()).then(|| devices.join(","))),
             (LABEL_RESTART_ON_CHANGE, self.restarts_on_change.map(|restarts| restarts.to_string())),
-            (WAIT_FOR_NODE, self.waits_for_node.map(|waits| waits.to_string())),
+            (LABEL_WAIT_FOR_NODE, self.waits_for_node.map(|waits| waits.to_string())),
             (LABEL_ROUTES, self.routes),
             (LABEL_AUTOSCALE, self.autoscale),
             (LABEL_READY_PORT, self.ready_port.map(|port| port.to_string())),

@@ -6,9 +6,13 @@ use pontoon_model::backups::ClaimOptions;
 use pontoon_model::copy_schedule::CopySchedule;
 use pontoon_model::docker_volumes::{OPTION_PREFIX, is_option, options};
 use pontoon_model::names::LABEL_DOCKER_STACK;
-use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_COPIES, ANNOTATION_DOCKER_NAME};
+use pontoon_model::names::{
+    ANNOTATION_COPIES, ANNOTATION_DOCKER_NAME, ANNOTATION_ERASE_ON_DELETE,
+    ANNOTATION_PRE_DEPLOY_COPY,
+};
 use pontoon_model::quantity;
 use pontoon_model::validate::name::label_value;
+use pontoon_model::volume_undo::parse_pre_deploy_copy;
 use serde_json::{Value, json};
 
 use super::container::TaskMount;
@@ -44,7 +48,8 @@ pub fn take_volume_options(
     for (key, value) in own {
         if !is_option(key) {
             return Err(format!(
-                "unknown option {key:?}; a volume has {ANNOTATION_COPIES} and {ANNOTATION_BACKUP}"
+                "unknown option {key:?}; a volume has {}",
+                pontoon_model::docker_volumes::OPTIONS.join(", ")
             ));
         }
         if let Some(mistake) = mistake(key, value) {
@@ -55,7 +60,7 @@ pub fn take_volume_options(
         if is_mount && !["", "false"].contains(&value.as_str()) {
             return Err(format!(
                 "{key} needs a volume without `type`, `device` and `o`: the files of this one are \
-                 not kept by Pontoon"
+                 not kept by Pontoon; the label pontoon.io/backup-paths of its service saves a bind"
             ));
         }
     }
@@ -67,6 +72,10 @@ fn mistake(key: &str, value: &str) -> Option<String> {
         None
     } else if value.len() > VALUE_BYTES_MAX {
         Some(format!("{key} has more than {VALUE_BYTES_MAX} bytes"))
+    } else if key == ANNOTATION_ERASE_ON_DELETE {
+        value.parse::<bool>().err().map(|_| format!("{key} must be true or false"))
+    } else if key == ANNOTATION_PRE_DEPLOY_COPY {
+        parse_pre_deploy_copy(value).err()
     } else if key == ANNOTATION_COPIES {
         value.parse::<CopySchedule>().err().map(|why| format!("{key}: {why}"))
     } else {
@@ -149,6 +158,8 @@ impl TaskMount {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::ANNOTATION_BACKUP;
+
     use super::*;
 
     fn mount(source: &str, driver: &str, options: &Value) -> TaskMount {
@@ -168,6 +179,8 @@ mod tests {
         for (options, why) in [
             (json!({"pontoon.io/copys": "every=1h"}), "unknown option"),
             (json!({"pontoon.io/backup-status": "{}"}), "unknown option"),
+            (json!({ANNOTATION_ERASE_ON_DELETE: "yes"}), "true or false"),
+            (json!({ANNOTATION_PRE_DEPLOY_COPY: "pause=1h"}), "up to 10m"),
             (json!({ANNOTATION_COPIES: "every=1"}), "not a duration"),
             (json!({ANNOTATION_BACKUP: "no"}), "must be true, false"),
             (json!({ANNOTATION_BACKUP: "true", "type": "nfs"}), "without `type`"),

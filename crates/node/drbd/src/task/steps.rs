@@ -4,7 +4,8 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use pontoon_model::replicated::{Note, Offer};
+use pontoon_model::replicated::{Note, Offer, is_replicated};
+use pontoon_model::volumes::must_be_removed;
 use pontoon_replication::replica::{Disk, Link, Step};
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -81,7 +82,7 @@ impl CopyTask {
                 }
                 self.evict().await
             }
-            Step::Retire => self.retire().await,
+            Step::Retire => self.retire(order).await,
         }
     }
 
@@ -219,13 +220,21 @@ impl CopyTask {
         Ok(())
     }
 
-    async fn retire(&mut self) -> io::Result<()> {
+    async fn retire(&mut self, order: Option<&Order>) -> io::Result<()> {
         loops::close(&self.files.image()).await?;
         let note = self.saved.as_ref().map(|saved| &saved.note);
         let epoch = note.map_or(0, |note| note.record.epoch);
         let has_data = note.is_some_and(Note::may_have_data);
         let files = self.files.clone();
-        blocking(move || if has_data { files.retire() } else { files.delete() }).await?;
+        let is_writer = note.is_some_and(|note| note.record.writer == self.node.config.node);
+        let volume = order.map(|order| order.volume.clone());
+        let deleted = volume.filter(|volume| must_be_removed(volume) && is_replicated(volume));
+        blocking(move || match deleted {
+            _ if !has_data => files.delete(),
+            Some(volume) => crate::deleted::retire(&files, &volume, is_writer),
+            None => files.retire(),
+        })
+        .await?;
 
         self.node.set_port(&self.volume, None);
         self.retired = epoch;

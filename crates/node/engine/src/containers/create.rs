@@ -48,7 +48,14 @@ pub async fn add(
                 record.name = names::random(id, attempt);
             }
             Err(error) if error.status != StatusCode::CONFLICT => {
-                remove::remove_volumes(engine, id, volumes_in(&record.mounts), String::new()).await;
+                remove::remove_volumes(
+                    engine,
+                    id,
+                    volumes_in(&record.mounts),
+                    String::new(),
+                    false,
+                )
+                .await;
                 return Err(error);
             }
             Err(error) => return Err(error),

@@ -81,27 +81,35 @@ pub fn forget(engine: &Engine, container: &Arc<DockerContainer>, volumes: bool) 
         return;
     }
     let pod = container.read(|record| record.run.pod.as_ref().map(|pod| pod.uid.clone()));
+    let is_scratch = container.read(|record| record.request.host().auto_remove);
     let (engine, id) = (engine.clone(), container.id.clone());
     let removing = async move {
-        remove_volumes(&engine, &id, volumes, pod.unwrap_or_default()).await;
+        remove_volumes(&engine, &id, volumes, pod.unwrap_or_default(), is_scratch).await;
     };
     tokio::spawn(removing.boxed());
 }
 
 /// Removes those of a container's volumes that have no name, unless others use them. `pod` is the
-/// uid of its last pod, which may still be ending.
+/// uid of its last pod, which may still be ending. The removal of scratch data, as after
+/// `docker run --rm`, has no undo.
 pub(super) async fn remove_volumes(
     engine: &Engine,
     container: &str,
     volumes: Vec<String>,
     pod: String,
+    is_scratch: bool,
 ) {
-    if let Err(error) = remove_unnamed(engine, volumes, pod).await {
+    if let Err(error) = remove_unnamed(engine, volumes, pod, is_scratch).await {
         tracing::warn!(container, %error, "cannot remove the volumes of a container");
     }
 }
 
-async fn remove_unnamed(engine: &Engine, volumes: Vec<String>, pod: String) -> DockerResult<()> {
+async fn remove_unnamed(
+    engine: &Engine,
+    volumes: Vec<String>,
+    pod: String,
+    is_scratch: bool,
+) -> DockerResult<()> {
     engine.containers.check_complete()?;
     check_pods_known(engine).await?;
     let agent = engine.access().await.ok();
@@ -109,13 +117,14 @@ async fn remove_unnamed(engine: &Engine, volumes: Vec<String>, pod: String) -> D
     let used: Vec<String> =
         engine.containers.all().iter().flat_map(|other| volumes_of(other)).collect();
     let engine = engine.clone();
+    let discard = if is_scratch { NamedVolumes::erase } else { NamedVolumes::remove };
     let remove = move || -> std::io::Result<()> {
         for name in volumes.iter().filter(|name| !used.contains(name)) {
             let volume = named.get(name)?;
             let volume = volume.filter(|volume| volume.labels.contains_key(ANONYMOUS));
             let Some(volume) = volume else { continue };
             let users = agent.as_ref().map(|agent| agent.volume_users(&volume.path)).transpose()?;
-            if users.unwrap_or_default().iter().all(|user| *user == pod) && named.remove(name)? {
+            if users.unwrap_or_default().iter().all(|user| *user == pod) && discard(&named, name)? {
                 record_volume_event(&engine, "destroy", name);
             }
         }

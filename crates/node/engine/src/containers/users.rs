@@ -10,7 +10,7 @@ use crate::engine::Engine;
 use crate::host::MemberState;
 
 /// The label of a volume that has a random name.
-pub const ANONYMOUS: &str = "com.docker.volume.anonymous";
+pub const ANONYMOUS: &str = pontoon_model::names::LABEL_ANONYMOUS_VOLUME;
 
 /// Checks that it is known which pods run, before something is removed that none of them uses.
 ///

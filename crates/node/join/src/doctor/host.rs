@@ -88,6 +88,10 @@ fn confinement() -> Finding {
 }
 
 fn replication() -> Finding {
+    if let Some(warning) = pontoon_drbd::module_warning() {
+        return Finding::new("DRBD", Verdict::Warning, warning);
+    }
+
     let ports = pontoon_drbd::PORTS;
     let (result, detail) = match pontoon_drbd::check_host() {
         Ok(()) => {

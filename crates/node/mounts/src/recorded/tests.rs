@@ -1,5 +1,7 @@
 //! Tests of named volumes with records, on a temporary directory.
 
+use std::path::Path;
+
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_DOCKER_VOLUME, ANNOTATION_PROVISIONED_BY,
     ANNOTATION_VOLUME_HOLD, LABEL_HOSTNAME, PROVISIONER_DOCKER,

@@ -559,14 +559,16 @@ impl<'m> RuleWriter<'m> {
         })
     }
 
+    pub(super) fn if_tcp(&mut self) -> &mut Self {
+        self.meta(libc::NFT_META_L4PROTO as u32, KEY).if_equal(KEY, &[libc::IPPROTO_TCP as u8])
+    }
+
     /// Rejects TCP packets with a reset, which also ends an established connection. The client
     /// would ignore an ICMP error there.
     pub(super) fn reset_tcp(&mut self) -> &mut Self {
-        self.meta(libc::NFT_META_L4PROTO as u32, KEY)
-            .if_equal(KEY, &[libc::IPPROTO_TCP as u8])
-            .expression("reject", |m| {
-                m.put_be32(nfta::REJECT_TYPE, libc::NFT_REJECT_TCP_RST as u32);
-            })
+        self.if_tcp().expression("reject", |m| {
+            m.put_be32(nfta::REJECT_TYPE, libc::NFT_REJECT_TCP_RST as u32);
+        })
     }
 
     /// Rejects with ICMP "port unreachable", which clients report as "connection refused".

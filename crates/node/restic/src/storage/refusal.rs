@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::{Reason, shortened};
+use crate::error::{Error, Reason, shortened};
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Failure {
@@ -10,6 +10,9 @@ pub(super) enum Failure {
     Connection(String),
     #[error("the address is that of a cloud's metadata service")]
     Forbidden,
+    /// The request could not be signed.
+    #[error("{0}")]
+    Unsigned(#[from] Error),
     #[error("no data has moved for {0} s")]
     Stalled(u64),
     #[error("the server answers {status} {code}{}", detail(.message))]
@@ -23,6 +26,21 @@ impl Failure {
         let region = region.or(element(body, "Region")).filter(|region| is_region(region));
         let region = region.map(str::to_owned);
         Self::Refused { status, code: text("Code"), message: text("Message"), region, wait }
+    }
+
+    /// `attempt` says what has failed, such as "write to" and the target.
+    pub(super) fn into_error(self, attempt: &str) -> Error {
+        if let Self::Unsigned(error) = self {
+            return error;
+        }
+        let (reason, advice) = self.diagnose();
+        Error { wait: self.wait(), ..Error::new(reason, format!("{attempt}: {self}; {advice}")) }
+    }
+
+    /// The region in which the server wants the request again.
+    pub(super) fn asked_region(&self) -> Option<&str> {
+        let Self::Refused { status: 301 | 307 | 400, region, .. } = self else { return None };
+        region.as_deref()
     }
 
     /// How long the server has asked to wait.
@@ -49,6 +67,7 @@ impl Failure {
             Self::Connection(_) => {
                 return (Reason::Unreachable, "check the address, the network and the server");
             }
+            Self::Unsigned(error) => return (error.reason, "try again"),
             Self::Forbidden => return (Reason::Invalid, "name an S3 server"),
             Self::Stalled(_) => return (Reason::Stalled, "check the network and the server"),
             Self::Refused { status, code, message, .. } => (*status, code.as_str(), message),
@@ -63,7 +82,7 @@ impl Failure {
 
         match (status, code) {
             (404, _) => (Reason::NoSuchBucket, "check the bucket's name, or create the bucket"),
-            (_, "RequestTimeTooSkewed") => (Reason::Denied, "set this node's clock"),
+            (_, "RequestTimeTooSkewed") => (Reason::Denied, "set the clocks of the nodes"),
             (_, "ExpiredToken" | "InvalidToken") => (Reason::Denied, "renew the session token"),
             (301 | 307, _) | (_, "AuthorizationHeaderMalformed") => {
                 (Reason::Invalid, "check the region and the address")

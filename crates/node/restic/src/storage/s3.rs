@@ -1,7 +1,9 @@
 //! A repository in an S3 bucket.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,20 +15,22 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
+use super::borrower::Borrower;
+use super::connector::Connector;
 use super::pace::Pace;
-use super::refusal::{Failure, is_region};
+use super::refusal::Failure;
+use super::signature::BucketKeys;
 use super::transport::Transport;
 use super::{Listed, Storage};
 use crate::error::{Error, Reason, Result, shortened};
+use crate::loan::Signer;
 use crate::repository::Repository;
-use crate::target::{AMAZON, Bucket};
-
-const DEFAULT_REGION: &str = "us-east-1";
+use crate::target::Bucket;
 
 pub(super) struct S3 {
     repository: Repository,
     bucket: Bucket,
-    transport: Transport,
+    connector: Connector,
     store: Mutex<AmazonS3>,
     runtime: Runtime,
 }
@@ -35,20 +39,24 @@ impl S3 {
     pub(super) fn new(
         repository: &Repository,
         bucket: &Bucket,
+        signer: Option<Arc<dyn Signer>>,
         pace: Pace,
         stall_time: Duration,
     ) -> Result<Self> {
         let ca = repository.ca_certificate.as_deref();
-        let transport = Transport::new(bucket.https, ca, pace, stall_time)?;
-        let region = repository.region.as_deref().unwrap_or(DEFAULT_REGION);
-        let store = Mutex::new(build(repository, bucket, &transport, region)?);
+        let connector = Connector {
+            transport: Transport::new(bucket.https, ca, pace, stall_time)?,
+            keys: Arc::new(BucketKeys::new(repository, bucket, None)?),
+            borrower: signer.map(|signer| Arc::new(Borrower::new(signer, bucket))),
+        };
+        let store = Mutex::new(build(bucket, connector.clone())?);
 
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().map_err(Error::crashed)?;
         Ok(Self {
             repository: repository.clone(),
             bucket: bucket.clone(),
-            transport,
+            connector,
             store,
             runtime,
         })
@@ -71,10 +79,11 @@ impl S3 {
         };
 
         let mut result = attempt();
-        if let Err(Failure::Refused { status: 301 | 307 | 400, region: Some(region), .. }) = &result
+        if let Some(region) = result.as_ref().err().and_then(Failure::asked_region)
             && self.repository.region.is_none()
         {
-            *self.store.lock() = build(&self.repository, &self.bucket, &self.transport, region)?;
+            let keys = Arc::new(BucketKeys::new(&self.repository, &self.bucket, Some(region))?);
+            *self.store.lock() = build(&self.bucket, Connector { keys, ..self.connector.clone() })?;
             result = attempt();
         }
 
@@ -82,9 +91,7 @@ impl S3 {
             Ok(value) => Ok(Some(value)),
             Err(failure) if failure.is_status(expected) => Ok(None),
             Err(failure) => {
-                let ((reason, advice), target) = (failure.diagnose(), &self.repository.target);
-                let message = format!("{action} {target}: {failure}; {advice}");
-                Err(Error { reason, message, wait: failure.wait() })
+                Err(failure.into_error(&format!("{action} {}", self.repository.target)))
             }
         }
     }
@@ -111,6 +118,18 @@ impl Storage for S3 {
             Box::pin(store.list(Some(&key)).take(limit).map_ok(listed).try_collect::<Vec<_>>())
         });
         Ok(files?.unwrap_or_default())
+    }
+
+    fn children(&self, directory: &str) -> Result<BTreeSet<String>> {
+        let names = self.request("list", directory, &[], |store, key| {
+            Box::pin(async move {
+                let listed = store.list_with_delimiter(Some(&key)).await?;
+                let files = listed.objects.into_iter().map(|object| object.location);
+                let child = |path: Path| Some(path.prefix_match(&key)?.next()?.as_ref().to_owned());
+                Ok(files.chain(listed.common_prefixes).filter_map(child).collect::<BTreeSet<_>>())
+            })
+        });
+        Ok(names?.unwrap_or_default())
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
@@ -142,46 +161,20 @@ impl Storage for S3 {
     }
 }
 
-fn build(
-    repository: &Repository,
-    bucket: &Bucket,
-    transport: &Transport,
-    region: &str,
-) -> Result<AmazonS3> {
-    let invalid = |message: &str| Error::new(Reason::Invalid, message);
-    if !is_region(region) {
-        return Err(invalid("the region is not valid: write one like eu-central-1"));
-    }
-    let endpoint = match bucket.host == AMAZON && region != DEFAULT_REGION {
-        true => format!("https://s3.{region}.amazonaws.com"),
-        false => bucket.endpoint(),
-    };
-
-    // The builder always gets keys, if only empty ones: it would ask a metadata service otherwise.
-    let keys = repository.credentials.as_ref();
-    let id = keys.map_or("", |keys| keys.access_key_id.trim());
-    let secret = keys.map_or("", |keys| keys.secret_access_key.expose().trim());
-    let token =
-        keys.and_then(|keys| keys.session_token.as_ref()).map(|token| token.expose().trim());
-    if !id.bytes().chain(token.unwrap_or("").bytes()).all(|byte| byte.is_ascii_graphic()) {
-        return Err(invalid("the access key or the session token has an invalid character"));
-    }
-
-    let mut builder = AmazonS3Builder::new()
-        .with_endpoint(endpoint)
+fn build(bucket: &Bucket, connector: Connector) -> Result<AmazonS3> {
+    // The connector signs. Without keys, if only empty ones, the builder would ask a metadata
+    // service.
+    let builder = AmazonS3Builder::new()
+        .with_endpoint(&connector.keys.endpoint)
         .with_allow_http(!bucket.https)
         .with_bucket_name(&bucket.name)
-        .with_region(region)
-        .with_access_key_id(id)
-        .with_secret_access_key(secret)
-        .with_skip_signature(keys.is_none())
+        .with_access_key_id("")
+        .with_secret_access_key("")
+        .with_skip_signature(true)
         .with_disable_bulk_delete(true)
         .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-        .with_http_connector(transport.clone());
-    if let Some(token) = token {
-        builder = builder.with_token(token);
-    }
-    builder.build().map_err(|why| invalid(&format!("the target: {why}")))
+        .with_http_connector(connector);
+    builder.build().map_err(|why| Error::new(Reason::Invalid, format!("the target: {why}")))
 }
 
 /// What the transport has reported, or else what was wrong with a successful response.

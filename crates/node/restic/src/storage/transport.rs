@@ -10,13 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use http::Method;
 use http::header::CONTENT_LENGTH;
 use http_body_util::BodyExt;
-use object_store::ClientOptions;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-};
+use object_store::client::{HttpRequest, HttpResponse};
 use parking_lot::Mutex;
 use pontoon_dial::tls::{Trust, client_config};
 use pontoon_egress::{Reach, client_builder, is_forbidden, retry_after};
@@ -63,7 +60,10 @@ impl Transport {
         })
     }
 
-    async fn exchange(&self, request: HttpRequest) -> std::result::Result<HttpResponse, Failure> {
+    pub(super) async fn exchange(
+        &self,
+        request: HttpRequest,
+    ) -> std::result::Result<HttpResponse, Failure> {
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let mut response = self.send(request).await?;
         let expected = response.content_length().unwrap_or(0).min(READ_BYTES_MAX);
@@ -108,9 +108,11 @@ impl Transport {
         let allowed = self.stall_time + Duration::from_secs(buffered as u64);
 
         let moved = Arc::new(Mutex::new(Instant::now()));
+        if head.method == Method::PUT {
+            head.headers.insert(CONTENT_LENGTH, content.len().into());
+        }
         let mut request = self.client.request(head.method, url);
         if !content.is_empty() {
-            head.headers.insert(CONTENT_LENGTH, content.len().into());
             request = request.body(self.paced(content, Arc::clone(&moved)));
         }
 
@@ -158,25 +160,4 @@ fn broken(error: reqwest::Error) -> Failure {
     } else {
         shortened(&text)
     })
-}
-
-impl HttpService for Transport {
-    fn call<'own, 'future>(
-        &'own self,
-        request: HttpRequest,
-    ) -> BoxFuture<'future, std::result::Result<HttpResponse, HttpError>>
-    where
-        'own: 'future,
-        Self: 'future,
-    {
-        // `object_store` passes an error of this kind on, without a retry.
-        let wrap = |failure: Failure| HttpError::new(HttpErrorKind::Unknown, failure);
-        Box::pin(async move { self.exchange(request).await.map_err(wrap) })
-    }
-}
-
-impl HttpConnector for Transport {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
 }

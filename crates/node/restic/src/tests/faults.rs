@@ -3,7 +3,6 @@
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use pontoon_test_support::{SilentDisk, is_root};
@@ -12,11 +11,11 @@ use serde_json::Value;
 use super::samples::noise;
 use super::{PATH, Request, Site};
 use crate::protocol::Task;
-use crate::{Client, Error, Opened, Pruned, Reason, Saved, Snapshot, Subset};
+use crate::{Checked, Client, Error, Opened, Pruned, Reason, Saved, Snapshot};
 
 /// Runs a job whose requests reach the target only until it has made this many changes. Returns
 /// whether it has died.
-fn dies_after(site: &Site, task: &Task, changes: usize) -> bool {
+pub(super) fn dies_after(site: &Site, task: &Task, changes: usize) -> bool {
     let count = Arc::new(AtomicUsize::new(0));
     let seen = Arc::clone(&count);
     let result = site.run_hooked::<Value>(task, move |request, _| {
@@ -165,27 +164,6 @@ fn damage_is_found_and_the_next_backup_is_whole() {
     }
 }
 
-/// The first lost tree is known while other threads of the library still wait for theirs.
-#[test]
-fn lost_trees_are_damage_on_a_slow_target() {
-    let site = Site::new();
-    for seed in 0..4 {
-        site.write("file", noise(seed, 100 + seed as usize));
-        site.back_up();
-    }
-    site.files("data").into_iter().for_each(|pack| fs::remove_file(pack).unwrap());
-
-    let checked = site.run_hooked::<Value>(&Task::Check(Some(Subset::ALL)), |_, path| {
-        if path.starts_with("data/") {
-            thread::sleep(Duration::from_millis(300));
-        }
-        Ok(())
-    });
-
-    let error = checked.unwrap_err();
-    assert_eq!(error.reason, Reason::Damaged, "{error}");
-}
-
 #[test]
 fn a_flipped_bit_fails_a_restore_and_a_check_of_the_data() {
     let site = Site::new();
@@ -196,7 +174,7 @@ fn a_flipped_bit_fails_a_restore_and_a_check_of_the_data() {
     content[50_000] ^= 1;
     fs::write(pack.unwrap(), content).unwrap();
 
-    site.run::<Value>(Task::Check(None)).unwrap();
+    assert!(site.run::<Checked>(Task::Check(None)).unwrap().faults.is_empty());
     assert_eq!(site.check().unwrap_err().reason, Reason::Damaged);
     let restored = site.restore_to(&saved.snapshot.id, PATH, &site.path("out"));
     assert_eq!(restored.unwrap_err().reason, Reason::Damaged);

@@ -52,6 +52,16 @@ fn bring_old_files_back(site: &Site) {
 }
 
 #[test]
+fn an_oversized_lock_is_removed_unread() {
+    let site = Site::new();
+    let path = site.path(&format!("target/locks/{}", "0".repeat(64)));
+    std::fs::File::create(&path).unwrap().set_len(2 << 30).unwrap();
+
+    site.back_up();
+    assert!(!path.exists());
+}
+
+#[test]
 fn a_backup_excludes_prunes_but_not_backups_or_checks() {
     let site = Site::new();
     site.write("file", noise(1, 300_000));

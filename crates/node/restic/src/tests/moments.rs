@@ -16,7 +16,8 @@ use super::samples::{Picture, noise};
 use super::{Request, Site};
 use crate::error::Result;
 use crate::meter::Caller;
-use crate::{Client, Pause, Paused, Progress, Reason, Saved};
+use crate::protocol::Task;
+use crate::{Backup, Client, Pause, Paused, Progress, Reason, Saved};
 
 /// An application that writes just before each pause, and just after it.
 struct Application {
@@ -113,6 +114,27 @@ fn without_a_pause_that_holds_there_is_no_snapshot() {
     assert_eq!((error.reason, moments.len()), (Reason::NotPaused, 3));
     assert!(error.message.contains("needs a pause of "), "{error}");
     assert_eq!(site.snapshots(), []);
+}
+
+#[test]
+fn a_pause_that_needs_several_times_its_limit_is_not_repeated() {
+    for (limit, pauses) in [(Duration::ZERO, 1), (Duration::from_hours(1), 3)] {
+        let site = Site::new();
+        let (is_paused, moments) = Default::default();
+        let application = Arc::new(Application {
+            site: site.clone(),
+            write: |_, _| (),
+            short_pauses: 3,
+            is_paused,
+            moments,
+        });
+        let backup = Backup { pause_limit: Some(limit), ..site.request() };
+        let task = Task::Backup { backup, pauses: true };
+
+        let saved = site.run_with::<Saved>(&task, Box::new(|_, _| Ok(())), application.clone());
+        assert_eq!(saved.unwrap_err().reason, Reason::NotPaused);
+        assert_eq!(application.moments.lock().len(), pauses);
+    }
 }
 
 #[test]

@@ -115,7 +115,9 @@ fn a_file_that_looks_like_a_tree_survives_a_prune() {
     site.assert_sound();
 
     if site.run_restic(&["backup", "--no-lock", site.path("source").to_str().unwrap()]) {
-        assert_eq!(site.run::<Pruned>(Task::Prune).unwrap_err().reason, Reason::Foreign);
+        site.run::<()>(Task::Forget(vec![second.snapshot.id])).unwrap();
+        site.run::<Pruned>(Task::Prune).unwrap();
+        site.assert_sound();
     }
 }
 

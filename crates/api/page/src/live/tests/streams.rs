@@ -61,7 +61,7 @@ impl pontoon_index::Source for Fixed {
 impl Source for Fixed {
     fn managers(&self) -> Managers {
         let all = vec![Manager { name: "a".to_owned(), is_up: true, is_leader: true }];
-        Managers { all, no_quorum: None }
+        Managers { all, ..Managers::default() }
     }
 
     fn copies(&self) -> BoxFuture<'_, Vec<CopyOfVolume>> {

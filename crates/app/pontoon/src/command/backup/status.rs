@@ -5,10 +5,13 @@ use std::process::ExitCode;
 use jiff::Timestamp;
 use pontoon_model::backups::{JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE};
 use pontoon_units::format_size;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cli::OutputFormat;
 use crate::output::{self, TextTable, age, text};
+
+/// The most users that a cell names.
+const USERS_MAX: usize = 2;
 
 /// The line in `pontoon status`.
 pub(crate) fn summary(backups: &Value) -> String {
@@ -33,13 +36,18 @@ pub(crate) fn summary(backups: &Value) -> String {
         (false, _) => ("off".to_owned(), "; `pontoon backup setup` turns them on"),
     };
     let note = backups["note"].as_str().map(|note| format!("; {note}"));
-    format!("{state}{}{advice}", note.unwrap_or_default())
+    let paths = match backups["unsavedPaths"].as_u64().filter(|_| backups["enabled"] == true) {
+        None | Some(0) => String::new(),
+        Some(1) => "; 1 writable path is not saved".to_owned(),
+        Some(count) => format!("; {count} writable paths are not saved"),
+    };
+    format!("{state}{paths}{}{advice}", note.unwrap_or_default())
 }
 
 /// Prints the status. The exit code says whether there is a problem.
 pub(super) fn print(output: OutputFormat, status: &Value) -> anyhow::Result<ExitCode> {
-    let problems = status["problems"].as_array().map_or(&[][..], Vec::as_slice);
-    let code = if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    let code =
+        if items(&status["problems"]).is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     if matches!(output, OutputFormat::Json | OutputFormat::Yaml) {
         return output::print_document(output, status).map(|()| code);
     }
@@ -55,17 +63,98 @@ pub(super) fn print(output: OutputFormat, status: &Value) -> anyhow::Result<Exit
             ("Checked", maintenance(&jobs[JOB_CHECK])),
         ]);
     }
-    lines.extend(problems.iter().map(|problem| ("Problem", text(problem))));
+    for (label, field) in
+        [("Exposure", "exposure"), ("Advice", "offers"), ("Note", "gaps"), ("Problem", "problems")]
+    {
+        lines.extend(items(&status[field]).iter().map(|line| (label, text(line))));
+    }
     for (label, line) in lines {
         output::print_line(&format!("{label:<10}{line}"))?;
     }
 
-    if status["enabled"] == true || status["volumes"].as_array().is_some_and(|all| !all.is_empty())
-    {
+    if status["enabled"] == true || !items(&status["volumes"]).is_empty() {
         output::print_line("")?;
         output::print(output, status, table)?;
     }
-    Ok(code)
+    print_paths(output, status).map(|()| code)
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Prints the writable paths that no backup has.
+fn print_paths(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
+    let is_shown = |path: &&Value| output == OutputFormat::Wide || path["state"] != "scratch";
+    let paths: Vec<&Value> = items(&status["paths"]).iter().filter(is_shown).collect();
+    if paths.is_empty() {
+        return Ok(());
+    }
+
+    output::print_line("")?;
+    output::print(output, status, |_| {
+        let headings = ["WRITABLE PATH", "NODE", "KIND", "USED BY", "STATE", "MOUNTED AT"];
+        let mut table = TextTable::new(&headings).with_wide_columns(1);
+        for path in &paths {
+            let [name, node] = [&path["path"], &path["node"]].map(text);
+            let [kind, state] = [&path["kind"], &path["state"]].map(words);
+            table.row(vec![
+                name,
+                node,
+                kind,
+                some_of(&path["users"]),
+                state,
+                some_of(&path["targets"]),
+            ]);
+        }
+        table
+    })?;
+
+    let mistake =
+        |path: &&Value| Some(format!("{}: {}", text(&path["path"]), path["mistake"].as_str()?));
+    let advice = status["advice"].as_str().map(str::to_owned);
+    for line in paths.iter().filter_map(mistake).chain(advice) {
+        output::note(&output::one_line(&line));
+    }
+    Ok(())
+}
+
+/// The kind or the state of a path.
+fn words(value: &Value) -> String {
+    match value.as_str().unwrap_or_default() {
+        "anonymous" => "anonymous volume",
+        "image" => "image's VOLUME",
+        "share" => "NFS share",
+        "unknown" => "-",
+        "notSaved" => "not saved",
+        "optedOut" => "opted out",
+        other => other,
+    }
+    .to_owned()
+}
+
+/// Such as `web, worker, +3`.
+fn some_of(names: &Value) -> String {
+    let names = items(names);
+    let more = (names.len() > USERS_MAX).then(|| format!("+{}", names.len() - USERS_MAX));
+    let shown: Vec<String> = names.iter().take(USERS_MAX).map(text).chain(more).collect();
+    if shown.is_empty() { "-".to_owned() } else { shown.join(", ") }
+}
+
+/// The last test restore of a volume, such as `3d ago in 40s, healthy`.
+fn last_restore(record: &Value) -> String {
+    match (&record["restored"], record["seconds"].as_u64()) {
+        _ if record["failure"].is_object() => "failed".to_owned(),
+        (time, Some(seconds)) if time.is_string() => {
+            let took = match seconds {
+                ..120 => format!("{seconds}s"),
+                _ => format!("{}m", seconds.div_ceil(60)),
+            };
+            format!("{} ago in {took}, {}", age(time, Timestamp::now()), text(&record["depth"]))
+        }
+        _ if record["skipped"].is_string() => "skipped".to_owned(),
+        _ => "-".to_owned(),
+    }
 }
 
 /// When a prune or a check last succeeded.
@@ -79,30 +168,36 @@ fn maintenance(record: &Value) -> String {
 }
 
 fn table(status: &Value) -> TextTable {
-    let mut table = TextTable::new(&["CONTENT", "LAST BACKUP", "SNAPSHOT", "SIZE", "STATE"]);
-    let mut row = |content: String, record: &Value, state: String| {
+    let headings =
+        ["CONTENT", "NODE", "LAST BACKUP", "SIZE", "LAST RESTORE", "STATE", "SNAPSHOT", "USED BY"];
+    let mut table = TextTable::new(&headings).with_wide_columns(2);
+    let mut row = |content: String, about: &Value, record: &Value, state: String| {
         let has_snapshot = record["snapshot"].is_string();
         let time = if has_snapshot { &record["succeeded"] } else { &Value::Null };
         let size = size(if has_snapshot { &record["bytes"] } else { &Value::Null });
         table.row(vec![
             content,
+            text(&about["node"]),
             age(time, Timestamp::now()),
-            text(&record["snapshot"]),
             size,
+            last_restore(&about["restore"]),
             state,
+            text(&record["snapshot"]),
+            some_of(&about["users"]),
         ]);
     };
 
     if status["enabled"] == true {
         let cluster = &status["jobs"][JOB_CLUSTER];
-        row(JOB_CLUSTER.to_owned(), cluster, state(cluster, status));
+        row(JOB_CLUSTER.to_owned(), &Value::Null, cluster, state(cluster, status));
         for (job, record) in status["jobs"].as_object().into_iter().flatten() {
             let node =
                 job.strip_prefix(JOB_NODE_PREFIX).map(|node| format!("containers of {node}"));
             let content = node.or_else(|| (job == JOB_IMAGES).then(|| job.clone()));
             let has_any = record["snapshot"].is_string() || record["failure"].is_object();
             if let Some(content) = content.filter(|_| has_any) {
-                row(content, record, state(record, status));
+                let about = json!({"node": job.strip_prefix(JOB_NODE_PREFIX)});
+                row(content, &about, record, state(record, status));
             }
         }
     }
@@ -110,7 +205,7 @@ fn table(status: &Value) -> TextTable {
     for volume in status["volumes"].as_array().into_iter().flatten() {
         let claim = || format!("{}/{}", text(&volume["namespace"]), text(&volume["claim"]));
         let name = volume["dockerName"].as_str().map_or_else(claim, str::to_owned);
-        row(name, &volume["record"], volume_state(volume, status));
+        row(name, volume, &volume["record"], volume_state(volume, status));
     }
     table
 }
@@ -132,6 +227,7 @@ fn volume_state(volume: &Value, status: &Value) -> String {
 fn state(record: &Value, status: &Value) -> String {
     let time = |value: &Value| value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
     match record["failure"]["attempts"].as_u64() {
+        _ if record["failure"]["kind"] == "damaged" => "damaged".to_owned(),
         Some(1) => "failed".to_owned(),
         Some(attempts) => format!("failed {attempts} times"),
         None if time(&record["succeeded"]) >= time(&status["round"]) => "saved".to_owned(),
@@ -163,8 +259,6 @@ pub(super) fn size(bytes: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

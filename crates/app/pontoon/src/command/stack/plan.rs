@@ -133,7 +133,7 @@ pub(super) fn summary(plan: &DeploymentPlan) -> String {
             PlannedAction::Add => '+',
             PlannedAction::Change => '~',
             PlannedAction::Remove => '-',
-            PlannedAction::Run | PlannedAction::Keep => return None,
+            PlannedAction::Run | PlannedAction::Skip | PlannedAction::Keep => return None,
         };
         Some((change.kind, format!("{sign}{}", change.name)))
     }));

@@ -38,10 +38,7 @@ pub(in crate::command) async fn for_version(
     stack: &Stack,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut waiter = Waiter::new(client, "deploying")?;
-    let deployment = waiter.deployment(&stack.spec.request, stack.status.latest).await;
-    drop(waiter);
-    report(client, deployment?, output).await
+    report(client, until_ended(client, stack).await?, output).await
 }
 
 /// The same for a stack whose newest commit is to be built first.
@@ -59,6 +56,14 @@ pub(in crate::command) async fn for_commit(
     let deployment = waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await;
     drop(waiter);
     report(client, deployment?, output).await
+}
+
+/// Waits for the deployment of a stack that was just written, and returns it.
+pub(super) async fn until_ended(
+    client: StackClient<'_>,
+    stack: &Stack,
+) -> anyhow::Result<StackDeployment> {
+    Waiter::new(client, "deploying")?.deployment(&stack.spec.request, stack.status.latest).await
 }
 
 impl<'w> Waiter<'w> {

@@ -3,6 +3,7 @@
 
 mod faults;
 mod gate;
+mod hacked_worker;
 mod lost_cluster;
 mod s3;
 
@@ -78,11 +79,12 @@ impl Site {
         });
     }
 
-    /// The real restic finds no fault in any byte of the repository.
+    /// The real restic finds no fault in any byte of any repository.
     fn assert_repository_is_sound(&self) {
         // restic does not pass the locks of dead jobs.
-        let checked = self.s3().restic(&["check", "--read-data", "--no-lock"]).expect_ok();
-        assert!(checked.out.contains("no errors were found"), "{checked:?}");
+        for checked in self.s3().restic_in_each(&["check", "--read-data", "--no-lock"]) {
+            assert!(checked.contains("no errors were found"), "{checked}");
+        }
     }
 }
 

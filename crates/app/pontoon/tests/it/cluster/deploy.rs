@@ -36,6 +36,7 @@ scenario!(three_managers: set_up => [
     compose::a_migration_runs_from_a_copied_directory,
     directory::a_deployer_gets_no_more_than_the_role,
     volumes::data_is_shared_and_outlives_its_task,
+    volumes::a_rollback_can_undo_a_migration,
     templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,
     git::a_push_changes_the_site_without_a_failed_request,

@@ -26,7 +26,7 @@ use crate::harness::require;
 use crate::world::{WAIT_TIMEOUT, World, in_network, text, wait_until};
 
 /// The membership file of a node.
-fn membership(world: &World, node: &str) -> Value {
+pub(super) fn membership(world: &World, node: &str) -> Value {
     let file = fs::read(world.data_dir(node).join("node.json")).unwrap();
     serde_json::from_slice(&file).unwrap()
 }

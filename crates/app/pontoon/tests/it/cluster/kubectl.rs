@@ -3,6 +3,7 @@
 
 pub(super) mod accidents;
 mod backup_commands;
+mod backup_proofs;
 mod changes;
 pub(super) mod clients;
 mod csi;

@@ -82,7 +82,7 @@ fn wait_for_log(world: &World, node: &str, volume: &str, expected: &str) {
 
 fn archive(world: &World, volume: &str) -> String {
     let path = world.machine_dir("a").join(format!("{volume}.tar")).display().to_string();
-    pontoon(world, &format!("volume backup {volume} --file {path}")).expect_ok();
+    pontoon(world, &format!("volume export {volume} --file {path}")).expect_ok();
     path
 }
 
@@ -137,6 +137,18 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
         let left = world.kubectl("a", &["get", "pvc,pv", "-o", "name"]).expect_ok().out;
         (!left.contains(&claim) && !left.contains(&text(&volume["volume"]))).then_some(())
     });
+
+    // The deletion is undone after a new volume has got the name.
+    compose("up --detach").expect_ok();
+    wait_for_log(world, "b", "chat_Db", "start\n");
+    wait_for_entry(world, "chat_Db", "users", &json!(["chat-db-1"]));
+    assert!(pontoon(world, "volume undelete chat_Db").expect_error().contains("--replace"));
+    pontoon(world, "volume undelete chat_Db --replace").expect_ok();
+    wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\nstart\n");
+
+    compose("down --volumes").expect_ok();
+    pontoon(world, "volume erase chat_Db").expect_ok();
+    assert!(pontoon(world, "volume undelete chat_Db").expect_error().contains("not found"));
 }
 
 fn a_name_on_two_nodes_needs_a_choice(world: &World) {
@@ -174,7 +186,17 @@ fn a_service_follows_its_volume(world: &World) {
     wait_for_log(world, "b", "shop_db", "old\nstart\n");
     wait_for_entry(world, "shop_db", "schedule", &json!("every=9h"));
 
-    pontoon(world, "volume move shop_db a").expect_ok();
+    let update = "service update --detach --mount-add src=other,dst=/data shop_db";
+    let error = docker(world, "a", update).expect_error();
+    assert!(error.contains("pontoon.leave-volumes=shop_db"), "{error}");
+
+    docker(world, "a", "node update --availability drain b").expect_ok();
+    wait_until("the task waits for its volume", || {
+        let tasks = docker(world, "a", "service ps --no-trunc shop_db").expect_ok().out;
+        tasks.contains("pontoon volume move shop_db@b NODE").then_some(())
+    });
+    pontoon(world, "volume move shop_db@b a").expect_ok();
+    pontoon(world, "node activate b").expect_ok();
     wait_for_log(world, "a", "shop_db", "old\nstart\nstart\n");
     docker(world, "b", "volume inspect shop_db").expect_error();
 
@@ -217,6 +239,15 @@ fn a_class_is_a_driver(world: &World) {
     let scaled = docker(world, "a", "service scale --detach bank_db=2").expect_ok();
     warns(scaled.err, "all replicas write to the same files");
     docker(world, "a", "stack rm bank").expect_ok();
+
+    // A deleted claim returns with its data, and with the annotation that has Docker's name.
+    let claim = text(&listed(world, "bank_db")[0]["claim"]);
+    world.kubectl("a", &["delete", "pvc", &claim]).expect_ok();
+    wait_until("the volume is listed as deleted", || {
+        pontoon(world, "volume ls --deleted").out.contains("bank_db").then_some(())
+    });
+    pontoon(world, "volume undelete bank_db").expect_ok();
+    assert!(pontoon(world, "volume export bank_db").expect_ok().out.contains("start\n"));
 }
 
 fn a_service_waits_for_lost_data(world: &World) {

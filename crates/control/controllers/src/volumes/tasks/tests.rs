@@ -3,12 +3,13 @@
 use pontoon_cache::Key;
 use pontoon_model::names::{
     ANNOTATION_AWAITS_RESTORE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS,
-    ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PROVISIONED_BY,
-    ANNOTATION_RECORDS_VOLUMES, ANNOTATION_UPDATE, ANNOTATION_VOLUME_HOLD, LABEL_DOCKER_SERVICE,
-    LABEL_DOCKER_STACK, LABEL_HOSTNAME, LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
+    ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PLACEMENT,
+    ANNOTATION_PROVISIONED_BY, ANNOTATION_RECORDS_VOLUMES, ANNOTATION_UPDATE,
+    ANNOTATION_VOLUME_HOLD, ANNOTATION_WAIT_FOR_NODE, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
+    LABEL_HOSTNAME, LABEL_LEAVE_VOLUMES, LABEL_VOLUME_GROUP, PROVISIONER_DOCKER, TAINT_DRAINED,
 };
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::resource::{DEPLOYMENTS, NODES, PERSISTENT_VOLUMES, STACKS};
+use pontoon_model::resource::{DEPLOYMENTS, JOBS, NODES, PERSISTENT_VOLUMES, STACKS};
 use serde_json::{Value, json};
 
 use crate::Propagation;
@@ -115,6 +116,46 @@ fn a_task_waits_for_a_held_volume_and_follows_it() {
     world.patch(&record, json!({"metadata": metadata, "spec": {"nodeAffinity": affinity}}));
     world.settle(30);
     assert_eq!(nodes(&world), "b");
+}
+
+#[test]
+fn a_task_leaves_a_drained_or_excluded_node_only_by_consent() {
+    let service = Key::new(DEPLOYMENTS, Some("default"), "web");
+    let taints = json!([{"key": TAINT_DRAINED, "effect": "NoExecute"}]);
+    let drain = json!({"spec": {"unschedulable": true, "taints": taints}});
+    let placement = json!({ANNOTATION_PLACEMENT: r#"{"constraints":["node.hostname!=c"]}"#});
+    let exclude = json!({"spec": {"template": {"metadata": {"annotations": placement}}}});
+    let leave = |item: &str| json!({ANNOTATION_DOCKER_LABELS: json!({LABEL_LEAVE_VOLUMES: item}).to_string()});
+
+    for (key, change, consent, leaves) in [
+        (&Key::new(NODES, None, "c"), &drain, json!({ANNOTATION_WAIT_FOR_NODE: "false"}), true),
+        (&service, &exclude, leave("data@c"), true),
+        (&service, &exclude, leave("data@b"), false),
+    ] {
+        let mut world = with_records(0, &[("c", json!({"bytes": 9, "slots": {"web.1": 1}}))]);
+        deploy(&mut world, 1);
+        world.patch(key, change.clone());
+        world.settle(60);
+        assert_eq!(nodes(&world), "-", "{change}");
+
+        world.patch(&service, json!({"metadata": {"annotations": consent}}));
+        world.settle(60);
+        assert_eq!(["a", "b"].contains(&nodes(&world).as_str()), leaves, "{consent}");
+    }
+}
+
+#[test]
+fn a_job_runs_where_its_data_is() {
+    for node in ["a", "b", "c"] {
+        let mut world = with_records(0, &[(node, json!({"bytes": 9}))]);
+        let mut job = service("report", 1, &["data"]);
+        job["spec"].as_object_mut().unwrap().remove("replicas");
+        job["spec"]["template"]["spec"]["restartPolicy"] = json!("Never");
+
+        world.create(JOBS, Some("default"), job);
+        world.settle(10);
+        assert_eq!(nodes(&world), node);
+    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl LocalBackups {
         let sources = records.into_iter().chain([images_source]).collect();
         let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
 
-        Ok(job.client(&self.data_dir, report).backup(&backup, None).await?.into())
+        Ok(self.client(job, report).backup(&backup, None).await?.into())
     }
 }
 

@@ -1,33 +1,24 @@
 //! Hooks: commands such as `pg_dump` that run in a container before its volumes are saved.
-//!
-//! A hook is an annotation of a pod, or a label of one of Docker's containers. Whoever can set
-//! these can already run any program in the pod. That is not so for the annotations of a claim.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent::{Agent, ContainerKey, UsedVolumes};
 use pontoon_container::ExecSpec;
+use pontoon_model::backup_hooks::{option, timeout};
 use pontoon_model::backups::FailureKind;
-use pontoon_model::docker::{ContainerSettings, annotation};
 use pontoon_model::names::{
-    ANNOTATION_BACKUP_HOOK, ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_BACKUP_HOOK_TIMEOUT,
-    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME,
+    ANNOTATION_BACKUP_HOOK, ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_DOCKER_NAME,
 };
-use pontoon_model::settings::seconds;
 use pontoon_model::volumes::claim_name;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use pontoon_volumes::hook_command::{argv_with, checks_pipes, finish_within};
 
 use crate::offsite::requests::JobError;
 
-/// How long a hook may take, by default and at most, in seconds.
-const TIMEOUT_SECONDS: u64 = 600;
-const TIMEOUT_SECONDS_MAX: u64 = 6 * 3_600;
-/// How much of the end of a failed hook's output is reported.
-const OUTPUT_BYTES_MAX: usize = 500;
-/// How long output is awaited after the exit. A program that the hook has left behind may hold the
-/// pipes open forever.
-const OUTPUT_WAIT: Duration = Duration::from_secs(1);
+/// How long a hook may take by default.
+const TIMEOUT: Duration = Duration::from_mins(10);
+const PIPE_ADVICE: &str =
+    r#" (a pipe fails if any of its commands does, except in the form ["sh", "-c", "SCRIPT"])"#;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Hook {
@@ -41,34 +32,17 @@ pub(super) struct Hook {
 impl Hook {
     /// The hook of a pod that uses these volumes, if it has one.
     pub(super) fn of(pod: &Pod, volumes: &UsedVolumes) -> Result<Option<Self>, JobError> {
-        let annotations = pod.metadata.annotations.as_ref();
-        let docker: Option<ContainerSettings> = annotation(annotations, ANNOTATION_CONTAINER);
-        let option = |name: &str| {
-            let label = || docker.as_ref()?.labels.get(name);
-            annotations.and_then(|all| all.get(name)).or_else(label).cloned()
-        };
-        let Some(command) = option(ANNOTATION_BACKUP_HOOK) else { return Ok(None) };
-        let owner = option(ANNOTATION_DOCKER_NAME).or_else(|| pod.metadata.name.clone());
-        let owner = owner.unwrap_or_default();
+        let Some(command) = option(pod, ANNOTATION_BACKUP_HOOK) else { return Ok(None) };
+        let owner = owner_of(pod);
         let invalid = |why: String| failure(&owner, &format!("is invalid: {why}"));
 
-        let timeout =
-            option(ANNOTATION_BACKUP_HOOK_TIMEOUT).map_or(Some(TIMEOUT_SECONDS), |text| {
-                u64::try_from(seconds(&text)?)
-                    .ok()
-                    .filter(|it| (1..=TIMEOUT_SECONDS_MAX).contains(it))
-            });
-        let timeout = timeout.map(Duration::from_secs).ok_or_else(|| {
-            invalid(format!("{ANNOTATION_BACKUP_HOOK_TIMEOUT} is not a time from 1s to 6h"))
-        })?;
-        let container = container(pod, option(ANNOTATION_BACKUP_HOOK_CONTAINER), volumes);
+        let timeout = timeout(pod).map_err(invalid)?.unwrap_or(TIMEOUT);
+        let container = container(pod, option(pod, ANNOTATION_BACKUP_HOOK_CONTAINER), volumes);
         let container = container.ok_or_else(|| {
             invalid(format!("{ANNOTATION_BACKUP_HOOK_CONTAINER} names no container of the pod"))
         })?;
 
-        // Anything but a JSON array is for the shell, also `[ -f x ] && …`.
-        let argv = serde_json::from_str(&command);
-        let argv = argv.unwrap_or_else(|_| vec!["/bin/sh".to_owned(), "-c".to_owned(), command]);
+        let argv = argv_with("-c", &command);
         let container =
             ContainerKey { pod: pod.metadata.uid.clone().unwrap_or_default(), container };
         Ok(Some(Self { owner, container, argv, timeout }))
@@ -77,42 +51,31 @@ impl Hook {
     /// Runs the command, and kills it at the time limit. Does nothing if the container is not
     /// running: its files are at rest then, and may be needed most.
     pub(super) async fn run(&self, agent: &Agent) -> Result<(), JobError> {
-        let containers = agent.containers();
-        if !containers.is_running(&self.container) || containers.is_frozen(&self.container) {
+        if !runs(agent, &self.container) {
             return Ok(());
         }
 
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
-        let running = async {
-            let spec = ExecSpec { argv: self.argv.clone(), ..ExecSpec::default() };
-            let session = containers.exec_in(&self.container, spec).await;
-            let session = session.map_err(|error| error.to_string())?;
-            let (stdout, stderr) = (session.stdout, session.stderr);
-            let reading =
-                async { tokio::join!(tail(stdout, &mut output), tail(stderr, &mut errors)) };
-            let (mut reading, mut exit) = (Box::pin(reading), Box::pin(session.exit.wait()));
-
-            let exit = tokio::select! {
-                _ = &mut reading => exit.await,
-                ended = &mut exit => {
-                    drop(tokio::time::timeout(OUTPUT_WAIT, reading).await);
-                    ended
-                }
-            };
-            exit.map(|exit| exit.code).map_err(|error| error.to_string())
+        let spec = ExecSpec { argv: self.argv.clone(), ..ExecSpec::default() };
+        let advice = if checks_pipes(&self.argv) { PIPE_ADVICE } else { "" };
+        let result = match agent.containers().exec_in(&self.container, spec).await {
+            Ok(session) => {
+                finish_within(session, self.timeout).await.map_err(|failed| failed.what + advice)
+            }
+            Err(error) => Err(format!("cannot run: {error}")),
         };
-
-        let what = match tokio::time::timeout(self.timeout, running).await {
-            Ok(Ok(0)) => return Ok(()),
-            Ok(Ok(code)) => format!("exited with code {code}"),
-            Ok(Err(error)) => format!("cannot run: {error}"),
-            Err(_) => format!("did not end within {} s", self.timeout.as_secs()),
-        };
-        let text = String::from_utf8_lossy(if errors.is_empty() { &output } else { &errors });
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let colon = if words.is_empty() { "" } else { ": " };
-        Err(failure(&self.owner, &format!("{what}{colon}{}", words.join(" "))))
+        result.map_err(|what| failure(&self.owner, &what))
     }
+}
+
+/// The name by which users know a pod.
+pub(super) fn owner_of(pod: &Pod) -> String {
+    option(pod, ANNOTATION_DOCKER_NAME).or_else(|| pod.metadata.name.clone()).unwrap_or_default()
+}
+
+/// Whether a container can run a command.
+pub(super) fn runs(agent: &Agent, container: &ContainerKey) -> bool {
+    let containers = agent.containers();
+    containers.is_running(container) && !containers.is_frozen(container)
 }
 
 fn failure(owner: &str, what: &str) -> JobError {
@@ -140,18 +103,9 @@ fn container(pod: &Pod, name: Option<String>, volumes: &UsedVolumes) -> Option<S
     Some(spec.containers.iter().find(mounts_one).or(spec.containers.first())?.name.clone())
 }
 
-/// Reads a stream to its end, and keeps the last bytes.
-async fn tail(stream: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
-    let Some(mut stream) = stream else { return };
-    let mut buffer = vec![0; 16 << 10];
-    while let Ok(count @ 1..) = stream.read(&mut buffer).await {
-        kept.extend_from_slice(&buffer[..count]);
-        kept.drain(..kept.len().saturating_sub(OUTPUT_BYTES_MAX));
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::{ANNOTATION_BACKUP_HOOK_TIMEOUT, ANNOTATION_CONTAINER};
     use serde_json::{Value, json};
 
     use super::*;
@@ -203,12 +157,5 @@ mod tests {
             assert_eq!(error.kind, FailureKind::Hook);
             assert!(error.message.contains(option), "{}", error.message);
         }
-    }
-
-    #[tokio::test]
-    async fn only_the_end_of_the_output_is_kept() {
-        let (output, mut kept) = ([vec![b'a'; 100_000], b"end".to_vec()].concat(), Vec::new());
-        tail(Some(&output[..]), &mut kept).await;
-        assert_eq!((kept.len(), kept.ends_with(b"end")), (OUTPUT_BYTES_MAX, true));
     }
 }

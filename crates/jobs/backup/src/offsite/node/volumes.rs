@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use futures::FutureExt;
@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods, UsedVolumes};
 use pontoon_model::backups::FailureKind;
-use pontoon_model::names::ANNOTATION_BACKUP;
+use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP};
 use pontoon_restic::{Backup, Pause, Paused, Source};
 use pontoon_volumes::backup_layout::volume_path;
 use pontoon_volumes::backup_sets::VolumeFiles;
@@ -20,6 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LocalBackups;
 use super::hook::Hook;
+use super::hook_output;
 use crate::offsite::requests::{JobError, Outcome, SnapshotJob};
 use crate::offsite::staging::scratch_in;
 
@@ -28,10 +29,16 @@ const MOUNT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A volume, with the path at which it is read.
 #[derive(Clone)]
-struct Located {
+pub(super) struct Located {
     claim: ClaimName,
     files: VolumeFiles,
-    path: PathBuf,
+    pub path: PathBuf,
+}
+
+/// What a backup may do to the pods.
+pub(super) struct Interruptions {
+    pub pause: Duration,
+    pub skips_hooks: bool,
 }
 
 impl LocalBackups {
@@ -40,47 +47,61 @@ impl LocalBackups {
         job: SnapshotJob,
         volumes: Vec<(ClaimName, VolumeFiles)>,
         filled: Vec<ClaimName>,
-        pause: Duration,
+        Interruptions { pause, skips_hooks }: Interruptions,
         report: &Arc<ReportStep>,
     ) -> Result<Outcome, JobError> {
         let locate = move |this: &Self| this.locate(volumes, &filled);
         let volumes = self.block("find the volumes", locate).await?;
         let used = used_volumes(&volumes);
-        let client = job.client(&self.data_dir, report);
+        let client = self.client(&job, report);
 
         let wanted = used.clone();
         let pods =
             self.block("find the pods", move |this| this.agent.running_users(&wanted)).await?;
-        let hooks = pods.iter().filter_map(|pod| Hook::of(pod, &used).transpose());
+        let hooks =
+            pods.iter().filter(|_| !skips_hooks).filter_map(|pod| Hook::of(pod, &used).transpose());
         let hooks: Vec<Hook> = hooks.collect::<Result<_, _>>()?;
         // A dump is expensive, and would be repeated in vain while the target is down.
         if !hooks.is_empty() {
             client.open().await?;
         }
+        let started = SystemTime::now();
         for hook in &hooks {
             report(format!("running the hook of {}", hook.owner));
             hook.run(&self.agent).await?;
         }
+        let hooks_ran = started..SystemTime::now();
 
         let source = |volume: &Located| Source::new(&volume.path, volume_path(&volume.claim));
         let backup = Backup {
             tags: job.tags.to_strings(),
             spool: Some(scratch_in(&self.data_dir)),
+            pause_limit: Some(pause),
             ..Backup::new(&job.host, volumes.iter().map(source).collect())
         };
         let pauser = Pauser { agent: self.agent.clone(), volumes: used, limit: pause };
         let pauser = (!pause.is_zero()).then_some(&pauser as &dyn Pause);
 
-        tokio::select! {
-            saved = client.backup(&backup, pauser) => {
-                saved.map(Outcome::from).map_err(|error| with_advice(error.into(), pause))
-            }
-            error = self.until_unmounted(volumes) => Err(error),
+        let saved = tokio::select! {
+            saved = client.backup(&backup, pauser) => saved,
+            error = self.until_unmounted(volumes.clone()) => return Err(error),
+        };
+        let mut error = match saved {
+            Ok(saved) => return Ok(saved.into()),
+            Err(error) => with_advice(error.into(), pause),
+        };
+
+        if error.kind == FailureKind::Pause && !hooks.is_empty() {
+            let is_output = move |volume: &Located| hook_output::is_in(&volume.path, &hooks_ran);
+            let output = volumes.into_iter().filter(is_output).map(|volume| volume.claim);
+            error.hook_output =
+                self.block("find the hook's output", |_| Ok(output.collect())).await?;
         }
+        Err(error)
     }
 
     /// Blocking.
-    fn locate(
+    pub(super) fn locate(
         &self,
         volumes: Vec<(ClaimName, VolumeFiles)>,
         filled: &[ClaimName],
@@ -135,9 +156,11 @@ fn check_filled(claim: &ClaimName, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn used_volumes(volumes: &[Located]) -> UsedVolumes {
+pub(super) fn used_volumes(volumes: &[Located]) -> UsedVolumes {
     let on_disk = volumes.iter().filter(|volume| !volume.files.needs_pod());
-    let claim = |volume: &Located| (volume.claim.namespace.clone(), volume.claim.name.clone());
+    let claim = |volume: &Located| {
+        (volume.claim.namespace.clone(), volume.files.mounted_claim(&volume.claim).to_owned())
+    };
     UsedVolumes {
         directories: on_disk.map(|volume| volume.path.clone()).collect(),
         claims: volumes.iter().map(claim).collect(),
@@ -149,8 +172,8 @@ fn with_advice(mut error: JobError, pause: Duration) -> JobError {
         let seconds = pause.as_secs();
         error.message += &format!(
             "; the limit is {seconds} s, and `{ANNOTATION_BACKUP}: pause=DURATION` on the volume \
-             raises it, up to 10m. The next attempt is in the next round, or with \
-             `pontoon backup now`"
+             raises it, up to 10m. With {ANNOTATION_BACKUP_DUMP}, a database needs no pause. The \
+             next attempt is in the next round, or with `pontoon backup now`"
         );
     }
     error
@@ -177,7 +200,7 @@ impl Pause for Pauser {
     fn pause(&self) -> BoxFuture<'_, Result<Box<dyn Paused>, String>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.limit;
-            let paused = self.agent.pause_users_of(self.volumes.clone()).await;
+            let paused = self.agent.pause_users_of(self.volumes.clone(), self.limit).await;
             let paused = paused.map_err(|error| error.to_string())?;
 
             // If the application is not running, the backup can take its time.

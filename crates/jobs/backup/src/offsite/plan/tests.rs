@@ -21,7 +21,9 @@ fn settings() -> BackupSettings {
         start: at(0),
         since: at(0),
         keep: Retention::default(),
+        verify_seconds: 0,
         is_off: false,
+        isolation: None,
     }
 }
 
@@ -44,7 +46,8 @@ fn due(nodes: &[(&str, i64, JobRecord)], prune: JobRecord, check: JobRecord, now
         (node(name), vec![Subject { created: at(*created), record: record.clone() }])
     };
     let backups = nodes.iter().map(job).collect();
-    let due = Plan { backups, prune, check, unreachable: Vec::new() }.due(&settings(), at(now));
+    let due = Plan { backups, prune, check, test_damage: None, unreachable: Vec::new() }
+        .due(&settings(), at(now));
     due.iter().flat_map(Job::subjects).collect::<Vec<_>>().join(" ")
 }
 
@@ -59,6 +62,39 @@ fn a_round_saves_what_existed_at_its_start() {
     ];
     let due = due(&nodes, succeeded(1), succeeded(1), DAY + 2);
     assert_eq!(due, "node.old node.wrong-clock node.new-failed");
+}
+
+#[test]
+fn a_new_volume_is_saved_within_minutes_with_the_state_that_knows_it() {
+    let due_at = |volume: JobRecord, others: i64, now: i64| {
+        let old = |job| (job, vec![Subject { created: at(0), record: succeeded(others) }]);
+        let set = BackupSet {
+            node: "a".to_owned(),
+            volumes: Vec::new(),
+            pause_seconds: 0,
+            is_held: false,
+            dump: None,
+            is_partial: false,
+        };
+        let new = (Job::Volumes(set), vec![Subject { created: at(100), record: volume }]);
+        let backups = vec![old(Job::Cluster), old(node("a")), old(node("b")), new];
+
+        let plan = Plan {
+            backups,
+            prune: succeeded(1),
+            check: succeeded(1),
+            test_damage: None,
+            unreachable: Vec::new(),
+        };
+        let due = plan.due(&settings(), at(now));
+        Vec::from_iter(due.iter().map(|job| job.subjects().pop().unwrap_or("volume".to_owned())))
+            .join(" ")
+    };
+
+    assert_eq!(due_at(JobRecord::default(), 1, 104), "");
+    assert_eq!(due_at(JobRecord::default(), 1, 105), "cluster node.a volume");
+    assert_eq!(due_at(succeeded(105), 1, 106), "cluster node.a");
+    assert_eq!(due_at(succeeded(105), 105, 106), "");
 }
 
 #[test]
@@ -97,10 +133,20 @@ fn a_prune_and_a_check_follow_the_backups() {
 }
 
 #[test]
-fn a_damaged_repository_is_not_pruned() {
-    let damaged = failed(DAY, 1, FailureKind::Damaged);
-    let after = |now| due(&[("a", 0, succeeded(now))], succeeded(5), damaged.clone(), now);
-    assert_eq!((after(DAY + 90), after(2 * DAY)), (String::new(), "check".to_owned()));
+fn damage_is_checked_again_and_holds_up_prunes_for_three_days() {
+    let after = |attempts, now| {
+        let check = failed(DAY, attempts, FailureKind::Damaged);
+        due(&[("a", 0, succeeded(now))], succeeded(5), check, now)
+    };
+    assert_eq!([after(1, DAY), after(1, DAY + 1)], ["", "check"]);
+    assert_eq!([after(3, DAY + 90), after(3, 2 * DAY), after(3, 4 * DAY)], ["", "check", "prune"]);
+}
+
+#[test]
+fn damage_that_a_prune_meets_is_checked_once() {
+    let prune = failed(DAY, 2, FailureKind::Damaged);
+    let after = |checked| due(&[], prune.clone(), succeeded(checked), DAY + 2);
+    assert_eq!([after(5), after(DAY + 1)], ["check", ""]);
 }
 
 #[test]

@@ -69,6 +69,15 @@ fn ids(snapshots: &[TaggedSnapshot]) -> String {
 }
 
 #[test]
+fn the_retries_of_one_round_displace_no_earlier_round() {
+    let mut all =
+        Vec::from_iter([1, 2, 3, 4].map(|hour| snapshot(BackupKind::Volumes, hour, &["x"])));
+    (all[2].tags.round, all[3].tags.round) = (at(2), at(2));
+    let keep = Retention { last: 2, ..ONLY_LAST };
+    assert_eq!(ids(&remaining(&all, keep, 5)), "Volumesx@1 Volumesx@4");
+}
+
+#[test]
 fn the_last_backup_of_each_period_stays() {
     let all: Vec<_> = (0..=24 * 40).step_by(6).map(state).collect();
     let keep = Retention { last: 2, daily: 3, weekly: 2, monthly: 2, ..ONLY_LAST };

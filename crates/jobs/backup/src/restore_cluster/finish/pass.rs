@@ -1,4 +1,6 @@
-//! One pass over what is not back yet: heirs, then volumes, then containers.
+//! One pass over what is not back yet: heirs, then volumes and binds, then containers.
+
+mod binds;
 
 use std::collections::BTreeMap;
 
@@ -14,6 +16,7 @@ use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::restore_awaited::{Awaited, AwaitedVolume, NodeDisk};
 use serde_json::json;
 
+use self::binds::{awaited_binds, awaited_volumes};
 use super::survey;
 use crate::restore_cluster::containers::{self, ContainersRequest};
 use crate::restore_cluster::placement::{Load, Obstacle, Site, choose_heirs, place};
@@ -82,10 +85,15 @@ impl Pass<'_> {
         let heirs = self.find_heirs(&self.loads(&sets, &sites), &sites).await?;
         self.change(|progress| progress.has_nodes = true);
 
+        if sets.iter().flatten().any(AwaitedVolume::is_dump) {
+            self.restore_own_images(&heirs, &repository).await;
+        }
+
         // The labels of the heirs have changed which nodes suit the pods.
         let nodes = place(&self.loads(&sets, &sites), &heirs, &sites);
         self.restore_sets(sets.into_iter().zip(nodes), &repository, sites.len(), &mut problems)
             .await;
+        self.restore_binds(&heirs, &repository, &mut problems).await;
         self.restore_containers(&heirs, &repository, &mut problems).await;
         Ok(Outcome::Done { problems: problems.lines, has_failures: problems.has_failures })
     }
@@ -96,7 +104,7 @@ impl Pass<'_> {
         disks: &BTreeMap<String, NodeDisk>,
         problems: &mut Problems,
     ) -> Result<BTreeMap<String, AwaitedVolume>, RpcError> {
-        let (all, mut left) = (AwaitedVolume::all(&self.volumes.view.read()), BTreeMap::new());
+        let (all, mut left) = (awaited_volumes(&self.volumes.view.read()), BTreeMap::new());
         for (name, volume) in all {
             let has_survived = disks.values().any(|disk| disk.survivors.contains(&name));
             match volume.awaited {
@@ -219,7 +227,7 @@ impl Pass<'_> {
         for volume in set {
             self.change(|progress| progress.volumes += u32::from(volume.backup().is_some()));
             self.note(match volume.backup() {
-                Some(_) => format!("restored {volume} on node {node}"),
+                Some(_) => format!("restored {volume} on node {node}{}", volume.as_of()),
                 None => format!("{volume} has no backup, and starts empty on node {node}"),
             });
         }
@@ -231,6 +239,19 @@ impl Pass<'_> {
             ));
         }
         Ok(())
+    }
+
+    /// A dump may need an image that only its node had. If that does not come back, the restore of
+    /// the containers says why.
+    async fn restore_own_images(&self, heirs: &BTreeMap<String, String>, repository: &Repository) {
+        for (former, node) in &self.plan.former_nodes {
+            let Some((snapshot, heir)) = node.snapshot.clone().zip(heirs.get(former)) else {
+                continue;
+            };
+            let request = self.containers_request(former, heir, snapshot, repository);
+            let request = ContainersRequest { only_images: true, ..request };
+            drop(containers::request(self.volumes, heir, &request).await);
+        }
     }
 
     async fn restore_containers(
@@ -252,7 +273,7 @@ impl Pass<'_> {
 
             self.change(|it| it.step = format!("restoring the containers of {former}"));
             let request = self.containers_request(former, heir, snapshot, repository);
-            match containers::request(&self.volumes.dialer, heir, &request).await {
+            match containers::request(self.volumes, heir, &request).await {
                 Ok(answer) => {
                     answer.notes.into_iter().for_each(|note| self.note(note));
                     self.change(|progress| {
@@ -281,14 +302,20 @@ impl Pass<'_> {
         let cache = self.volumes.view.read();
         let awaited =
             AwaitedVolume::all(&cache).into_values().filter(|it| it.former_node == former);
+        let binds = awaited_binds(&cache).into_iter().filter(|(_, record)| record.node == former);
+        let binds = binds.flat_map(|(_, record)| [Some(record.bind.path), record.bind.volume]);
         ContainersRequest {
             repository: repository.clone(),
             snapshot,
             former_node: former.to_owned(),
             done: self.change(|progress| progress.containers.clone()),
-            awaited: awaited.filter_map(|volume| volume.docker_name).collect(),
+            awaited: awaited
+                .filter_map(|volume| volume.docker_name)
+                .chain(binds.flatten())
+                .collect(),
             present: survey::docker_volumes_on(&cache, heir),
             allow_empty: self.plan.allow_empty,
+            only_images: false,
         }
     }
 }

@@ -19,13 +19,7 @@ impl PodWorker {
     /// daemon has started.
     pub(super) fn start_health_check(&mut self, name: &str) {
         self.health.remove(name);
-        let Some(settings) = docker_settings(&self.pod) else { return };
-        let mut settings = settings.of_container(name);
-        self.reveal_secret_parts(name, &mut settings);
-        let defaults =
-            self.state.images.get(name).map(|image| image.defaults.clone()).unwrap_or_default();
-        let (own, of_image) = (settings.healthcheck.as_ref(), defaults.healthcheck.as_ref());
-        let Some(command) = HealthCommand::new(own, of_image, &defaults.shell) else { return };
+        let Some(command) = self.health_command(name) else { return };
         let Some(target) = self.probe_target(name) else { return };
         let container_state = self.state.container_mut(name);
         let ContainerRun::Running { started_at, .. } = container_state.run else { return };
@@ -48,6 +42,16 @@ impl PodWorker {
         let task = tokio::spawn(watching.boxed());
         let tasks = self.tasks.entry(name.to_owned()).or_default();
         tasks.health = Some(AbortOnDropHandle::new(task));
+    }
+
+    /// `None` if the container is not checked.
+    pub(super) fn health_command(&self, name: &str) -> Option<HealthCommand> {
+        let mut settings = docker_settings(&self.pod)?.of_container(name);
+        self.reveal_secret_parts(name, &mut settings);
+        let defaults =
+            self.state.images.get(name).map(|image| image.defaults.clone()).unwrap_or_default();
+        let (own, of_image) = (settings.healthcheck.as_ref(), defaults.healthcheck.as_ref());
+        HealthCommand::new(own, of_image, &defaults.shell)
     }
 
     /// Replaces the arguments of a health check that stand for variables of a stack.

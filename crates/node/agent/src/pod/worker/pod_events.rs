@@ -8,11 +8,12 @@ use pontoon_agent_state::pod_spec::{all_containers, grace_seconds};
 use pontoon_container::ProgramExit;
 use pontoon_model::task_runs::REASON_UNHEALTHY;
 use pontoon_tokens::PodToken;
+use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
 use super::pulls::PullResult;
 use super::sandbox::runs_once;
-use super::{PodWorker, ShutdownGuard};
+use super::{Original, PodWorker, ShutdownGuard};
 use crate::pod::record::{container_id, parse_container_id};
 use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{
@@ -61,6 +62,8 @@ pub(crate) enum PodEvent {
     TokenRenewed { key: TokenKey, issued: PodToken },
     /// A CSI driver has published or unpublished a volume, or has failed to.
     VolumesChanged,
+    /// A twin of a container is to run aside.
+    Describe { container: String, reply: oneshot::Sender<Result<Box<Original>, String>> },
 }
 
 impl PodWorker {
@@ -73,6 +76,7 @@ impl PodWorker {
                 self.recorder.warn(&self.pod, None, "PortInUse", why);
             }
             PodEvent::VolumesChanged => self.retry_volumes().await,
+            PodEvent::Describe { container, reply } => drop(reply.send(self.describe(&container))),
             PodEvent::Resync => self.resync().await,
             PodEvent::DevicesChanged => self.retry_starts(),
             PodEvent::Pulled { container, took, result } => {

@@ -51,6 +51,8 @@ pub(super) enum SandboxError {
     File(#[from] std::io::Error),
     #[error("MountVolume.SetUp failed: {0}")]
     Mount(std::io::Error),
+    #[error("{0}")]
+    Rehearsal(String),
 }
 
 impl SandboxError {

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_agent_state::lease_file;
 use pontoon_container::lease;
 use pontoon_model::pod_state::PodPhase;
-use pontoon_mounts::{Cause, PodVolumeSpec, VolumeError};
+use pontoon_mounts::{Cause, NamedVolumes, PodVolumeSpec, VolumeError};
 
 use super::PodWorker;
 use super::hostname::filled_in;
@@ -16,6 +16,7 @@ use super::next_task::present_run;
 use super::pulls::mount_volume_images;
 use super::sandbox::{SandboxError, has_lease};
 use crate::container::file_templates;
+use crate::pod::rehearsal;
 use crate::pod::state::{SandboxState, after};
 use crate::volume::{files, sources};
 
@@ -71,6 +72,7 @@ impl PodWorker {
 
         let spec = sources::resolve_on_node(&context, &shared.config);
         if self.state.sandbox != SandboxState::Ready {
+            self.check_rehearsal(&spec).map_err(SandboxError::Rehearsal)?;
             super::named_volumes::check(&shared, &spec).await?;
         }
         if let Some(volume) = spec.volumes.iter().find(|volume| volume.source.is_csi())
@@ -81,6 +83,18 @@ impl PodWorker {
         }
         self.volumes.set_up(&spec, &|name| files::render(&context, &tokens, name)).await?;
         Ok(spec)
+    }
+
+    /// Fails if a rehearsal does not let the pod start with these volumes.
+    fn check_rehearsal(&self, spec: &PodVolumeSpec) -> Result<(), String> {
+        let state = self.shared.rehearsal.borrow().clone();
+        let Some(allowed) = state.rehearsal else { return Ok(()) };
+
+        let named = NamedVolumes::new(&self.shared.config.data_dir);
+        let has_remote_volume =
+            spec.volumes.iter().any(|volume| rehearsal::is_remote(&volume.source, &named));
+        let obstacle = rehearsal::obstacle(&allowed, &self.pod, has_remote_volume);
+        state.failure.or(obstacle).map_or(Ok(()), Err)
     }
 
     /// Mounts the volumes that exist only in the new sandbox with this pid. Each container's

@@ -78,7 +78,7 @@ fn write(site: &Site, node: &str, content: &str) {
 fn saved(site: &Site, claim: &str, file: &str) -> String {
     let path = format!("/volumes/default/{claim}");
     let dump = ["dump", "--no-lock", "--path", &path, "latest", &format!("{path}/{file}")];
-    site.s3().restic(&dump).expect_ok().out.trim().to_owned()
+    site.s3().restic(&format!("volume.default.{claim}."), &dump).expect_ok().out.trim().to_owned()
 }
 
 /// Has the manager c back up the volume of a, and calls `fault` in the middle of that.
@@ -113,15 +113,16 @@ fn assert_backups_recover(site: &Site, content: &str) {
 fn a_prune_waits_for_a_running_backup(site: &Site) {
     write(site, "a", "beside-a-prune");
     let (b, read_of_lock) = (site.world.address("b"), Step("GET", "locks"));
-    let reads_before = site.gate.count(b, read_of_lock);
+    let reads = || site.gate.count(b, read_of_lock, "/volume.default.a.");
+    let reads_before = reads();
 
     let prune_meanwhile = || {
-        let refusal = site.s3().restic(&["prune"]).expect_error();
+        let refusal = site.s3().restic("volume.default.a.", &["prune"]).expect_error();
         assert!(refusal.contains("already locked"), "{refusal}");
         scope(|scope| {
             let prune = scope.spawn(|| site.pontoon("b", "backup prune"));
             wait_until("the prune has seen the backup's lock", || {
-                (site.gate.count(b, read_of_lock) > reads_before).then_some(())
+                (reads() > reads_before).then_some(())
             });
             site.gate.open();
             prune.join().unwrap().expect_ok();
@@ -184,6 +185,15 @@ fn a_full_target_and_a_wrong_password_are_problems(site: &Site) {
     site.pontoon("c", "backup now a").expect_error();
     wait_for_problem(site, "password");
     set_password(PASSWORD);
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for password in ["a new password\n", PASSWORD] {
+        std::fs::write(file.path(), password).unwrap();
+        let change = format!("backup password --new-password-file {}", file.path().display());
+        site.pontoon("c", &change).expect_ok();
+        let opened = site.s3().restic("volume.default.a.", &["cat", "config", "--no-lock"]);
+        assert_eq!(opened.ok, password == PASSWORD, "{opened:?}");
+    }
     assert_backups_recover(site, "too-much");
 }
 
@@ -222,7 +232,24 @@ fn a_rehearsal_leaves_the_original_alone(site: &Site) {
     }
     assert_eq!(site.s3().snapshots(), before);
     assert_eq!(world.json("a", &["node", "ls"])["nodes"].as_array().unwrap().len(), 3);
+
+    assert_enclosed_until_allowed(site);
     world.kill("r");
+}
+
+/// The rehearsal's pod reaches its own node, but the original only once the user allows it.
+fn assert_enclosed_until_allowed(site: &Site) {
+    let connect = |node: &str| {
+        let address = site.world.address(node);
+        site.pontoon("r", &format!("exec a-0 -- busybox nc {address} 6443 -e busybox true"))
+    };
+    connect("r").expect_ok();
+    let refusal = connect("a").expect_error();
+    assert!(refusal.contains("refused"), "{refusal}");
+
+    site.pontoon("r", "backup rehearsal allow network").expect_ok();
+    once_it_works("the pod reaches the original", || connect("a"));
+    assert_eq!(site.world.json("r", &["status"])["rehearsal"]["allowed"], json!(["network"]));
 }
 
 fn the_target_loses_power(site: &Site) {

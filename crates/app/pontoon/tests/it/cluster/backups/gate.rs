@@ -1,6 +1,7 @@
 //! A proxy in front of the S3 server. It stops a client at a chosen request, which makes the middle
 //! of a backup a place and not a time, and it can play a server that is down or full.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
@@ -75,10 +76,26 @@ impl Gate {
         });
     }
 
-    /// How many such requests a client has sent.
-    pub(super) fn count(&self, client: impl Into<IpAddr>, step: Step) -> usize {
+    /// How many such requests a client has sent to a repository.
+    pub(super) fn count(&self, client: impl Into<IpAddr>, step: Step, repository: &str) -> usize {
         let (client, seen) = (client.into(), self.shared.seen.lock().unwrap());
-        seen.iter().filter(|(peer, head)| *peer == client && step.matches(head)).count()
+        let sent = seen.iter().filter(|(peer, head)| *peer == client && step.matches(head));
+        sent.filter(|(_, head)| head.contains(repository)).count()
+    }
+
+    /// The URL and the headers of a client's last such request to a repository of volumes.
+    pub(super) fn last(
+        &self,
+        client: impl Into<IpAddr>,
+        step: Step,
+    ) -> (String, BTreeMap<String, String>) {
+        let (client, seen) = (client.into(), self.shared.seen.lock().unwrap());
+        let mut heads = seen.iter().filter(|(peer, _)| *peer == client).map(|(_, head)| head);
+        let head = heads.rfind(|head| step.matches(head) && head.contains("/volume.")).unwrap();
+
+        let headers = head.lines().skip(1).filter_map(|line| line.split_once(':'));
+        let headers = headers.map(|(name, value)| (name.to_owned(), value.trim().to_owned()));
+        (format!("http://{}{}", self.address, head.split(' ').nth(1).unwrap()), headers.collect())
     }
 
     /// Also drops the requests that are held.

@@ -43,17 +43,20 @@ services:
     command: [busybox, httpd, -f, -p, "80", -h, /pages]
     stop_grace_period: 0s
     ports: ["8081:80"]
-    volumes: ["pages:/pages"]
+    volumes: ["pages:/pages", "FILES/photos:/photos", "FILES/drafts:/drafts"]
+    labels: {pontoon.io/backup-paths: /photos}
     deploy: {placement: {constraints: [node.labels.role == shop]}}
 volumes: {pages: {}}
 "#;
 const SELECT: &str = "SELECT string_agg(name, $$,$$ ORDER BY name) FROM boats";
 
 scenario!(with_rows_and_a_backup: set_up => [
+    a_hacked_worker_reaches_only_its_own_backups,
     restic_reads_everything,
     one_command_brings_everything_back,
     a_volume_without_a_backup_waits_for_a_decision (after one_command_brings_everything_back),
     one_volume_is_restored (after one_command_brings_everything_back),
+    a_bind_is_replaced_only_with_consent (after a_volume_without_a_backup_waits_for_a_decision),
 ]);
 
 struct Story {
@@ -86,9 +89,13 @@ fn set_up() -> Option<Story> {
     fs::create_dir_all(&plugins).unwrap();
     symlink(compose, plugins.join("docker-compose")).unwrap();
     let [shop, wiki] = [("shop.yaml", SHOP), ("wiki.yaml", WIKI)].map(|(name, content)| {
-        fs::write(story.path(name), content).unwrap();
+        fs::write(story.path(name), content.replace("FILES/", &story.path(""))).unwrap();
         story.path(name)
     });
+    for bind in ["photos", "drafts"] {
+        fs::create_dir(story.path(bind)).unwrap();
+    }
+    fs::write(story.path("photos/barge"), "saved").unwrap();
     site.docker("a", &format!("stack deploy --detach -c {wiki} wiki")).expect_ok();
     site.docker("a", &format!("compose -f {shop} up --detach")).expect_ok();
 
@@ -179,6 +186,10 @@ fn assert_has_attributes(site: &Path) {
     assert_eq!((&colour, fs::read_to_string(page).unwrap().as_str()), (b"teal", "the shop"));
 }
 
+fn a_hacked_worker_reaches_only_its_own_backups(story: &Story) {
+    super::hacked_worker::assert_worker_is_confined(&story.site, "a", "b");
+}
+
 fn restic_reads_everything(story: &Story) {
     story.site.assert_repository_is_sound();
 
@@ -189,7 +200,11 @@ fn restic_reads_everything(story: &Story) {
 
     let path = paths.iter().find(|path| path.contains("/shop-site-")).unwrap();
     let target = story.path("by-restic");
-    story.site.s3().restic(&["restore", "latest", "--path", path, "--target", &target]).expect_ok();
+    story
+        .site
+        .s3()
+        .restic(".shop-site-", &["restore", "latest", "--path", path, "--target", &target])
+        .expect_ok();
     assert_has_attributes(Path::new(&format!("{target}{path}")));
 }
 
@@ -205,6 +220,7 @@ fn one_command_brings_everything_back(story: &Story) {
         world.pontoon_on_host(&["machine", "rm", machine]).expect_ok();
     }
     world.create_again("b");
+    fs::remove_dir_all(story.path("photos")).unwrap();
 
     let mut wrong = site.command("x", "backup restore TARGET");
     wrong.env("RESTIC_PASSWORD", "another");
@@ -236,7 +252,10 @@ fn one_command_brings_everything_back(story: &Story) {
 
     let second = site.pontoon("x", restore);
     assert_eq!(second.code, Some(1), "{second:?}");
-    let problems: Vec<&str> = second.out.lines().filter(|line| line.starts_with("  ")).collect();
+    let (report, lost) = second.out.split_once("are NOT restored").unwrap();
+    assert!(lost.contains("/drafts of wiki_web on node a") && !lost.contains("/photos"), "{lost}");
+    assert_eq!(fs::read_to_string(story.path("photos/barge")).unwrap(), "saved");
+    let problems: Vec<&str> = report.lines().filter(|line| line.starts_with("  ")).collect();
     assert!(
         matches!(&*problems, [only] if only.contains("default/cache has no backup")),
         "{second:?}"
@@ -269,6 +288,21 @@ fn a_volume_without_a_backup_waits_for_a_decision(story: &Story) {
     let saved = site.pontoon("x", "backup now").expect_ok();
     assert!(saved.out.contains("shop_db") && saved.out.contains("containers of x"), "{saved:?}");
     site.assert_repository_is_sound();
+}
+
+fn a_bind_is_replaced_only_with_consent(story: &Story) {
+    let (world, photos) = (&story.site.world, story.path("photos"));
+    let content = |directory: &str| fs::read_to_string(format!("{directory}/barge")).unwrap();
+    let first = text(&world.json("x", &["backup", "ls", &photos])["snapshots"][0]["id"]);
+    let restore = format!("volume restore {photos} --backup {first:.8}");
+    fs::write(story.path("photos/barge"), "changed").unwrap();
+
+    let refusal = story.site.pontoon("x", &restore).expect_error();
+    assert!(refusal.contains("has files on node x"), "{refusal}");
+
+    let restored = world.json("x", &split_words(&format!("{restore} --overwrite")));
+    assert_eq!([content(&photos), content(&text(&restored["former"]))], ["saved", "changed"]);
+    assert_eq!(story.page("x", 8081), "the wiki");
 }
 
 fn one_volume_is_restored(story: &Story) {

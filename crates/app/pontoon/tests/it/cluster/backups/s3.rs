@@ -13,7 +13,7 @@ use crate::world::{CommandOutput, World, run, wait_until};
 pub(super) const BUCKET: &str = "backups";
 pub(super) const ACCESS_KEY_ID: &str = "tester";
 pub(super) const SECRET_ACCESS_KEY: &str = "the-key-of-the-tester";
-pub(super) const PASSWORD: &str = "the password of the backups";
+pub(super) const PASSWORD: &str = "only the tester knows these words";
 
 /// The server's parts. Each has a port for HTTP, and one for gRPC.
 const PARTS: [&str; 4] = ["s3", "master", "volume", "filer"];
@@ -82,31 +82,60 @@ impl S3 {
 
     /// Whether writing to a path in the bucket succeeds.
     fn put(&self, path: &str, content: &str) -> bool {
+        let mut curl = self.curl(path);
+        curl.args(["-X", "PUT", "--header", "Content-Type: text/plain", "--data-binary", content]);
+        run(curl).ok
+    }
+
+    /// A signed request for a path in the bucket.
+    fn curl(&self, path: &str) -> Command {
         let mut curl = Command::new(require("curl"));
-        curl.args(["--silent", "--fail", "--max-time", "2", "--noproxy", "*", "-X", "PUT"]);
-        curl.args(["--header", "Content-Type: text/plain", "--data-binary", content]);
+        curl.args(["--silent", "--fail", "--max-time", "2", "--noproxy", "*"]);
         curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3"]);
         curl.args(["--user", &format!("{ACCESS_KEY_ID}:{SECRET_ACCESS_KEY}")]);
         curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
         curl.arg(format!("http://{}/{BUCKET}{path}", self.address));
-        run(curl).ok
+        curl
     }
 
-    /// Runs restic on the repository in the bucket. If it takes no lock, the prune at the end of a
-    /// round may remove a file that it has listed. Then it starts over.
-    pub(super) fn restic(&self, args: &[&str]) -> CommandOutput {
+    /// The paths of the repositories below the target, of which the root's is empty.
+    fn repositories(&self) -> Vec<String> {
+        let query = "?delimiter=%2F&list-type=2&prefix=cluster%2Frepositories%2F";
+        let listed = wait_until("the bucket is listed", || {
+            Some(run(self.curl(query))).filter(|result| result.ok)
+        });
+        let paths = listed.out.split("<CommonPrefixes><Prefix>cluster").skip(1);
+        let paths = paths.filter_map(|rest| rest.split("/<").next());
+        std::iter::once("").chain(paths).map(str::to_owned).collect()
+    }
+
+    /// Runs restic on the repository whose name has this part.
+    pub(super) fn restic(&self, name: &str, args: &[&str]) -> CommandOutput {
+        let repositories = self.repositories();
+        let found = repositories.iter().find(|path| path.contains(name));
+        self.restic_at(found.unwrap_or_else(|| panic!("no {name} in {repositories:?}")), args)
+    }
+
+    /// What restic prints for each repository.
+    pub(super) fn restic_in_each(&self, args: &[&str]) -> Vec<String> {
+        self.repositories().iter().map(|path| self.restic_at(path, args).expect_ok().out).collect()
+    }
+
+    /// If restic takes no lock, the prune at the end of a round may remove a file that it has
+    /// listed. Then it starts over.
+    fn restic_at(&self, path: &str, args: &[&str]) -> CommandOutput {
         wait_until("restic finds each file that it has listed", || {
             let mut restic = Command::new(require("restic"));
             restic.env_clear().envs(variables()).env("AWS_DEFAULT_REGION", "us-east-1");
-            restic.args(["--no-cache", "--repo", &target_at(self.address)]).args(args);
+            restic.args(["--no-cache", "--repo", &(target_at(self.address) + path)]).args(args);
             Some(run(restic)).filter(|result| result.ok || !result.err.contains("does not exist"))
         })
     }
 
     /// All snapshots, as restic lists them.
     pub(super) fn snapshots(&self) -> Vec<Value> {
-        let listed = self.restic(&["snapshots", "--json", "--no-lock"]).expect_ok();
-        serde_json::from_str(&listed.out).unwrap()
+        let listed = self.restic_in_each(&["snapshots", "--json", "--no-lock"]);
+        listed.iter().flat_map(|json| serde_json::from_str::<Vec<Value>>(json).unwrap()).collect()
     }
 }
 

@@ -1,6 +1,7 @@
-//! Shared volumes, and volumes without a name.
+//! Shared volumes, volumes without a name, and copies before a migration.
 
 use super::{Cluster, QUICK};
+use crate::world::wait_until;
 
 /// A node keeps the files of `/empty` and `/seeded` in different places.
 const DOCKERFILE: &str = "FROM box:1
@@ -36,4 +37,41 @@ pub(super) fn data_is_shared_and_outlives_its_task(cluster: &Cluster) {
     assert_ne!(cluster.task("default", "tally_db"), first);
     assert_eq!(exec("tally_db", &format!("cat {FILES}")), "row\n".repeat(4));
     cluster.remove("tally");
+}
+
+const LEDGER: &str = "services:
+  db: {image: 'box:1', command: sleep 3600, volumes: ['rows:/data'], QUICK,
+       deploy: {placement: {constraints: [node.hostname==a]}},
+       x-pre_deploy: {command: [sh, -c, 'echo SCHEMA >> /data/schema']}}
+volumes: {rows: {}}
+";
+
+pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
+    let deploy = |schema: &str| {
+        let file = LEDGER.replace("QUICK", QUICK).replace("SCHEMA", schema);
+        cluster
+            .dev(&cluster.write("accounts", &[("compose.yaml", &file)]), "deploy")
+            .expect_ok()
+            .err
+    };
+    let schema = || {
+        let pod = cluster.task("default", "accounts_db");
+        cluster.world.kubectl("a", &["exec", &pod, "--", "cat", "/data/schema"]).expect_ok().out
+    };
+
+    deploy("old");
+    wait_until("the volume has a claim", || {
+        cluster.root("volume ls").contains("accounts_rows").then_some(())
+    });
+    let shown = deploy("new");
+    assert!(shown.contains("copied accounts_rows"), "{shown}");
+
+    let offered = "rollback accounts --to 1 --restore-data";
+    let shown = cluster.world.pontoon("a", &["rollback", "accounts"]).expect_ok().err;
+    assert!(shown.contains(offered), "{shown}");
+    assert_eq!(schema(), "old\nnew\n");
+
+    cluster.root(offered);
+    assert_eq!(schema(), "old\n");
+    cluster.remove("accounts");
 }

@@ -7,6 +7,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::backup_proofs::{
+    a_backup_that_lacks_a_file_fails_its_test, a_volume_is_rebuilt_from_its_dump,
+};
 use super::{Kubectl, assert_contains};
 use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, run, text, wait_until};
@@ -41,9 +44,14 @@ scenario!(directory: set_up => [
     setup_refuses_what_a_node_lacks_and_then_saves_everything,
     a_hook_runs_first_and_its_failure_is_a_problem
         (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    a_dump_that_is_cut_or_empty_makes_no_snapshot
+        (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
     a_prune_keeps_the_newest_backups
         (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
-    a_check_finds_damage (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    damage_is_named_and_healed (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    a_backup_that_lacks_a_file_fails_its_test
+        (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    a_volume_is_rebuilt_from_its_dump (after a_backup_that_lacks_a_file_fails_its_test),
 ]);
 
 fn set_up() -> Option<Kubectl> {
@@ -184,6 +192,29 @@ fn a_hook_runs_first_and_its_failure_is_a_problem(kubectl: &Kubectl) {
     wait_until("no problem is left", || status(kubectl)["problem"].is_null().then_some(()));
 }
 
+fn a_dump_that_is_cut_or_empty_makes_no_snapshot(kubectl: &Kubectl) {
+    let options = "pontoon.io/backup-load=cat pontoon.io/backup-dump-volume=/data";
+    for (command, expected) in [
+        ("(echo half; exit 3) | cat", "the dump of db exited with code 3"),
+        ("true", "the dump of db is empty"),
+        ("echo a standby >&2; exit 78", "a standby. Its files are saved as"),
+    ] {
+        kubectl.run(&format!(
+            "annotate --overwrite pod db 'pontoon.io/backup-dump={command}' {options}"
+        ));
+        wait_until("the dump fails", || {
+            backup(kubectl, &["now", "data"]).err.contains(expected).then_some(())
+        });
+    }
+    assert_eq!(restic(kubectl, &["snapshots", "--json", "--tag", "dump"]).trim(), "[]");
+
+    kubectl.run("annotate pod db pontoon.io/backup-dump- pontoon.io/backup-load- pontoon.io/backup-dump-volume-");
+    wait_until("the volumes are one set again", || {
+        backup(kubectl, &["now", "data"]).out.contains("default/data, default/wal").then_some(())
+    });
+    wait_until("no problem is left", || status(kubectl)["problem"].is_null().then_some(()));
+}
+
 fn a_prune_keeps_the_newest_backups(kubectl: &Kubectl) {
     let rules = ["--keep-last=1", "--keep-hourly=0", "--keep-daily=0", "--keep-weekly=0"];
     let changed = backup(kubectl, &[&["setup", "--keep-monthly=0"][..], &rules].concat());
@@ -202,23 +233,54 @@ fn a_prune_keeps_the_newest_backups(kubectl: &Kubectl) {
     restic(kubectl, &["check", "--read-data"]);
 }
 
-fn a_check_finds_damage(kubectl: &Kubectl) {
-    let (data, away) = (target(kubectl).join("data"), target(kubectl).with_extension("away"));
-    let has_pack = |dir: &PathBuf| fs::read_dir(dir).unwrap().next().is_some();
-    let mut dirs = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
-    let packs = fs::read_dir(dirs.find(has_pack).unwrap()).unwrap();
-    let pack = packs.map(|entry| entry.unwrap().path()).next().unwrap();
+fn damage_is_named_and_healed(kubectl: &Kubectl) {
+    let earlier = packs(kubectl);
+    kubectl
+        .run("exec db -- sh -c 'head -c 3000000 /dev/urandom >/data/photo; echo hi >/data/note'");
+    let snapshot = save_volumes(kubectl);
+    // No backup can heal the damage until the file is back.
+    kubectl.run("exec db -- mv /data/photo /cache/photo");
 
-    fs::rename(&pack, &away).unwrap();
-    assert_contains(&backup(kubectl, &["check"]).expect_error(), "the repository is damaged");
-    assert_contains(&text(&status(kubectl)["problem"]), "the check of the backups has failed");
+    let new_packs = packs(kubectl).into_iter().filter(|pack| !earlier.contains(pack));
+    let pack = new_packs.max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
+    let mut content = fs::read(&pack).unwrap();
+    content[1_500_000] ^= 1;
+    fs::write(pack, content).unwrap();
+
+    let finding = backup(kubectl, &["check", "--read-data"]).expect_error();
+    assert_contains(&finding, "data is missing from 1 backup of default/data (");
     assert_contains(&backup(kubectl, &["prune"]).expect_error(), "has found damage");
+    save_volumes(kubectl);
+    assert_contains(&text(&status(kubectl)["problem"]), "the check of the backups has failed");
+    turn_off(kubectl);
 
-    fs::rename(&away, &pack).unwrap();
-    let checked = kubectl.world.json("a", &["backup", "check"]);
-    assert_eq!(checked["read"], checked["size"]);
-    assert_eq!(status(kubectl)["problem"], Value::Null);
+    let listed = backup(kubectl, &["files", "data", "--time", &snapshot]).expect_ok().out;
+    assert_contains(&listed, "photo (damaged)");
+    assert_eq!(backup(kubectl, &["get", "data", "note"]).expect_ok().out, "hi\n");
+    let restore = ["volume", "restore", "data", "--backup", &snapshot, "--as", "rest"];
+    assert_contains(&kubectl.world.pontoon("a", &restore).expect_error(), "--skip-damaged");
+    let restored = kubectl.world.json("a", &[&restore[..], &["--skip-damaged"]].concat());
+    assert_eq!(restored["leftOut"], json!([{"volume": "rest", "path": "photo"}]));
 
+    kubectl.run("exec db -- mv /cache/photo /data/photo");
+    save_volumes(kubectl);
+    assert_eq!(kubectl.world.json("a", &["backup", "check"])["warning"], Value::Null);
+    backup(kubectl, &["prune"]).expect_ok();
+
+    // Without its snapshots, all data of the repository would look unused.
+    let [snapshots, away] = ["snapshots", "away"].map(|name| target(kubectl).join(name));
+    fs::rename(&snapshots, &away).unwrap();
+    assert_contains(&backup(kubectl, &["prune"]).expect_error(), "snapshots have vanished");
+    fs::rename(&away, &snapshots).unwrap();
+    restic(kubectl, &["check", "--read-data"]);
+}
+
+fn packs(kubectl: &Kubectl) -> Vec<PathBuf> {
+    let entries = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    entries(target(kubectl).join("data")).flat_map(entries).collect()
+}
+
+fn turn_off(kubectl: &Kubectl) {
     let cache = kubectl.world.data_dir("b").join("backup-cache");
     assert!(cache.exists());
     backup(kubectl, &["off"]).expect_ok();

@@ -1,12 +1,15 @@
 //! Volumes of a CSI driver, which runs as a pod on the manager a and the worker b. The tests play
 //! its sidecars: they make the PersistentVolumes, attach them, and resize them.
 
+mod snapshots;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use self::snapshots::a_volume_is_backed_up_from_a_snapshot;
 use super::{Kubectl, assert_contains};
 use crate::csi_driver::{self, FIRST_SIZE, NAME, TOPOLOGY_KEY, USED};
 use crate::harness::scenario;
@@ -16,6 +19,7 @@ scenario!(driver: set_up => [
     the_driver_registers_with_its_node,
     two_pods_share_one_staged_volume,
     a_volume_is_backed_up_through_its_pod (after two_pods_share_one_staged_volume),
+    a_volume_is_backed_up_from_a_snapshot (after two_pods_share_one_staged_volume),
     a_volume_is_measured_and_expanded (after two_pods_share_one_staged_volume),
     volumes_outlive_the_daemon_and_the_driver (after two_pods_share_one_staged_volume),
     data_stays_while_the_driver_refuses (after two_pods_share_one_staged_volume),

@@ -389,6 +389,7 @@ impl WorkerFixture {
             Timestamp::UNIX_EPOCH + elapsed
         };
         let shared = Arc::new(WorkerContext {
+            rehearsal: watch::Sender::default().subscribe(),
             log_archive: pontoon_logs::LogArchive::new(&dir.path().join("data")),
             config: AgentConfig::new(
                 "n1",

@@ -8,17 +8,17 @@ use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{node_of_claim, records_named};
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::{DockerServiceSpec, TaskMount};
-use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_UNNAMED_VOLUME};
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_UNNAMED_VOLUME, NAMESPACE_DEFAULT};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{absolute_path, only_node, volume_name};
 
 /// The placeholder for the number of a replica.
-pub(super) const SLOT: &str = "{{.Task.Slot}}";
-pub(super) const VOLUME: &str = "volume";
-pub(super) const ACCESS_MODE: &str = "access-mode";
+pub const SLOT: &str = "{{.Task.Slot}}";
+pub const VOLUME: &str = "volume";
+pub const ACCESS_MODE: &str = "access-mode";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Storage {
+pub enum Storage {
     /// One of Docker's volumes on a node's disk.
     Node,
     Claim,
@@ -27,18 +27,18 @@ pub(super) enum Storage {
 }
 
 /// The same name with another storage is another volume.
-pub(super) type VolumeId = (String, Storage);
+pub type VolumeId = (String, Storage);
 
 /// A mount of a named volume.
 #[derive(Clone, Debug)]
-pub(super) struct Mounted {
+pub struct Mounted {
     /// The position of its container.
     pub container: usize,
     pub mount: TaskMount,
 }
 
 impl Mounted {
-    pub(super) fn all(spec: &DockerServiceSpec) -> Vec<Self> {
+    pub fn all(spec: &DockerServiceSpec) -> Vec<Self> {
         let mut all = Vec::new();
         for (container, spec) in spec.containers().into_iter().enumerate() {
             let volumes = spec.mounts.into_iter().filter(|mount| mount.r#type == VOLUME);
@@ -49,30 +49,30 @@ impl Mounted {
     }
 
     /// One mount of each volume of these services.
-    pub(super) fn by_id<'s>(
+    pub fn by_id<'s>(
         specs: impl IntoIterator<Item = &'s DockerServiceSpec>,
     ) -> BTreeMap<VolumeId, Self> {
         specs.into_iter().flat_map(Self::all).map(|volume| (volume.id(), volume)).collect()
     }
 
-    pub(super) fn id(&self) -> VolumeId {
+    pub fn id(&self) -> VolumeId {
         (self.name(), self.storage())
     }
 
     /// The name of the first replica's volume.
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         self.name_in("1")
     }
 
-    pub(super) fn name_in(&self, slot: &str) -> String {
+    pub fn name_in(&self, slot: &str) -> String {
         self.mount.source.replace(SLOT, slot)
     }
 
-    pub(super) fn path(&self) -> String {
+    pub fn path(&self) -> String {
         absolute_path(&self.mount.target)
     }
 
-    pub(super) fn storage(&self) -> Storage {
+    pub fn storage(&self) -> Storage {
         let options = &self.mount.volume_options.driver_config.options;
         match self.mount.storage_class() {
             Some(_) => Storage::Claim,
@@ -82,16 +82,16 @@ impl Mounted {
     }
 
     /// Whether it has its name from the stack, and not from the file.
-    pub(super) fn is_unnamed(&self) -> bool {
+    pub fn is_unnamed(&self) -> bool {
         self.mount.volume_options.labels.contains_key(LABEL_UNNAMED_VOLUME)
     }
 
-    pub(super) fn is_per_slot(&self) -> bool {
+    pub fn is_per_slot(&self) -> bool {
         self.mount.source.contains(SLOT)
     }
 
     /// Whether tasks share its files if, and only if, they are on the same node.
-    pub(super) fn is_shared_on_node(&self) -> bool {
+    pub fn is_shared_on_node(&self) -> bool {
         let mode = self.mount.volume_options.driver_config.options.get(ACCESS_MODE);
         self.storage() != Storage::Elsewhere
             && !self.mount.source.contains("{{")
@@ -99,8 +99,27 @@ impl Mounted {
     }
 
     /// The nodes that have it: none if it is not tied to a node, and `None` if it does not exist.
-    pub(super) fn nodes(&self, namespace: &str, cache: &Cache) -> Option<BTreeSet<String>> {
-        match self.storage() {
+    pub fn nodes(&self, namespace: &str, cache: &Cache) -> Option<BTreeSet<String>> {
+        self.nodes_in(self.storage(), namespace, cache)
+    }
+
+    /// Whether it would be created, although another driver has a volume of its name.
+    pub fn hides_namesake(&self, namespace: &str, cache: &Cache) -> bool {
+        let other = match self.storage() {
+            Storage::Node => Storage::Claim,
+            Storage::Claim if namespace == NAMESPACE_DEFAULT => Storage::Node,
+            _ => return false,
+        };
+        self.nodes(namespace, cache).is_none() && self.nodes_in(other, namespace, cache).is_some()
+    }
+
+    fn nodes_in(
+        &self,
+        storage: Storage,
+        namespace: &str,
+        cache: &Cache,
+    ) -> Option<BTreeSet<String>> {
+        match storage {
             Storage::Node => {
                 let slots = 1..=if self.is_per_slot() { u32::MAX } else { 1 };
                 let records =
@@ -121,12 +140,12 @@ impl Mounted {
     }
 }
 
-pub(super) fn constraints(spec: &DockerServiceSpec) -> &[String] {
+pub fn constraints(spec: &DockerServiceSpec) -> &[String] {
     &spec.task_template.placement.constraints
 }
 
 /// The tasks of a service that have a node, and are not ending.
-pub(super) fn tasks(namespace: &str, spec: &DockerServiceSpec, cache: &Cache) -> Vec<Arc<Pod>> {
+pub fn tasks(namespace: &str, spec: &DockerServiceSpec, cache: &Cache) -> Vec<Arc<Pod>> {
     let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(&spec.name))]);
     let pods = cache.pods_labelled(namespace, &labels);
     pods.filter(|pod| pod.is_active() && pod.node_name().is_some()).cloned().collect()

@@ -1,0 +1,57 @@
+//! `pontoon backup rehearsal`.
+
+use anyhow::Context;
+use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
+use pontoon_model::rehearsal::{Outlet, Rehearsal};
+use serde_json::json;
+
+use crate::cli::{OutputFormat, RehearsalCommand};
+use crate::client::DaemonClient;
+use crate::output::{self, TextTable};
+
+const NO_REHEARSAL: &str = "this cluster is no rehearsal, so everything is allowed";
+const ENDED: &str = "this cluster is no rehearsal any more, and everything is allowed; if its backups are off, run `pontoon backup setup`";
+
+/// Changes what the rehearsal allows if asked to, and lists that.
+///
+/// # Errors
+/// When this node is not a manager, or there is no rehearsal to change.
+pub(super) async fn run(
+    client: &DaemonClient,
+    output: OutputFormat,
+    command: RehearsalCommand,
+) -> anyhow::Result<()> {
+    let path = format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}");
+    let metadata = client.get(&path).await?["metadata"].take();
+    let before = metadata["annotations"][ANNOTATION_REHEARSAL].as_str().map(Rehearsal::parse);
+    let after = match command {
+        RehearsalCommand::Status => before.clone(),
+        RehearsalCommand::Allow { outlets } => {
+            Some(before.clone().context(NO_REHEARSAL)?.allowing(outlets))
+        }
+        RehearsalCommand::Promote => None,
+    };
+
+    if after != before {
+        let annotations = json!({ANNOTATION_REHEARSAL: after.as_ref().map(Rehearsal::to_string)});
+        let version = &metadata["resourceVersion"];
+        let patch = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});
+        client.merge(&path, &patch).await?;
+    }
+
+    let result = json!({"rehearsal": after.as_ref().map(Rehearsal::describe)});
+    match after {
+        Some(rehearsal) => output::print(output, &result, |_| table(&rehearsal)),
+        None if before.is_some() => output::print_result(output, &result, ENDED),
+        None => output::print_result(output, &result, NO_REHEARSAL),
+    }
+}
+
+fn table(rehearsal: &Rehearsal) -> TextTable {
+    let mut table = TextTable::new(&["NAME", "ALLOWED", "IF ALLOWED"]);
+    for outlet in Outlet::ALL {
+        let allowed = if rehearsal.allows(outlet) { "yes" } else { "no" };
+        table.row([outlet.as_str(), allowed, outlet.effect()].map(str::to_owned).into());
+    }
+    table
+}

@@ -1,0 +1,98 @@
+//! A twin of an application proves a backup, finds what it lacks, and loads a dump.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::{Kubectl, assert_contains};
+use crate::world::{text, wait_until};
+
+/// Like a database, it sets up an empty volume, and does not start on a part of its files.
+const MANIFEST: &str = "
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: shop}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: shop}
+spec:
+  nodeSelector: {kubernetes.io/hostname: b}
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: main
+    image: box:1
+    command:
+    - sh
+    - -ec
+    - |
+      [ -e /data/version ] || touch /data/version /data/orders
+      cat /data/orders
+      echo started | tee -a /data/starts /host/starts
+      exec httpd -f -p 8080 -h /data
+    readinessProbe: {httpGet: {port: 8080, path: /version}, periodSeconds: 1, failureThreshold: 99}
+    volumeMounts: [{name: data, mountPath: /data}, {name: host, mountPath: /host}]
+  volumes:
+  - {name: data, persistentVolumeClaim: {claimName: shop}}
+  - {name: host, hostPath: {path: 'HOST', type: DirectoryOrCreate}}
+";
+
+fn start_shop(kubectl: &Kubectl) {
+    let host = kubectl.world.machine_dir("b").join("shop");
+    kubectl.apply(&MANIFEST.replace("HOST", host.to_str().unwrap()));
+    kubectl.run("wait --for=condition=Ready pod/shop");
+}
+
+/// Backups must be set up.
+pub(super) fn a_backup_that_lacks_a_file_fails_its_test(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    start_shop(kubectl);
+    let save = || world.pontoon("a", &["backup", "now", "shop"]).expect_ok();
+    let proof = || world.json("a", &["backup", "verify", "shop"])["volumes"][0].clone();
+    let wait_for_problem = |is_wanted: bool| {
+        wait_until("the problems follow the test", || {
+            let status = world.json_or_null("a", &["status"]);
+            let has_problem = status.to_string().contains("test restore");
+            (status != Value::Null && has_problem == is_wanted).then_some(())
+        });
+    };
+
+    kubectl.run("exec shop -- rm /data/orders");
+    save();
+    let refusal = world.pontoon("a", &["backup", "verify", "shop"]).expect_error();
+    assert_contains(&refusal, "on the restored data, shop exited with code 1");
+    assert_contains(&refusal, "/data/orders");
+    wait_for_problem(true);
+
+    kubectl.run("exec shop -- touch /data/orders");
+    save();
+    assert_eq!(text(&proof()["depth"]), "healthy");
+    wait_for_problem(false);
+
+    let query = "[ $(wc -l </host/starts) = 2 ] && [ ! -e /sys/class/net/eth0 ]";
+    kubectl.run(&format!("annotate pod shop 'pontoon.io/backup-verify={query}'"));
+    wait_until("the node knows the query", || (proof()["depth"] == "query").then_some(()));
+
+    let starts = kubectl.run("exec shop -- cat /data/starts /host/starts");
+    assert_eq!(starts.lines().count(), 2, "a twin has written to the original's files");
+    assert_eq!(fs::read_dir(world.data_dir("b").join("aside")).unwrap().count(), 0);
+}
+
+/// Without the pod, only the backup knows the container that loads the dump.
+pub(super) fn a_volume_is_rebuilt_from_its_dump(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let dump = "'pontoon.io/backup-dump=echo dumped' 'pontoon.io/backup-load=cat >/data/orders'";
+    kubectl.run(&format!("annotate pod shop {dump}"));
+    wait_until("the volume is saved as a dump", || {
+        world.pontoon("a", &["backup", "now", "shop"]);
+        let listed = world.json("a", &["backup", "ls", "shop"]);
+        (listed["snapshots"].as_array()?.last()?["dump"] == true).then_some(())
+    });
+    kubectl.run("delete pod shop");
+
+    world.pontoon("a", &["backup", "load", "shop"]).expect_ok();
+    start_shop(kubectl);
+    assert_eq!(kubectl.run("exec shop -- cat /data/orders").trim(), "dumped");
+}

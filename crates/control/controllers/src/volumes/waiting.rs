@@ -1,0 +1,90 @@
+//! Says for which node a pod waits because of its volumes, and what would help.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use pontoon_cache::{Cache, Liveness};
+use pontoon_model::names::LABEL_LEAVE_VOLUMES;
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::{is_provisioned_here, only_node, volume_name};
+use pontoon_scheduler::ClusterSnapshot;
+
+use super::needs::claims;
+use super::{binds, name_of, tasks};
+use crate::failover;
+use crate::placement::NodeConstraints;
+
+/// Which of the pod's volumes is on a node that takes no pods, or for which node a task waits.
+/// No other node can run the pod.
+#[must_use]
+pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
+    let is_pending = pod.node_name().is_none();
+    let of_binds = || binds::why_pod_waits(cache, pod);
+    if is_pending && let Some(why) = why_task_waits(cache, pod).or_else(of_binds) {
+        return Some(format!("- {why}"));
+    }
+
+    claims(cache, pod).find_map(|claim| {
+        let volume = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
+        let (node, (namespace, claim)) = (only_node(volume)?, name_of(&claim.metadata));
+        let state = if cache.node(node).is_none() {
+            "is not in the cluster any more".to_owned()
+        } else if !responds(cache, node) {
+            "does not respond".to_owned()
+        } else if is_pending && is_cordoned(cache, node) && is_provisioned_here(volume) {
+            format!(
+                "is cordoned; run `pontoon node activate {node}`, or `pontoon volume move {claim} \
+                 NODE -n {namespace}`"
+            )
+        } else {
+            return None;
+        };
+        Some(format!("The volume of claim \"{claim}\" is on node \"{node}\", which {state}."))
+    })
+}
+
+/// What the named volumes of a task without a node have to do with that.
+fn why_task_waits(cache: &Cache, pod: &Pod) -> Option<String> {
+    let nodes = tasks::nodes_of_task(cache, &ClusterSnapshot::new(), pod);
+    if let Some(node) = nodes.held.first() {
+        return Some(format!("waiting for the move or restore of a volume on node {node}"));
+    }
+
+    let (volume, first) = nodes.required.first()?;
+    let node = first.first()?;
+    Some(match nodes.required.iter().find(|(_, others)| !others.contains(node)) {
+        Some((other, _)) => format!(
+            "the volumes {volume} and {other} are on different nodes; `pontoon volume move` brings \
+             them together"
+        ),
+        None => why_kept_out(cache, pod, node, volume)
+            .unwrap_or_else(|| failover::waiting_message(node, volume)),
+    })
+}
+
+/// Why a node that responds does not take the task of its volume.
+fn why_kept_out(cache: &Cache, pod: &Pod, node: &str, volume: &str) -> Option<String> {
+    let object = cache.node(node).filter(|_| responds(cache, node))?;
+    let is_excluded = NodeConstraints::of_pod(pod).is_some_and(|rules| !rules.accept(object));
+    let (obstacle, label) = if is_excluded {
+        let obstacle = "does not meet the constraints; change them".to_owned();
+        (obstacle, format!("{LABEL_LEAVE_VOLUMES}={volume}@{node}"))
+    } else if is_cordoned(cache, node) {
+        let obstacle = format!("takes no tasks; run `pontoon node activate {node}`");
+        (obstacle, "pontoon.wait-for-node=false".to_owned())
+    } else {
+        return None;
+    };
+
+    Some(format!(
+        "waiting for node {node}, which has the volume {volume} but {obstacle}, or move the data \
+         with `pontoon volume move {volume}@{node} NODE`; to start elsewhere with an empty volume, \
+         give the service the label {label}"
+    ))
+}
+
+fn responds(cache: &Cache, node: &str) -> bool {
+    matches!(cache.liveness(node), None | Some(Liveness::Alive))
+}
+
+fn is_cordoned(cache: &Cache, node: &str) -> bool {
+    cache.node(node).and_then(|node| node.spec.as_ref()?.unschedulable) == Some(true)
+}

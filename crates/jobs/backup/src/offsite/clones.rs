@@ -1,0 +1,250 @@
+//! Saves CSI volumes from their drivers' snapshots, so that the pause does not grow with the data.
+//!
+//! The pods stand still only while the snapshots are cut: some drivers copy file by file, and the
+//! volumes of a set must be of one moment. Each snapshot becomes a claim, its *clone*, which a pod
+//! without running containers mounts on the set's node. The backup reads the clones.
+//!
+//! A Lease owns these objects. The job renews it, and the [leader](sweep) deletes it otherwise.
+
+mod objects;
+pub(super) mod sweep;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::FutureExt;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_apiserver::{DeleteOptions, WriteOptions};
+use pontoon_cache::Key;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::tags;
+use pontoon_controllers::EventType;
+use pontoon_model::backups::FailureKind;
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::names::ANNOTATION_SNAPSHOT_FAILED;
+use pontoon_model::object::Object;
+use pontoon_model::pod_state::{PodConditionType, PodExt};
+use pontoon_model::resource::{
+    LEASES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource,
+};
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
+use pontoon_volumes::ReportStep;
+use pontoon_volumes::backup_access::read_repository;
+use pontoon_volumes::backup_sets::{BackupSet, VolumeFiles};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use self::objects::ClonePlan;
+use super::coordinator::BackupCoordinator;
+use super::jobs::Occasion;
+use super::requests::{JobError, NodeRequest, Outcome, client};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RENEW_INTERVAL: Duration = Duration::from_secs(15);
+/// How long a driver may take to finish a snapshot that it has cut, and to provide its clone.
+const READY_TIMEOUT: Duration = Duration::from_hours(1);
+const MOUNT_TIMEOUT: Duration = Duration::from_mins(15);
+/// A backup without snapshots would meet these, too.
+const LASTING_FAILURES: [FailureKind; 3] =
+    [FailureKind::Hook, FailureKind::Target, FailureKind::Damaged];
+
+/// The objects of one backup.
+struct Cloning<'a> {
+    coordinator: &'a BackupCoordinator,
+    plan: &'a ClonePlan,
+    lease: &'a Object,
+    report: &'a ReportStep,
+}
+
+impl BackupCoordinator {
+    /// Saves the clones of a set. `None` if it has to be saved in a pause instead.
+    pub(super) async fn save_clones(
+        &self,
+        set: &BackupSet,
+        occasion: &Occasion,
+    ) -> Result<Option<Outcome>, JobError> {
+        let plan = ClonePlan::of(&self.volumes.view.read(), set, Timestamp::now());
+        let Some(plan) = plan.filter(|_| self.can_read_clones(&set.node)) else { return Ok(None) };
+
+        // Each attempt costs a pause and a disk, which are in vain while the target is down.
+        let repository = read_repository(&self.volumes.objects).await?;
+        client(&repository, occasion.is_awaited, &occasion.report).open().await?;
+
+        match self.save_with_lease(&plan, set, occasion).boxed().await {
+            Ok(outcome) => Ok(Some(outcome)),
+            Err(error) if LASTING_FAILURES.contains(&error.kind) => Err(error),
+            Err(error) => {
+                self.note_failed_snapshot(set, &error).await;
+                Ok(None)
+            }
+        }
+    }
+
+    async fn save_with_lease(
+        &self,
+        plan: &ClonePlan,
+        set: &BackupSet,
+        occasion: &Occasion,
+    ) -> Result<Outcome, JobError> {
+        let (objects, namespace) = (&self.volumes.objects, Some(plan.namespace.as_str()));
+        let options = WriteOptions::default();
+        let lease = objects.create(LEASES, namespace, objects::lease(), &options).await;
+        let lease = lease.map_err(RpcError::from)?;
+        let cloning = Cloning { coordinator: self, plan, lease: &lease, report: &*occasion.report };
+
+        let work = async {
+            let paused = cloning.cut(set).await?;
+            let clones = cloning.mount(set).await?;
+            let saved = self.save_files(&clones, true, occasion).await?;
+            let paused_milliseconds = paused.as_millis().try_into().unwrap_or(u64::MAX);
+            Ok(Outcome { paused_milliseconds, ..saved })
+        };
+        let result = tokio::select! {
+            result = work => result,
+            never = cloning.renew() => match never {},
+        };
+
+        let options = DeleteOptions::default();
+        let _sweep_retries = objects.delete(LEASES, namespace, &lease.meta.name, &options).await;
+        result
+    }
+
+    /// An older node would start the pod, and an older leader would not clean up.
+    fn can_read_clones(&self, node: &str) -> bool {
+        let members = self.volumes.gossip_members.borrow();
+        let member = members.iter().find(|member| member.name == node);
+        member.is_some_and(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
+            && self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
+    }
+
+    async fn note_failed_snapshot(&self, set: &BackupSet, error: &JobError) {
+        let message = format!("Backing up without a snapshot of the driver: {}", error.message);
+        let mark =
+            json!({"metadata": {"annotations": {ANNOTATION_SNAPSHOT_FAILED: Timestamp::now()}}});
+        for (volume, _) in &set.volumes {
+            self.tell(volume, EventType::Warning, "SnapshotFailed", message.clone());
+
+            // A disturbed pause or node says nothing about the driver.
+            if error.kind == FailureKind::Other {
+                let key = Key::new(PERSISTENT_VOLUMES, None, &volume.volume);
+                sweep::merge(&self.volumes.objects, &key, mark.clone()).await;
+            }
+        }
+    }
+}
+
+impl Cloning<'_> {
+    /// Cuts the snapshots while the pods stand still. Returns how long that took.
+    async fn cut(&self, set: &BackupSet) -> Result<Duration, JobError> {
+        let (id, pause_seconds) = (&self.lease.meta.uid, set.pause_seconds.unsigned_abs());
+        let volumes = set.volumes.iter();
+        let volumes = volumes.map(|(volume, files)| (volume.saved.claim.clone(), files.clone()));
+        let request =
+            NodeRequest::Standstill { id: id.clone(), volumes: volumes.collect(), pause_seconds };
+        self.coordinator.run_on(&set.node, &request, self.report).await?;
+
+        let began = Instant::now();
+        let cut = self.create_snapshots(Duration::from_secs(pause_seconds)).await;
+        let has_held = self.coordinator.volumes.resume(&set.node, id).await?;
+        cut?;
+        if !has_held {
+            let message = "the pods went on before the snapshots were cut";
+            return Err(JobError::new(FailureKind::Pause, message));
+        }
+        Ok(began.elapsed())
+    }
+
+    async fn create_snapshots(&self, limit: Duration) -> Result<(), JobError> {
+        (self.report)("cutting the driver's snapshots".to_owned());
+        for index in 0..self.plan.sources.len() {
+            self.create(self.plan.snapshots, self.plan.snapshot(self.lease, index)).await?;
+        }
+
+        let is_cut = |status: &Value| status["creationTime"].is_string();
+        self.wait_for_snapshots("cut", limit, is_cut).await.map(drop)
+    }
+
+    /// Returns the set with the files of the clones.
+    async fn mount(&self, set: &BackupSet) -> Result<BackupSet, JobError> {
+        (self.report)("mounting the driver's snapshots".to_owned());
+        let is_ready = |status: &Value| status["readyToUse"] == true;
+        let statuses = self.wait_for_snapshots("ready", READY_TIMEOUT, is_ready).await?;
+
+        let mut clones = set.clone();
+        for (index, status) in statuses.iter().enumerate() {
+            let claim = self.plan.claim(self.lease, index, status["restoreSize"].as_str());
+            self.create(PERSISTENT_VOLUME_CLAIMS, claim).await?;
+            clones.volumes[index].1 = VolumeFiles::of_clone(objects::name(self.lease, index));
+        }
+        self.create(PODS, self.plan.pod(self.lease)).await?;
+
+        let deadline = Instant::now() + MOUNT_TIMEOUT;
+        while !self.is_mounted()? {
+            if Instant::now() >= deadline {
+                let (name, minutes) = (&self.lease.meta.name, MOUNT_TIMEOUT.as_secs() / 60);
+                return Err(failure(format!(
+                    "the snapshots were not mounted in {minutes} minutes; see the events of {name}"
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(clones)
+    }
+
+    fn is_mounted(&self) -> Result<bool, JobError> {
+        let (cache, name) = (self.coordinator.volumes.view.read(), &self.lease.meta.name);
+        let Some(pod) = cache.get::<Pod>(Some(&self.plan.namespace), name) else {
+            return Ok(false);
+        };
+        if pod.is_finished() {
+            return Err(failure(format!("the node has refused the pod {name}; see its events")));
+        }
+
+        let has_sandbox = pod.condition(PodConditionType::ReadyToStartContainers);
+        Ok(has_sandbox.is_some_and(ConditionExt::is_true))
+    }
+
+    /// Returns the statuses. An error in one does not end the wait: the driver tries again.
+    async fn wait_for_snapshots(
+        &self,
+        state: &str,
+        limit: Duration,
+        has_state: fn(&Value) -> bool,
+    ) -> Result<Vec<Value>, JobError> {
+        let deadline = Instant::now() + limit;
+        loop {
+            let statuses = self.plan.statuses(&self.coordinator.volumes.view.read(), self.lease);
+            let Some(late) = statuses.iter().find(|status| !has_state(status)) else {
+                return Ok(statuses);
+            };
+
+            if Instant::now() >= deadline {
+                let guess = "the driver is slow, or its snapshotter does not run";
+                let (why, seconds) =
+                    (late["error"]["message"].as_str().unwrap_or(guess), limit.as_secs());
+                return Err(failure(format!("the snapshot was not {state} in {seconds} s: {why}")));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn create(&self, resource: &'static Resource, body: Value) -> Result<(), RpcError> {
+        let (namespace, options) = (Some(self.plan.namespace.as_str()), WriteOptions::default());
+        self.coordinator.volumes.objects.create(resource, namespace, body, &options).await?;
+        Ok(())
+    }
+
+    async fn renew(&self) -> Infallible {
+        let key = Key::of(self.lease);
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            let renewal = json!({"spec": {"renewTime": format!("{:.6}", Timestamp::now())}});
+            sweep::merge(&self.coordinator.volumes.objects, &key, renewal).await;
+        }
+    }
+}
+
+fn failure(message: String) -> JobError {
+    JobError::new(FailureKind::Other, message)
+}

@@ -1,0 +1,351 @@
+//! Checks the repositories, repairs them, and has the damaged backups taken again.
+//!
+//! A repair takes bad data out of the index, so the next backup uploads it again. That also heals
+//! the earlier snapshots with the same data. Any others stay until the retention removes them,
+//! because the rest of their files can be restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::{SignedDuration, Timestamp};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_diagnosis::backup::jobs;
+use pontoon_model::backups::{FailureKind, JobRecord};
+use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
+use pontoon_volumes::backup_access::read_repository;
+use pontoon_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
+use serde::Serialize;
+
+use super::coordinator::BackupCoordinator;
+use super::jobs::Occasion;
+use super::plan::{Job, Plan, RecordPlace};
+use super::requests::{JobError, client};
+use crate::restore_cluster::is_rehearsal;
+
+/// A regular check reads one of so many parts of the data, and another one each week.
+const CHECK_PARTS: u32 = 12;
+const WEEK_SECONDS: i64 = 7 * 86_400;
+/// The ConfigMap with [`KnownDamage`], and the most snapshots that fit into it.
+const DAMAGE_NAME: &str = "pontoon-backup-damaged";
+const DAMAGED_MAX: usize = 8_000;
+/// The ConfigMap with the repositories that a check has not found sound.
+const SUSPECTS_NAME: &str = "pontoon-backup-suspects";
+/// For how long a loss that no backup heals stays a problem, unless a person runs a check.
+const NOTICE: SignedDuration = SignedDuration::from_hours(20);
+
+/// When a check first found each incomplete snapshot.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct KnownDamage(BTreeMap<String, Timestamp>);
+
+impl KnownDamage {
+    pub(super) fn has(&self, snapshot: &str) -> bool {
+        self.0.contains_key(split_snapshot_id(snapshot).0)
+    }
+
+    pub(super) fn ids(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// The snapshots that `expired` chooses, but for those that a damaged one would displace.
+    pub(super) fn spare_intact(
+        &self,
+        all: &[TaggedSnapshot],
+        expired: impl Fn(&[TaggedSnapshot]) -> Vec<String>,
+    ) -> Vec<String> {
+        let intact = all.iter().filter(|saved| !self.has(&saved.snapshot.id)).cloned();
+        let replaced = BTreeSet::from_iter(expired(&Vec::from_iter(intact)));
+        expired(all).into_iter().filter(|id| self.has(id) || replaced.contains(id)).collect()
+    }
+
+    /// What is known after a check. One that has missed a repository clears nothing.
+    fn after(&self, findings: &Findings, now: Timestamp) -> Self {
+        let found = findings.damaged.iter().map(|snapshot| &snapshot.id);
+        let unchecked = self.0.keys().filter(|_| findings.failure.is_some());
+        let with_time = |id: &String| (id.clone(), self.0.get(id).copied().unwrap_or(now));
+        Self(found.chain(unchecked).take(DAMAGED_MAX).map(with_time).collect())
+    }
+
+    /// Whether all of these snapshots were found by `time`.
+    fn had_found(&self, damaged: &[DamagedSnapshot], time: Timestamp) -> bool {
+        damaged.iter().all(|snapshot| self.0.get(&snapshot.id).is_some_and(|since| *since <= time))
+    }
+}
+
+/// The result of a check that has found no new damage.
+#[derive(Default, Serialize)]
+pub(super) struct Checked {
+    pub snapshots: u64,
+    /// The size of the data, and how much of it was read.
+    pub size: u64,
+    pub read: u64,
+    /// Names the earlier backups that stay incomplete.
+    pub warning: Option<String>,
+}
+
+/// What the checks of all repositories have found.
+#[derive(Default)]
+struct Findings {
+    totals: Checked,
+    faults: Vec<String>,
+    damaged: Vec<DamagedSnapshot>,
+    /// Why a repository could not be checked or repaired.
+    failure: Option<JobError>,
+}
+
+impl Findings {
+    /// Returns whether the repository was sound.
+    async fn add(&mut self, client: &Client, data: Subset, repairs: bool) -> Result<bool, Error> {
+        let mut checked = client.check(Some(data)).await?;
+        if !checked.faults.is_empty() && data != Subset::ALL {
+            checked = client.check(Some(Subset::ALL)).await?;
+        }
+        self.totals.snapshots += checked.snapshots;
+        self.totals.size += checked.size;
+        self.totals.read += checked.read;
+
+        let (is_faulty, others) = (!checked.faults.is_empty(), self.damaged.len());
+        self.faults.extend(checked.faults);
+        self.damaged.extend(checked.damaged);
+        if is_faulty && repairs {
+            client.repair(&checked.bad_packs).await?;
+            // A backup since the check can share the damage.
+            let damaged = client.check(None).await?.damaged;
+            self.damaged.truncate(others);
+            self.damaged.extend(damaged);
+        }
+        Ok(!is_faulty && self.damaged.len() == others)
+    }
+
+    /// `losses` names the damaged snapshots.
+    fn error(&self, losses: &str, next_step: &str) -> JobError {
+        let extent = match losses {
+            "" => "no data is lost".to_owned(),
+            _ => format!("data is missing from {losses}"),
+        };
+        let count = self.faults.len();
+        let cause = self.faults.first().map(|first| format!(" ({first}; findings: {count})"));
+        let next_step = match &self.failure {
+            Some(failure) => format!("The repair is not finished: {}", failure.message),
+            None => next_step.to_owned(),
+        };
+
+        let cause = cause.unwrap_or_default();
+        let message = format!("the repository is damaged: {extent}{cause}. {next_step}");
+        JobError::new(FailureKind::Damaged, message)
+    }
+}
+
+impl BackupCoordinator {
+    pub(super) async fn known_damage(&self) -> Result<KnownDamage, RpcError> {
+        self.read_times(DAMAGE_NAME).await.map(KnownDamage)
+    }
+
+    /// Checks and repairs each repository. After damage, the schedule reads all data only of the
+    /// repositories that had some.
+    async fn check_each(
+        &self,
+        root: &Client,
+        reads_all: bool,
+        repairs: bool,
+        occasion: &Occasion,
+    ) -> Result<Findings, JobError> {
+        let (before, now) = (self.read_times(SUSPECTS_NAME).await?, Timestamp::now());
+        let week = u32::try_from(now.as_second() / WEEK_SECONDS).unwrap_or(0);
+        let is_follow_up = !occasion.is_awaited && self.has_found_damage() && !before.is_empty();
+
+        let (mut findings, mut suspects) = (Findings::default(), before.clone());
+        for repository in root.repositories().await? {
+            let name = repository.nested_name().unwrap_or_default().to_owned();
+            let is_whole = reads_all && (!is_follow_up || before.contains_key(&name));
+            let data = if is_whole { Subset::ALL } else { Subset { part: week, of: CHECK_PARTS } };
+            let result = findings.add(&repository, data, repairs).await;
+            if result != Ok(true) {
+                suspects.entry(name).or_insert(now);
+            } else if is_whole {
+                suspects.remove(&name);
+            }
+
+            let Err(error) = result else { continue };
+            let is_outage = error.is_outage();
+            findings.failure.get_or_insert(error.into());
+            if is_outage {
+                break;
+            }
+        }
+
+        if suspects != before {
+            self.write_times(SUSPECTS_NAME, &suspects).await?;
+        }
+        Ok(findings)
+    }
+
+    pub(super) async fn check_now(
+        &self,
+        reads_all: bool,
+        occasion: &Occasion,
+    ) -> Result<Checked, JobError> {
+        let objects = &self.volumes.objects;
+        let root = client(&read_repository(objects).await?, occasion.is_awaited, &occasion.report);
+        let repairs = !(self.settings().await?.is_off && is_rehearsal(objects).await?);
+
+        let listed_at = Timestamp::now();
+        let snapshots = TaggedSnapshot::among(root.snapshots().await?);
+        let mut vanished = self.vanished(&snapshots, listed_at).await?;
+        let mut findings = self.check_each(&root, reads_all, repairs, occasion).await?;
+        vanished.retain(|lost| findings.damaged.iter().all(|found| found.id != lost.id));
+        findings.damaged.extend(vanished);
+
+        let (before, now) = (self.known_damage().await?, Timestamp::now());
+        let known = before.after(&findings, now);
+        if known != before {
+            self.write_times(DAMAGE_NAME, &known.0).await?;
+        }
+        if findings.faults.is_empty() && findings.damaged.is_empty() {
+            return findings.failure.map_or(Ok(findings.totals), Err);
+        }
+
+        let losses = describe_losses(&findings.damaged, &snapshots, &self.cluster);
+        let is_newest_hit = self.save_again(&findings.damaged).await?;
+        let needs_notice = !occasion.is_awaited && self.has_found_damage();
+        let found_by = if needs_notice { now - NOTICE } else { Timestamp::MAX };
+        let is_old = findings.faults.is_empty() && before.had_found(&findings.damaged, found_by);
+        if is_newest_hit || !is_old {
+            return Err(findings.error(&losses, next_step(repairs, is_newest_hit)));
+        }
+
+        let warning = Some(format!(
+            "data is still missing from {losses}; see `pontoon backup ls`. `pontoon volume restore --skip-damaged` restores the rest"
+        ));
+        findings.failure.map_or(Ok(Checked { warning, ..findings.totals }), Err)
+    }
+
+    /// Records a failure for each job whose last snapshot is damaged, so that the schedule repeats
+    /// the job. Returns whether there is such a job.
+    async fn save_again(&self, damaged: &[DamagedSnapshot]) -> Result<bool, RpcError> {
+        let is_hit = |record: &JobRecord| {
+            let last = record.snapshot.as_deref();
+            last.is_some_and(|last| damaged.iter().any(|snapshot| snapshot.id.starts_with(last)))
+        };
+        let hit: Vec<Job> = {
+            let cache = self.volumes.view.read();
+            let (records, mut backups) = (jobs(&cache), Plan::of(&cache).into_backups());
+            backups.retain(|job| match job.record_place() {
+                RecordPlace::Status(entry) => records.get(&entry).is_some_and(is_hit),
+                RecordPlace::Volumes(set) => {
+                    set.volumes.iter().any(|(volume, _)| is_hit(&volume.record))
+                }
+            });
+            backups
+        };
+
+        let message = "the last backup is damaged at the target, and has to be taken again";
+        for job in &hit {
+            self.record(job, &Err(JobError::new(FailureKind::Target, message))).await?;
+        }
+        Ok(!hit.is_empty())
+    }
+}
+
+fn next_step(repairs: bool, is_newest_hit: bool) -> &'static str {
+    match (repairs, is_newest_hit) {
+        (false, _) => "A rehearsal repairs nothing; run the check on the original cluster",
+        (true, true) => {
+            "The next backup uploads the data again. If you do not want to wait, run `pontoon backup now` and `pontoon backup check`"
+        }
+        (true, false) => {
+            "All else is repaired. Look at the target's disks, then run `pontoon backup check` to end this problem"
+        }
+    }
+}
+
+/// Such as "2 backups of uploads, 1 backup of the images".
+fn describe_losses(damaged: &[DamagedSnapshot], all: &[TaggedSnapshot], cluster: &str) -> String {
+    let by_id = all.iter().map(|saved| (split_snapshot_id(&saved.snapshot.id).0, saved));
+    let (by_id, mut counts) = (BTreeMap::from_iter(by_id), BTreeMap::<String, usize>::new());
+    for DamagedSnapshot { id, paths } in damaged {
+        let names = match by_id.get(id.as_str()) {
+            Some(saved) if saved.snapshot.host == cluster => subjects(saved, paths),
+            Some(_) => vec!["another cluster".to_owned()],
+            None if paths.is_empty() => vec![format!("unknown content (snapshot {id:.8})")],
+            None => paths.clone(),
+        };
+        names.into_iter().for_each(|name| *counts.entry(name).or_default() += 1);
+    }
+
+    let line = |(name, count): (String, usize)| {
+        format!("{count} {} of {name}", if count == 1 { "backup" } else { "backups" })
+    };
+    Vec::from_iter(counts.into_iter().map(line)).join(", ")
+}
+
+/// What users call the content at these paths of a snapshot.
+fn subjects(saved: &TaggedSnapshot, paths: &[String]) -> Vec<String> {
+    let tags = &saved.tags;
+    match tags.kind {
+        BackupKind::Cluster => vec!["the cluster's state".to_owned()],
+        BackupKind::Images => vec!["the images".to_owned()],
+        BackupKind::Node => vec![format!("the containers of {}", tags.node)],
+        BackupKind::Volumes => {
+            let is_hit = |volume: &SavedVolume| {
+                paths.iter().any(|path| format!("{path}/").contains(&format!("/{}/", volume.claim)))
+            };
+            let is_unclear = !tags.volumes.iter().any(is_hit);
+            let hit = tags.volumes.iter().filter(|volume| is_unclear || is_hit(volume));
+            hit.map(SavedVolume::title).collect()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_restic::Snapshot;
+
+    use super::*;
+
+    fn saved(id: &str) -> TaggedSnapshot {
+        let tags = "pontoon=volumes round=2026-01-01T00:00:00Z writer=0 node=a \
+                    volume=shop/db/u1 volume=shop/db-wal/u2/wal";
+        let snapshot = Snapshot {
+            id: format!("{id}@set"),
+            time: Timestamp::UNIX_EPOCH,
+            host: "c".to_owned(),
+            tags: tags.split(' ').map(String::from).collect(),
+            paths: Vec::new(),
+            files: 0,
+            bytes: 0,
+            added: 0,
+        };
+        TaggedSnapshot::among(vec![snapshot]).remove(0)
+    }
+
+    fn damaged(id: &str) -> DamagedSnapshot {
+        DamagedSnapshot { id: id.to_owned(), paths: vec!["/volumes/shop/db-wal".to_owned()] }
+    }
+
+    #[test]
+    fn only_the_damaged_volumes_of_a_set_are_named() {
+        let losses = describe_losses(&["1", "2", "9"].map(damaged), &["1", "2"].map(saved), "c");
+        assert_eq!(losses, "1 backup of /volumes/shop/db-wal, 2 backups of wal");
+    }
+
+    #[test]
+    fn a_damaged_snapshot_expires_but_displaces_no_intact_one() {
+        let known = KnownDamage(["2", "4"].map(|id| (id.to_owned(), Timestamp::MIN)).into());
+        let all_but_the_last = |all: &[TaggedSnapshot]| {
+            all[..all.len() - 1].iter().map(|saved| saved.snapshot.id.clone()).collect()
+        };
+        let forgotten = known.spare_intact(&["1", "2", "3", "4"].map(saved), all_but_the_last);
+        assert_eq!(forgotten, ["1@set", "2@set"]);
+    }
+
+    #[test]
+    fn damage_keeps_its_first_time_until_a_whole_check_misses_it() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let found = Findings { damaged: vec![damaged("1")], ..Findings::default() };
+        let known = KnownDamage::default().after(&found, at(1)).after(&found, at(9));
+        assert!(known.had_found(&found.damaged, at(1)) && !known.had_found(&found.damaged, at(0)));
+
+        let failure = Some(JobError::new(FailureKind::Target, "down"));
+        assert!(known.after(&Findings { failure, ..Findings::default() }, at(9)).has("1"));
+        assert!(!known.after(&Findings::default(), at(9)).has("1"));
+    }
+}

@@ -1,0 +1,108 @@
+# shellcheck shell=bash
+# PRESET dump|load VOLUME: what all presets share. It runs in the database's container, after the
+# functions of one preset: connect, data_directory, find_obstacles, other_files, dump and load.
+#
+# A dump is plain SQL. It begins with comments that hold the volume's other files, such as settings
+# and certificates.
+set -euo pipefail
+action=$1
+volume=$2
+files_bytes_max=$((4 << 20))
+wait_seconds=60
+
+# After this exit code, the volume is saved as files.
+refuse() {
+    echo "$*" >&2
+    exit 78
+}
+
+# setting NAME...: the first of these variables that is set, directly or through NAME_FILE.
+setting() {
+    local name file
+    for name; do
+        file=${name}_FILE
+        if [ -n "${!name:-}" ]; then
+            printf %s "${!name}"
+            return
+        elif [ -n "${!file:-}" ]; then
+            cat "${!file}"
+            return
+        fi
+    done
+}
+
+# While an entrypoint creates the database, a temporary server answers, but only on its socket.
+wait_for_server() {
+    until connect 2> /dev/null; do
+        if [ "$SECONDS" -ge "$wait_seconds" ]; then
+            connect || refuse "cannot log in to a server that listens on the network"
+        fi
+        sleep 1
+    done
+}
+
+# Refuses a database that its dump would not bring back.
+check() {
+    local obstacles mount
+    [[ $data/ == "$volume"/* ]] || refuse "the data is in $data, and not in the volume at $volume"
+    while read -r _ mount _; do
+        [[ $mount != "$volume"/* || ! -d $mount ]] || refuse "$mount is a second volume"
+    done < /proc/self/mounts
+
+    obstacles=$(find_obstacles "$data")
+    [ -z "$obstacles" ] || refuse "${obstacles%%$'\n'*}"
+}
+
+save_files() {
+    local path bytes=0
+    other_files "$volume" "$data" | while IFS= read -r -d '' path; do
+        if [[ -S $path || $(< /proc/self/mounts) == *" $path "* ]]; then continue; fi
+        if [[ -L $path || $path == *[[:cntrl:]]* || ! (-f $path || -d $path) ]]; then
+            refuse "a dump cannot hold $path, which is no plain file"
+        fi
+        bytes=$((bytes + 1024 + $(stat -c %s "$path")))
+        if [ "$bytes" -gt "$files_bytes_max" ]; then
+            refuse "the volume has over 4 MiB of files beside the database, such as $path"
+        fi
+
+        if [ -d "$path" ]; then
+            stat -c '-- directory %a %u:%g %n' "$path"
+        else
+            stat -c '-- file %a %u:%g %n' "$path"
+            base64 "$path" | sed 's/^/-- /'
+            echo --
+        fi
+    done
+    echo '-- end of files'
+}
+
+# The server reads these files at its next start, so they do not disturb the load.
+load_files() {
+    local kind mode owner path line
+    while read -r _ kind mode owner path; do
+        case $kind in
+            end) return ;;
+            directory) mkdir -p "$path" ;;
+            file)
+                rm -f "$path"
+                while read -r _ line && [ -n "$line" ]; do echo "$line"; done | base64 -d > "$path"
+                ;;
+            *) break ;;
+        esac
+        chmod "$mode" "$path"
+        [ "$EUID" != 0 ] || chown "$owner" "$path"
+    done
+    refuse "the input is no dump of the preset $0"
+}
+
+wait_for_server
+if [ "$action" = dump ]; then
+    data=$(data_directory)
+    data=${data%/}
+    check
+    save_files
+    dump
+else
+    load_files
+    load
+fi

@@ -1,0 +1,77 @@
+//! `pontoon backup password`. At each step, the password in the cluster's Secret opens everything.
+
+use std::sync::Arc;
+
+use pontoon_cluster::rpc::RpcError;
+use pontoon_restic::{Repository, Secret};
+use pontoon_volumes::ReportStep;
+use pontoon_volumes::backup_access::{
+    read_former_password, read_repository, write_password, write_repository, write_settings,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::coordinator::BackupCoordinator;
+use super::requests::{JobError, client};
+
+const PASSWORD_BYTES_MAX: usize = 1024;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PasswordRequest {
+    pub password: Secret,
+}
+
+impl BackupCoordinator {
+    /// Replaces the password of all backups. A second call finishes an interrupted one.
+    ///
+    /// # Errors
+    /// When backups are not set up, or the target does not work.
+    pub async fn change_password(
+        &self,
+        PasswordRequest { password }: PasswordRequest,
+        report: Arc<ReportStep>,
+    ) -> Result<Value, RpcError> {
+        if !(1..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
+            return Err(RpcError::bad_request("the new password is empty, or over 1,024 bytes"));
+        }
+        self.begin(Arc::clone(&report)).await?;
+        let objects = &self.volumes.objects;
+        let mut has_changed = self.remove_former_password(&report).await?;
+
+        let present = read_repository(objects).await?;
+        if present.password != password {
+            let added = client(&present, true, &report).add_password(&password).await;
+            added.map_err(JobError::from)?;
+            // Read again, because a setup may have come in between.
+            if read_repository(objects).await? != present {
+                return Err(RpcError::conflict("the target has changed meanwhile; try again"));
+            }
+            let changed = Repository { password, ..present.clone() };
+            write_password(objects, &changed, &present.password).await?;
+            has_changed = self.remove_former_password(&report).await?;
+        }
+        Ok(json!({"changed": has_changed, "exposure": self.settings().await?.exposure()}))
+    }
+
+    /// Returns whether there was a former password.
+    async fn remove_former_password(&self, report: &Arc<ReportStep>) -> Result<bool, RpcError> {
+        let objects = &self.volumes.objects;
+        let Some(former) = read_former_password(objects).await? else { return Ok(false) };
+        let repository = read_repository(objects).await?;
+        client(&repository, true, report).remove_password(&former).await.map_err(|error| {
+            RpcError::conflict(format!(
+                "the new password works, but so may the former: {error}; run the command again"
+            ))
+        })?;
+
+        let mut settings = self.settings().await?;
+        if let Some(isolation) = &mut settings.isolation
+            && std::mem::take(&mut isolation.is_password_exposed)
+        {
+            write_settings(objects, &settings).await?;
+        }
+        write_repository(objects, &read_repository(objects).await?).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,121 @@
+//! Asks the nodes for their writable paths, and records the answers. The records outlive the nodes,
+//! so that the status and a restore can say what was lost.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_apiserver::DeleteOptions;
+use pontoon_cluster::rpc::read_json;
+use pontoon_diagnosis::backup::paths::{PATHS_KEY, recorded};
+use pontoon_model::mounted_paths::{CONTAINER_PREFIX, MountedPath, PathKind, user_of};
+use pontoon_model::names::{BACKUP_PATHS_PREFIX, NAMESPACE_SYSTEM};
+use pontoon_model::resource::CONFIG_MAPS;
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
+use pontoon_model::status::Status;
+use serde_json::json;
+
+use super::coordinator::BackupCoordinator;
+use super::paths::{PATHS_MAX, Reports};
+
+/// How often the leader asks.
+pub(super) const RECORD_INTERVAL: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl BackupCoordinator {
+    /// Asks one node, or all of them.
+    pub(super) async fn ask_for_paths(&self, only: Option<&str>) -> Reports {
+        let mut requests = Vec::new();
+        for node in self.live_nodes() {
+            if only.is_none_or(|only| only == node) {
+                requests.push(tokio::time::timeout(ANSWER_TIMEOUT, self.paths_on(node)));
+            }
+        }
+        join_all(requests).await.into_iter().flatten().flatten().collect()
+    }
+
+    async fn paths_on(&self, node: String) -> Option<(String, Vec<MountedPath>)> {
+        let body = self.send(&node, "paths", Vec::new()).await.ok()?;
+        let mut mounts: Vec<MountedPath> = read_json(body).await.ok()?;
+        mounts.truncate(PATHS_MAX);
+
+        // A saved bind draws its users to the node, so a node speaks only for its own pods.
+        let users: BTreeSet<String> =
+            self.volumes.view.read().pods_on(&node).map(|pod| user_of(pod)).collect();
+        mounts.retain(|it| it.user.starts_with(CONTAINER_PREFIX) || users.contains(&it.user));
+        Some((node, mounts))
+    }
+
+    /// Records the paths of all nodes, and gives claims to the binds that are to be saved in
+    /// `target`. What fails is done the next time.
+    pub(super) async fn record_paths(&self, target: &str) -> Reports {
+        let mut reports = self.ask_for_paths(None).await;
+        let mut result = self.volumes.forget_released_binds().await;
+        for (node, mounts) in &mut reports {
+            refuse_target(mounts, target);
+            // A leader of an earlier version could not save them.
+            if self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL {
+                self.volumes.record_binds(node, mounts).await;
+            }
+            result = result.and(self.write_paths(node, mounts).await);
+        }
+
+        if let Err(status) = result.and(self.forget_former_paths().await) {
+            tracing::warn!(error = status.message, "cannot record the writable paths");
+        }
+        reports
+    }
+
+    async fn write_paths(&self, node: &str, mounts: &[MountedPath]) -> Result<(), Status> {
+        let lasting =
+            mounts.iter().filter(|it| it.kind != PathKind::Scratch || it.mistake.is_some());
+        let lasting: Vec<MountedPath> = lasting.cloned().collect();
+        if lasting == recorded(&self.volumes.view.read(), node) {
+            return Ok(());
+        }
+
+        let metadata = ObjectMeta {
+            namespace: Some(NAMESPACE_SYSTEM.to_owned()),
+            name: Some(format!("{BACKUP_PATHS_PREFIX}{node}")),
+            ..ObjectMeta::default()
+        };
+        let data = Some([(PATHS_KEY.to_owned(), json!(lasting).to_string())].into());
+        let config_map = ConfigMap { metadata, data, ..ConfigMap::default() };
+
+        let objects = &self.volumes.objects;
+        match objects.update_as(&config_map).await {
+            Err(status) if status.is_not_found() => objects.create_as(&config_map).await.map(drop),
+            updated => updated.map(drop),
+        }
+    }
+
+    async fn forget_former_paths(&self) -> Result<(), Status> {
+        let (namespace, options) = (Some(NAMESPACE_SYSTEM), DeleteOptions::default());
+        let former: Vec<String> = {
+            let cache = self.volumes.view.read();
+            let is_former = |name: &String| {
+                name.strip_prefix(BACKUP_PATHS_PREFIX)
+                    .is_some_and(|node| cache.node(node).is_none())
+            };
+            let names = cache.entries(CONFIG_MAPS, namespace).map(|(key, _)| key.name.to_string());
+            names.filter(is_former).collect()
+        };
+
+        for name in former {
+            self.volumes.objects.delete(CONFIG_MAPS, namespace, &name, &options).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Each backup of a directory that has the target would hold all earlier ones.
+pub(super) fn refuse_target(mounts: &mut [MountedPath], target: &str) {
+    for mount in mounts {
+        if mount.resolved.take_if(|resolved| Path::new(target).starts_with(&*resolved)).is_some() {
+            mount.mistake = Some(format!("{} contains the target of the backups", mount.source));
+        }
+    }
+}

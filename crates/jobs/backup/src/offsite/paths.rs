@@ -1,0 +1,240 @@
+//! The writable paths that have no claim, and so no backup. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use pontoon_cache::Cache;
+use pontoon_controllers::volumes::binds::BindRecord;
+use pontoon_diagnosis::backup::{paths::recorded, settings};
+use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish};
+use pontoon_model::names::{
+    ANNOTATION_BACKUP, ANNOTATION_BACKUP_EXCLUDE, ANNOTATION_BACKUP_PATHS, LABEL_BACKUP_CLONE,
+    LABEL_DOCKER_SERVICE,
+};
+use pontoon_model::pod_state::PodExt;
+use pontoon_volumes::host_directory::is_system_path;
+use serde::Serialize;
+
+/// The most paths of one node.
+pub(super) const PATHS_MAX: usize = 2_000;
+/// How many paths a warning names.
+const NAMED_MAX: usize = 10;
+/// Files that Compose files often mount without `:ro`.
+const HOST_SETTINGS: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+
+/// What the nodes that have answered say, by their names.
+pub(super) type Reports = BTreeMap<String, Vec<MountedPath>>;
+
+/// Of the states of a path's mounts, the first applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum PathState {
+    /// It is about to get a claim.
+    Pending,
+    NotSaved,
+    OptedOut,
+    /// It is meant to end with its pod.
+    Scratch,
+}
+
+/// A path on one node, with all of its users.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WritablePath {
+    pub node: String,
+    pub kind: PathKind,
+    /// On the host or the server if it has a name there, and else in the container.
+    pub path: String,
+    /// Its paths in containers, by which labels name it.
+    pub targets: BTreeSet<String>,
+    pub users: BTreeSet<String>,
+    pub state: PathState,
+    /// Why a label has no effect.
+    pub mistake: Option<String>,
+}
+
+impl std::fmt::Display for WritablePath {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let users = Vec::from_iter(self.users.iter().map(String::as_str)).join(" and ");
+        write!(formatter, "{} of {users} on node {}", self.path, self.node)
+    }
+}
+
+/// Whether a pod's mounts count. What a finished job has written to the host stays there.
+pub(crate) fn keeps_data(pod: &Pod) -> bool {
+    let has_label = |name: &str| pod.metadata.labels.iter().any(|all| all.contains_key(name));
+    let is_job = pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Job");
+    let is_former_task = pod.is_finished() && has_label(LABEL_DOCKER_SERVICE) && !is_job;
+    !is_former_task && !has_label(LABEL_BACKUP_CLONE)
+}
+
+/// Keeps the mounts that can hold data without a claim, and those whose label is a mistake.
+pub(super) fn select(mut mounts: Vec<MountedPath>) -> Vec<MountedPath> {
+    for mount in &mut mounts {
+        mount.mistake = mount.mistake.take().or_else(|| mistake(mount));
+    }
+    mounts.retain(|mount| mount.mistake.is_some() || holds_data(mount));
+
+    mounts.sort();
+    mounts.dedup();
+    mounts.truncate(PATHS_MAX);
+    mounts
+}
+
+fn holds_data(mount: &MountedPath) -> bool {
+    let source = mount.source.as_str();
+    let is_of_system = is_system_path(Path::new(source))
+        || source.ends_with(".sock")
+        || HOST_SETTINGS.contains(&source);
+    match mount.kind {
+        PathKind::Claim | PathKind::Memory | PathKind::Unknown => false,
+        PathKind::Bind if mount.wish != Wish::Unstated => true,
+        _ => !mount.is_read_only && !is_of_system,
+    }
+}
+
+/// An exclusion that names nothing is harmless: the path that was meant shows as not saved.
+fn mistake(mount: &MountedPath) -> Option<String> {
+    Some(match (mount.wish, mount.kind) {
+        (Wish::Save, PathKind::Bind | PathKind::Claim | PathKind::Volume) => return None,
+        (Wish::Save, PathKind::Unknown) => {
+            format!(
+                "nothing is mounted there; {ANNOTATION_BACKUP_PATHS} takes paths in the container"
+            )
+        }
+        (Wish::Save, _) => {
+            format!("{ANNOTATION_BACKUP_PATHS} saves only binds; use a named volume or a claim")
+        }
+        (Wish::Exclude, PathKind::Claim) => {
+            format!("a volume opts out with its own label {ANNOTATION_BACKUP}=false")
+        }
+        _ => return None,
+    })
+}
+
+/// What a pod's object shows, for a node that cannot be asked.
+pub(crate) fn of_pod(pod: &Pod) -> Vec<MountedPath> {
+    let mut mounts = if keeps_data(pod) { MountedPath::of_pod(pod) } else { Vec::new() };
+    mounts.retain(|mount| mount.kind != PathKind::Volume && holds_data(mount));
+    mounts
+}
+
+/// Joins the mounts of a node that lead to the same files.
+pub(crate) fn join(node: &str, mounts: Vec<MountedPath>, is_enabled: bool) -> Vec<WritablePath> {
+    let mut paths = BTreeMap::new();
+    for mount in mounts {
+        let state = match (mount.wish, mount.kind) {
+            _ if mount.mistake.is_some() => PathState::NotSaved,
+            (Wish::Save, _) | (_, PathKind::Volume) if is_enabled => PathState::Pending,
+            (Wish::Exclude, _) => PathState::OptedOut,
+            (_, PathKind::Scratch) => PathState::Scratch,
+            _ => PathState::NotSaved,
+        };
+        let (path, owner) = match mount.source.is_empty() {
+            true => (mount.target.clone(), Some(mount.user.clone())),
+            false => (mount.source, None),
+        };
+
+        let joined = paths.entry((path.clone(), owner)).or_insert_with(|| WritablePath {
+            node: node.to_owned(),
+            kind: mount.kind,
+            path,
+            targets: BTreeSet::new(),
+            users: BTreeSet::new(),
+            state,
+            mistake: None,
+        });
+        joined.targets.insert(mount.target);
+        joined.users.insert(mount.user);
+        joined.state = joined.state.min(state);
+        joined.mistake = joined.mistake.take().or(mount.mistake);
+    }
+    paths.into_values().filter(|path| path.kind != PathKind::Claim).collect()
+}
+
+/// The paths of all nodes. A node without a report has those of its last one, and of its pods.
+pub(super) fn list(cache: &Cache, reports: &Reports) -> Vec<WritablePath> {
+    list_with(cache, |node, is_enabled| {
+        reports.get(node).cloned().unwrap_or_else(|| {
+            let last = if is_enabled { recorded(cache, node) } else { Vec::new() };
+            with_unreported(last, cache.pods_on(node).flat_map(|pod| of_pod(pod)))
+        })
+    })
+}
+
+/// The paths in the nodes' last reports. This reads no pod.
+pub(super) fn list_recorded(cache: &Cache) -> Vec<WritablePath> {
+    list_with(cache, |node, is_enabled| if is_enabled { recorded(cache, node) } else { Vec::new() })
+}
+
+fn list_with(
+    cache: &Cache,
+    mounts_on: impl Fn(&str, bool) -> Vec<MountedPath>,
+) -> Vec<WritablePath> {
+    let is_enabled = settings(cache).is_some_and(|settings| !settings.is_off);
+    let saved: BTreeSet<(String, String)> =
+        BindRecord::all(cache).map(|record| (record.node, record.bind.path)).collect();
+
+    let mut paths = Vec::new();
+    for node in cache.list::<Node>(None).flat_map(|node| &node.metadata.name) {
+        let mut mounts = mounts_on(node, is_enabled);
+        mounts.retain(|mount| !saved.contains(&(node.clone(), mount.source.clone())));
+        paths.extend(join(node, mounts, is_enabled));
+    }
+    paths
+}
+
+/// Adds the mounts of pods that a node's report lacks. No label saves these.
+pub(crate) fn with_unreported(
+    mut reported: Vec<MountedPath>,
+    of_pods: impl IntoIterator<Item = MountedPath>,
+) -> Vec<MountedPath> {
+    for mount in of_pods {
+        if !reported.iter().any(|known| known.user == mount.user && known.target == mount.target) {
+            reported.push(MountedPath { wish: mount.wish.max(Wish::Unstated), ..mount });
+        }
+    }
+    reported
+}
+
+pub(super) fn unsaved(paths: &[WritablePath]) -> impl Iterator<Item = &WritablePath> {
+    paths.iter().filter(|path| path.state == PathState::NotSaved)
+}
+
+/// How to save the paths that are not saved, or to opt them out.
+pub(super) fn advice(paths: &[WritablePath]) -> Option<String> {
+    let example = unsaved(paths).min_by_key(|path| (path.mistake.is_some(), path.kind))?;
+    let (target, user) = (example.targets.first()?, example.users.first()?);
+    let saves = match example.kind {
+        _ if example.mistake.is_some() => return None,
+        PathKind::Bind => {
+            format!("the label or pod annotation `{ANNOTATION_BACKUP_PATHS}={target}`")
+        }
+        _ => format!("a named volume or a claim at {target}"),
+    };
+    Some(format!(
+        "To save {}, give {user} {saves}. `{ANNOTATION_BACKUP_EXCLUDE}={target}` opts it out.",
+        example.path
+    ))
+}
+
+/// Names what a backup leaves out without being told to.
+pub(super) fn warning(paths: &[WritablePath]) -> Option<String> {
+    let left: Vec<_> = paths.iter().filter(|path| path.state <= PathState::NotSaved).collect();
+    let line = |path: &&WritablePath| match (&path.mistake, path.state) {
+        (Some(why), _) => format!("\n  {path}: {why}"),
+        (None, PathState::Pending) => format!("\n  {path}: it has no claim yet"),
+        (None, _) => format!("\n  {path}"),
+    };
+
+    let mut lines: String = left.iter().take(NAMED_MAX).map(line).collect();
+    if left.len() > NAMED_MAX {
+        lines += &format!("\n  and {} more; see `pontoon backup status`", left.len() - NAMED_MAX);
+    }
+    let advice = advice(paths).map(|advice| format!("\n{advice}")).unwrap_or_default();
+    (!left.is_empty()).then(|| format!("these writable paths are not saved:{lines}{advice}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,76 @@
+//! Brings each saved bind back at its path, on the node that takes the place of its own.
+
+use std::collections::BTreeMap;
+
+use pontoon_cache::Cache;
+use pontoon_controllers::volumes::binds::BindRecord;
+use pontoon_restic::Repository;
+use pontoon_volumes::AwaitedBind;
+use pontoon_volumes::restore_awaited::AwaitedVolume;
+
+use super::{Pass, Problems};
+
+/// The binds that await their files.
+pub(super) fn awaited_binds(cache: &Cache) -> Vec<(AwaitedVolume, BindRecord)> {
+    let volumes = AwaitedVolume::all(cache).into_iter();
+    volumes.filter_map(|(name, volume)| Some((volume, BindRecord::named(cache, &name)?))).collect()
+}
+
+/// The other volumes that await their data. Those that were saved with a bind go where it goes.
+pub(super) fn awaited_volumes(cache: &Cache) -> BTreeMap<String, AwaitedVolume> {
+    let mut volumes = AwaitedVolume::all(cache);
+    for (bind, _) in awaited_binds(cache) {
+        volumes.remove(&bind.volume);
+        let Some((snapshot, _)) = bind.backup() else { continue };
+        for volume in volumes.values_mut() {
+            volume.has_containers |= volume.backup().is_some_and(|(own, _)| own == snapshot);
+        }
+    }
+    volumes
+}
+
+impl Pass<'_> {
+    pub(super) async fn restore_binds(
+        &self,
+        heirs: &BTreeMap<String, String>,
+        repository: &Repository,
+        problems: &mut Problems,
+    ) {
+        let binds = awaited_binds(&self.volumes.view.read());
+        for (volume, record) in &binds {
+            let name = format!("{}@{}", record.bind.path, record.node);
+            let command = format!("pontoon volume restore {name}");
+            let Some(node) = heirs.get(&record.node) else {
+                problems.add(format!("{name} has no node; run `{command} --node NODE`"));
+                continue;
+            };
+
+            let report =
+                |step: String| self.change(|it| it.step = format!("restoring {name}, {step}"));
+            let (bind, accepts_any) = ((volume, record), self.plan.allow_empty);
+            let restored =
+                self.volumes.restore_awaited_bind(bind, node, repository, accepts_any, &report);
+            match (restored.await, volume.backup()) {
+                (Ok(AwaitedBind::Restored), _) => {
+                    self.change(|progress| progress.volumes += 1);
+                    self.note(format!("restored {name} on node {node}{}", volume.as_of()));
+                }
+                (Ok(AwaitedBind::Kept), _) => {
+                    self.note(format!("{name} is not restored, and stays as it is on node {node}"));
+                }
+                (Ok(AwaitedBind::Undecided), Some((snapshot, _))) => problems.add(format!(
+                    "{name} is not restored, because node {node} has files there; add \
+                     --allow-empty to use those, or move them aside with `{command} --backup \
+                     {snapshot:.8} --node {node} --overwrite`"
+                )),
+                (Ok(AwaitedBind::Undecided), None) => problems.add(format!(
+                    "{name} has no backup, so nothing that uses it starts; add --allow-empty to \
+                     use what node {node} has there"
+                )),
+                (Err(error), _) => {
+                    problems.add_failure(format!("cannot restore {name}: {}", error.message));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Copies a stack's volumes before its steps run, so that a rollback can bring back the data from
+//! before a migration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_cache::Cache;
+use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
+use pontoon_controllers::volumes::records_named;
+use pontoon_docker_types::names::object_name;
+use pontoon_model::names::{ANNOTATION_PRE_DEPLOY_COPY, NAMESPACE_DEFAULT};
+use pontoon_model::settings::PRE_DEPLOY_COPIES;
+use pontoon_model::stack::{DataCopy, DeploymentPhase, StackDeployment};
+use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
+use pontoon_model::volumes::{is_kept_by_node, volume_name};
+use pontoon_services::mounted::{Mounted, Storage};
+use pontoon_units::format_size;
+use pontoon_volumes::{ClaimName, MigrationSet, shown_name};
+use tokio::sync::watch;
+
+use crate::StackHost;
+
+/// The most volumes of a stack that are copied.
+const VOLUMES_MAX: usize = 100;
+/// Of how many earlier migrations the copies stay.
+const MIGRATIONS_KEPT: usize = 2;
+
+/// The copies of one deployment.
+#[derive(Default)]
+pub(crate) struct Copies {
+    /// The names by which users know the claims.
+    names: BTreeMap<ClaimName, String>,
+    /// The seconds for which the application of each claim may be paused.
+    pauses: BTreeMap<ClaimName, u64>,
+    sets: Vec<MigrationSet>,
+    /// The names of the volumes that get no copy, each with the reason.
+    skipped: BTreeSet<(String, String)>,
+}
+
+impl Copies {
+    /// Asks the nodes what they can copy, and waits for each answer with this patience.
+    pub(crate) async fn forecast(
+        host: &StackHost,
+        desired: &DesiredStack,
+        earlier: &[StackDeployment],
+        patience: Duration,
+    ) -> Result<Self, String> {
+        let mut copies = Self::wanted(desired, &host.view.read());
+
+        // After a failure, only the earlier copy has the data that no step has touched.
+        let has_failed = |last: &&StackDeployment| last.status.phase != DeploymentPhase::Succeeded;
+        let may_replace = !earlier.iter().rev().take_while(has_failed).any(has_copies);
+        let forecast = host.volumes.forecast_migration(&copies.pauses, may_replace, patience).await;
+        let forecast = forecast.map_err(|error| format!("find the volumes: {}", error.message))?;
+
+        for (claim, why) in forecast.skipped {
+            copies.skipped.insert((copies.names[&claim].clone(), why));
+        }
+        Ok(Self { sets: forecast.sets, ..copies })
+    }
+
+    /// Finds the volumes that exist and that the stack writes to.
+    fn wanted(desired: &DesiredStack, cache: &Cache) -> Self {
+        let mut copies = Self::default();
+        if desired.steps.is_empty() || !PRE_DEPLOY_COPIES.is_on(cache.setting_annotations()) {
+            return copies;
+        }
+
+        let services = desired.services.iter().chain(&desired.steps);
+        let mounts = services.flat_map(|service| Mounted::all(&service.spec));
+        for volume in mounts.filter(|volume| !volume.mount.read_only) {
+            if volume.storage() == Storage::Elsewhere {
+                let why = "its files are not kept by Pontoon";
+                copies.skipped.insert((volume.name(), why.to_owned()));
+            }
+            for name in claims_of(&volume, &desired.name.namespace, cache) {
+                copies.add(
+                    &volume,
+                    ClaimName { namespace: desired.name.namespace.clone(), name },
+                    cache,
+                );
+            }
+        }
+        copies
+    }
+
+    fn add(&mut self, mounted: &Mounted, name: ClaimName, cache: &Cache) {
+        let claim = cache.get::<PersistentVolumeClaim>(Some(&name.namespace), &name.name);
+        let volume =
+            claim.and_then(|claim| cache.get::<PersistentVolume>(None, volume_name(claim)?));
+        let (Some(claim), Some(volume)) = (claim, volume) else { return };
+        let shown = shown_name(claim).to_owned();
+        if self.names.insert(name.clone(), shown.clone()).is_some() {
+            return;
+        }
+
+        // The claim gets the labels of this version only with the rollout.
+        let labels = std::iter::once(&mounted.mount.volume_options.labels);
+        let mut options = labels.chain(&claim.metadata.annotations);
+        let option = options.find_map(|options| options.get(ANNOTATION_PRE_DEPLOY_COPY));
+        let pause = option.and_then(|text| parse_pre_deploy_copy(text).ok());
+
+        let why = match pause.unwrap_or(Some(PAUSE_SECONDS)) {
+            None => format!("{ANNOTATION_PRE_DEPLOY_COPY} is false"),
+            Some(_) if !is_kept_by_node(volume) => "it is not on a node's disk".to_owned(),
+            Some(_) if self.pauses.len() >= VOLUMES_MAX => {
+                format!("only {VOLUMES_MAX} volumes of a stack are copied")
+            }
+            Some(seconds) => {
+                self.pauses.insert(name, seconds);
+                return;
+            }
+        };
+        self.skipped.insert((shown, why));
+    }
+
+    fn names_in(&self, set: &MigrationSet) -> Vec<String> {
+        set.claims().map(|claim| self.names[claim].clone()).collect()
+    }
+
+    /// Replaces a plan's lines about copies.
+    pub(crate) fn add_to(&self, plan: &mut DeploymentPlan) {
+        let line = |action, name: &str, detail: &str| {
+            PlannedChange::new(action, PlannedKind::Copy, name, detail)
+        };
+        let copied = |set| line(PlannedAction::Run, &self.names_in(set).join(", "), &describe(set));
+        let skipped = self.skipped.iter().map(|(name, why)| line(PlannedAction::Skip, name, why));
+        let lines = self.sets.iter().map(copied).chain(skipped).collect();
+
+        plan.changes.retain(|change| change.kind != PlannedKind::Copy);
+        plan.changes.extend(crate::plan::shorten(lines));
+        plan.changes.sort_by_key(|change| change.kind);
+    }
+
+    /// Makes the copies. No step may run if one fails, because the plan has promised it.
+    pub(crate) async fn make(
+        &self,
+        host: &StackHost,
+        earlier: &[StackDeployment],
+        report: &StackReporter<'_>,
+    ) -> Result<Vec<DataCopy>, String> {
+        for (name, why) in &self.skipped {
+            report(StackEvent::Notice(format!("{name} gets no copy before the steps: {why}")));
+        }
+
+        let (kept, mut made) = (kept_copies(earlier), Vec::new());
+        for set in &self.sets {
+            let volumes = self.names_in(set);
+            let (names, (steps, mut step)) = (volumes.join(", "), watch::channel(String::new()));
+            let note_step = move |text| drop(steps.send_replace(text));
+            let mut copying = Box::pin(host.volumes.copy_for_migration(set, &kept, &note_step));
+            let copied = loop {
+                tokio::select! {
+                    copied = &mut copying => break copied,
+                    Ok(()) = step.changed() => {
+                        report(StackEvent::Waiting(format!("the copy of {names}: {}", *step.borrow())));
+                    }
+                }
+            };
+
+            let copy = copied.map_err(|error| {
+                format!(
+                    "copy {names} before the steps: {}\nNo step has run. The volume's label \
+                     {ANNOTATION_PRE_DEPLOY_COPY} can be pause=1m for a longer pause, or false.",
+                    error.message
+                )
+            })?;
+            report(StackEvent::Done(format!("copied {names} as {}", copy.name)));
+            made.push(DataCopy {
+                name: copy.name,
+                claim: copy.claim,
+                volumes,
+                created: copy.created,
+            });
+        }
+        Ok(made)
+    }
+}
+
+/// The names of the claims that a mount may have, on any node and for any replica.
+fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec<String> {
+    match volume.storage() {
+        Storage::Claim => vec![object_name(&volume.mount.source)],
+        Storage::Node if namespace == NAMESPACE_DEFAULT => {
+            let slots = 1..=if volume.is_per_slot() { u32::MAX } else { 1 };
+            let records =
+                slots.map(|slot| records_named(cache, &volume.name_in(&slot.to_string())));
+            let records = records.take_while(|records| !records.is_empty()).flatten();
+            let claim =
+                |record: &PersistentVolume| record.spec.as_ref()?.claim_ref.as_ref()?.name.clone();
+            records.filter_map(|record| claim(&record)).collect()
+        }
+        Storage::Node | Storage::Elsewhere => Vec::new(),
+    }
+}
+
+fn describe(set: &MigrationSet) -> String {
+    let size = set.bytes.map_or_else(|| "size unknown,".to_owned(), format_size);
+    let pause = match set.pause_seconds {
+        0 => "without a pause".to_owned(),
+        seconds => format!("with a pause of up to {seconds} s"),
+    };
+    let replaces = if set.replaces_earlier { "; replaces the earlier copies" } else { "" };
+    format!("{size} on node {}, {pause}{replaces}", set.node)
+}
+
+fn has_copies(deployment: &StackDeployment) -> bool {
+    deployment.status.copies.as_ref().is_some_and(|copies| !copies.is_empty())
+}
+
+/// The names of the earlier copies that stay. Of several attempts at a migration, the first counts.
+fn kept_copies(earlier: &[StackDeployment]) -> BTreeSet<String> {
+    let migrations =
+        earlier.split_inclusive(|last| last.status.phase == DeploymentPhase::Succeeded);
+    let firsts =
+        migrations.filter_map(|attempts| attempts.iter().find(|attempt| has_copies(attempt)));
+    let copies = firsts.rev().take(MIGRATIONS_KEPT).flat_map(|first| &first.status.copies);
+    copies.flatten().map(|copy| copy.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DeploymentPhase::{RolledBack, Succeeded};
+    use super::*;
+
+    #[test]
+    fn failed_attempts_do_not_displace_the_copy_from_before_the_first() {
+        let phases = [Succeeded, Succeeded, RolledBack, RolledBack, RolledBack];
+        let history = Vec::from_iter(phases.into_iter().zip(1..).map(|(phase, number)| {
+            let mut deployment = StackDeployment::default();
+            let copy = DataCopy { name: format!("before {number}"), ..DataCopy::default() };
+            (deployment.status.phase, deployment.status.copies) = (phase, Some(vec![copy]));
+            deployment
+        }));
+
+        assert_eq!(Vec::from_iter(kept_copies(&history)), ["before 2", "before 3"]);
+    }
+}

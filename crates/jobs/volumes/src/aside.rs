@@ -1,0 +1,13 @@
+//! Restores volumes aside, and starts [twins](pontoon_agent::aside) of their containers on them:
+//! to prove that a backup works, and to rebuild a volume from a dump.
+
+mod candidates;
+mod databases;
+mod rebuild;
+mod trial;
+mod verdict;
+mod verify;
+
+pub(crate) use rebuild::Rebuild;
+pub use verdict::{Proof, Verdict};
+pub use verify::VerifyRequest;

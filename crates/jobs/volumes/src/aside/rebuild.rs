@@ -1,0 +1,201 @@
+//! Rebuilds a volume from a dump: a twin of its container starts on an empty directory, loads the
+//! dump, and stops. The backup has the twin's recipe, because the container may be long gone.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_agent::ContainerKey;
+use pontoon_agent::aside::{AsideDirectory, Recipe, Twin, TwinOptions};
+use pontoon_mounts::disk_usage::disk_usage;
+use pontoon_restic::{Client, Restore};
+use serde::{Deserialize, Serialize};
+use tokio::io::sink;
+use tokio::time::timeout;
+
+use super::databases::{Contents, TableQuery};
+use super::trial::Trial;
+use crate::backup_layout::{dump_path, recipe_path};
+use crate::backup_sets::VolumeFiles;
+use crate::hook_command;
+use crate::local::LocalVolumes;
+use crate::requests::ClaimName;
+
+/// The file with a [`DumpRecipe`], beside the files of its container.
+const RECIPE_FILE: &str = "recipe.json";
+/// How many times as large as its dump a database is expected to be.
+const GROWTH: u64 = 3;
+/// How long a server may take to start, to load a dump, and to stop.
+const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// How a dump becomes a volume again. Backups hold this, so fields can only be added.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DumpRecipe {
+    container: Recipe,
+    /// Reads the dump on its standard input.
+    load: Vec<String>,
+    /// The size of the volume, and the owner and mode of its root.
+    bytes: u64,
+    uid: u32,
+    gid: u32,
+    mode: u32,
+}
+
+/// A volume to rebuild.
+pub(crate) struct Rebuild<'a> {
+    pub client: &'a Client,
+    pub snapshot: &'a str,
+    /// The claim in the snapshot.
+    pub saved: &'a ClaimName,
+    /// An empty directory. After a failure, it holds a part of the data.
+    pub tree: &'a Path,
+    /// A test needs as much memory as the original, and erases no deleted volume for room.
+    pub is_test: bool,
+    pub is_background: bool,
+}
+
+impl LocalVolumes {
+    /// Writes to an empty directory all that it takes to load a running container's dump of a
+    /// volume, with the command `load`.
+    ///
+    /// # Errors
+    /// When the container does not run, or does not mount the volume.
+    pub async fn write_recipe(
+        self: &Arc<Self>,
+        container: &ContainerKey,
+        claim: &ClaimName,
+        files: &VolumeFiles,
+        load: Vec<String>,
+        directory: &Path,
+    ) -> io::Result<()> {
+        let unmounted = || io::Error::other(format!("the container does not mount {claim}"));
+        let (this, wanted) = (Arc::clone(self), (claim.clone(), files.clone()));
+        let paths = blocking(move || this.paths_of(&wanted.0, &wanted.1)).await?;
+        let volume = paths.into_iter().next().ok_or_else(unmounted)?;
+        let container =
+            self.agent.recipe_of(container, vec![volume.clone()], directory.to_owned()).await?;
+        if container.volumes().is_empty() {
+            return Err(unmounted());
+        }
+
+        let file = directory.join(RECIPE_FILE);
+        blocking(move || {
+            let (root, bytes) = (fs::metadata(&volume)?, disk_usage(&volume));
+            let (uid, gid, mode) = (root.uid(), root.gid(), root.mode() & 0o7777);
+            let recipe = DumpRecipe { container, load, bytes, uid, gid, mode };
+            fs::write(file, serde_json::to_vec_pretty(&recipe)?)
+        })
+        .await
+    }
+
+    /// An error of the kind `InvalidData` is the fault of the backup.
+    pub(crate) async fn rebuild(self: &Arc<Self>, job: &Rebuild<'_>) -> io::Result<()> {
+        let Rebuild { client, snapshot, tree, is_test, is_background, .. } = *job;
+        let path = recipe_path(job.saved);
+        let text = client.read(snapshot, &format!("{path}/{RECIPE_FILE}")).await;
+        let recipe: DumpRecipe = serde_json::from_slice(&text.map_err(io::Error::other)?)?;
+        self.check_means(job, &recipe).await?;
+
+        let directory = AsideDirectory::create(&self.agent)?;
+        let files = directory.path().join("recipe");
+        let restore = Restore { snapshot: snapshot.to_owned(), path, destination: files.clone() };
+        client.restore(&restore).await.map_err(io::Error::other)?;
+        // The kernel reports later errors of the disk to this descriptor.
+        let disk = File::open(tree)?;
+        chown(tree, Some(recipe.uid), Some(recipe.gid))?;
+        fs::set_permissions(tree, Permissions::from_mode(recipe.mode))?;
+
+        let options = TwinOptions { files, volumes: vec![tree.to_owned()], is_background };
+        self.run_server(&recipe, &options, Some(job)).await?;
+        let path = tree.to_owned();
+        let contents = blocking(move || Contents::of(&path)).await?;
+        let is_database = TableQuery::of(&recipe.container).is_some();
+        if !contents.has_files || (is_database && contents.marks.is_empty()) {
+            return Err(unusable(&recipe, "has loaded the dump, but not into this volume"));
+        }
+        // The server must not depend on what it has written elsewhere, which is gone.
+        self.run_server(&recipe, &options, None).await?;
+
+        directory.remove().await;
+        blocking(move || if is_test { Ok(()) } else { Ok(rustix::fs::syncfs(disk)?) }).await
+    }
+
+    /// Fails if memory or room is lacking.
+    async fn check_means(
+        self: &Arc<Self>,
+        job: &Rebuild<'_>,
+        recipe: &DumpRecipe,
+    ) -> io::Result<()> {
+        self.agent.memory_for_twin(if job.is_test { recipe.container.memory_bytes } else { 0 })?;
+
+        // The volume may have been full of logs and dead rows.
+        let listed = job.client.files(job.snapshot, &dump_path(job.saved)).await;
+        let dump = listed.map_err(io::Error::other)?.files.first().and_then(|file| file.bytes);
+        let bytes = recipe.bytes.min(dump.unwrap_or(u64::MAX).saturating_mul(GROWTH));
+
+        let (this, is_test) = (Arc::clone(self), job.is_test);
+        blocking(move || if is_test { this.check_space(bytes) } else { this.make_room(bytes) })
+            .await
+    }
+
+    /// Starts a twin, lets it load a dump if there is one, and stops it.
+    async fn run_server(
+        &self,
+        recipe: &DumpRecipe,
+        options: &TwinOptions,
+        dump: Option<&Rebuild<'_>>,
+    ) -> io::Result<()> {
+        let twin = self.agent.start_twin(&recipe.container, options).await?;
+        let running = async {
+            Trial::new(&twin, &recipe.container, START_TIMEOUT).until_started().await?;
+            if let Some(dump) = dump {
+                load(&twin, recipe, dump).await.map_err(|why| format!("cannot load it: {why}"))?;
+            }
+            let stopped = timeout(STOP_TIMEOUT, twin.stop()).await;
+            let stopped = stopped.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            stopped.map_err(|error| format!("did not stop cleanly: {error}"))
+        };
+
+        let result = match running.await {
+            Ok(()) => Ok(()),
+            Err(_) if twin.has_lacked_memory().await => {
+                Err(io::Error::other("the container that loads the dump ran out of memory"))
+            }
+            Err(setback) => {
+                // The cause may lie with the node, or with the target.
+                twin.exit().await?;
+                if let Some(Rebuild { client, snapshot, saved, is_test: true, .. }) = dump {
+                    let read = client.dump(snapshot, &dump_path(saved), &mut sink()).await;
+                    read.map_err(io::Error::other)?;
+                }
+                Err(unusable(recipe, &setback))
+            }
+        };
+        result.and(twin.remove().await)
+    }
+}
+
+async fn load(twin: &Twin, recipe: &DumpRecipe, job: &Rebuild<'_>) -> Result<(), String> {
+    let session = twin.exec(recipe.load.clone(), true).await.map_err(|error| error.to_string())?;
+    let path = dump_path(job.saved);
+    let loading = hook_command::load(session, job.client, job.snapshot, &path);
+    timeout(LOAD_TIMEOUT, loading).await.map_err(|_| "that takes more than two days")?
+}
+
+fn unusable(recipe: &DumpRecipe, setback: &str) -> io::Error {
+    let image = &recipe.container.image;
+    let why = format!("the volume cannot be rebuilt from its dump: {image} {setback}");
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}

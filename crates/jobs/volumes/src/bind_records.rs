@@ -1,0 +1,237 @@
+//! Writes the claims of the [binds that are saved](pontoon_model::binds), as nodes report them.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::volumes::binds::BindRecord;
+use pontoon_model::binds::{NAME_PREFIX, SavedBind};
+use pontoon_model::docker_volumes::claim_names;
+use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish, normal_path};
+use pontoon_model::names::{
+    ANNOTATION_BACKUP, ANNOTATION_BIND, ANNOTATION_DOCKER_NAME, NAMESPACE_SYSTEM,
+};
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use pontoon_model::status::Status;
+use pontoon_model::volumes::volume_name;
+use serde_json::json;
+
+use crate::coordinator::{VolumeCoordinator, new_operation};
+use crate::hold::affinity;
+use crate::host_directory::check_name;
+use crate::requests::ClaimName;
+
+/// The most saved binds of one node, and the most users in a record.
+const BINDS_MAX: usize = 200;
+const USERS_MAX: usize = 32;
+const STORAGE_CLASS: &str = "bind.pontoon.io";
+
+/// A path for a record, which no pod can mount. Each restore gives the record another.
+pub(crate) fn unmountable_path() -> String {
+    format!("/dev/null/{}", new_operation())
+}
+
+/// The binds that a node is to have, by their paths. A bind without users stays, as a volume does:
+/// its service may be stopped, or run only at night.
+fn wanted(present: Vec<SavedBind>, mounts: &[MountedPath]) -> BTreeMap<String, SavedBind> {
+    let is_given_up = |bind: &SavedBind| {
+        let own = || mounts.iter().filter(|mount| bind.is_source_of(mount));
+        own().all(|mount| mount.wish != Wish::Save)
+            && own().any(|mount| bind.users.contains(&mount.user))
+    };
+    let kept = present.into_iter().filter(|bind| !is_given_up(bind));
+    let mut binds: BTreeMap<_, _> = kept.map(|bind| (bind.path.clone(), bind)).collect();
+
+    for mount in mounts {
+        let is_asked = mount.wish == Wish::Save && mount.kind == PathKind::Bind;
+        let resolved = mount.resolved.clone().filter(|_| check_name(&mount.source).is_ok());
+        let Some(resolved) = resolved.filter(|_| is_asked) else { continue };
+
+        let new = SavedBind { path: mount.source.clone(), resolved, ..SavedBind::default() };
+        let bind = binds.entry(mount.source.clone()).or_insert(new);
+        if bind.users.len() < USERS_MAX {
+            bind.users.insert(mount.user.clone());
+        }
+        bind.volume = mount.volume.clone().or(bind.volume.take());
+        bind.option.clone_from(&mount.option);
+    }
+    binds
+}
+
+impl VolumeCoordinator {
+    /// Makes a node's records follow its mounts. A mount that gets no record says why afterwards.
+    pub async fn record_binds(&self, node: &str, mounts: &mut [MountedPath]) {
+        let mut records: Vec<BindRecord> = BindRecord::all(&self.view.read()).collect();
+        records.retain(|record| record.node == node);
+        let mut new = wanted(records.iter().map(|record| record.bind.clone()).collect(), mounts);
+
+        for record in &records {
+            let written = match new.get(&record.bind.path) {
+                Some(bind) if *bind == record.bind => Ok(()),
+                Some(bind) => self.update_bind(record, bind).await,
+                None => self.delete_bind(&record.name).await,
+            };
+            if let Err(status) = written {
+                tracing::warn!(claim = record.name, error = status.message, "cannot record a bind");
+            }
+        }
+
+        new.retain(|path, _| records.iter().all(|record| record.bind.path != *path));
+        for (count, bind) in (records.len()..).zip(new.values()) {
+            let created = match count {
+                ..BINDS_MAX => self.create_bind(node, bind).await.map_err(|status| status.message),
+                _ => Err(format!("node {node} has {BINDS_MAX} saved binds already")),
+            };
+            if let Err(why) = created {
+                let own = mounts.iter_mut().filter(|mount| bind.is_source_of(mount));
+                own.for_each(|mount| mount.mistake = Some(format!("cannot make its claim: {why}")));
+            }
+        }
+    }
+
+    /// Deletes the volumes of binds whose claims a user has deleted.
+    ///
+    /// # Errors
+    /// When the store cannot be written.
+    pub async fn forget_released_binds(&self) -> Result<(), Status> {
+        let is_released = |record: &BindRecord| {
+            let status = record.volume.status.as_ref();
+            status.is_some_and(|status| status.phase.as_deref() == Some("Released"))
+        };
+        let released: Vec<BindRecord> = {
+            let cache = self.view.read();
+            let records = cache.list::<PersistentVolume>(None).filter_map(BindRecord::of);
+            records.filter(is_released).collect()
+        };
+
+        for BindRecord { name, volume, .. } in released {
+            let options = DeleteOptions { uid: volume.metadata.uid.clone(), ..Default::default() };
+            self.objects.delete(PERSISTENT_VOLUMES, None, &name, &options).await?;
+        }
+        Ok(())
+    }
+
+    /// Two managers choose the same name, and each completes what the other has begun.
+    async fn create_bind(&self, node: &str, bind: &SavedBind) -> Result<(), Status> {
+        let (objects, options) = (&self.objects, WriteOptions::default());
+        let stem = format!("{NAME_PREFIX}{}", bind.path.trim_start_matches('/'));
+        let is_free = |name: &String| {
+            BindRecord::named(&self.view.read(), name).is_none_or(|other| other.node == node)
+        };
+        let name = claim_names(&stem, node).skip(1).find(is_free).unwrap_or_default();
+
+        let mut annotations = BTreeMap::from([(ANNOTATION_DOCKER_NAME, &bind.path)]);
+        annotations.extend(bind.option.as_ref().map(|option| (ANNOTATION_BACKUP, option)));
+        let claim = json!({
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": {"name": name, "annotations": annotations},
+            "spec": {
+                "accessModes": ["ReadWriteOnce"],
+                "resources": {"requests": {"storage": "1"}},
+                "storageClassName": STORAGE_CLASS,
+                "volumeName": name,
+            },
+        });
+        let namespace = Some(NAMESPACE_SYSTEM);
+        match objects.create(PERSISTENT_VOLUME_CLAIMS, namespace, claim, &options).await {
+            Err(status) if status.code == 409 => {}
+            created => self.view.apply_written(created?),
+        }
+        let claim: PersistentVolumeClaim = objects.get_as(namespace, &name).await?;
+        if volume_name(&claim) != Some(name.as_str()) {
+            return Err(Status::conflict(PERSISTENT_VOLUME_CLAIMS, &name, "the name is taken"));
+        }
+
+        let volume = json!({
+            "apiVersion": "v1", "kind": "PersistentVolume",
+            "metadata": {"name": name, "annotations": {ANNOTATION_BIND: json!(bind).to_string()}},
+            "spec": {
+                "accessModes": ["ReadWriteOnce"],
+                "capacity": {"storage": "1"},
+                "claimRef": {
+                    "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+                    "namespace": namespace, "name": name, "uid": claim.metadata.uid,
+                },
+                "local": {"path": unmountable_path()},
+                "nodeAffinity": affinity(node),
+                "persistentVolumeReclaimPolicy": "Retain",
+                "storageClassName": STORAGE_CLASS,
+            },
+        });
+        match objects.create(PERSISTENT_VOLUMES, None, volume, &options).await {
+            Err(status) if status.code == 409 => {}
+            created => self.view.apply_written(created?),
+        }
+        Ok(())
+    }
+
+    async fn update_bind(&self, record: &BindRecord, bind: &SavedBind) -> Result<(), Status> {
+        let option = json!({ANNOTATION_BACKUP: bind.option});
+        let of_claim = (PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), option);
+        let of_claim = Some(of_claim).filter(|_| bind.option != record.bind.option);
+        let of_volume =
+            (PERSISTENT_VOLUMES, None, json!({ANNOTATION_BIND: json!(bind).to_string()}));
+
+        for (resource, namespace, annotations) in of_claim.into_iter().chain([of_volume]) {
+            let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+            let (name, options) = (&record.name, WriteOptions::default());
+            let written =
+                self.objects.patch(resource, namespace, name, &patch, WrittenPart::None, &options);
+            self.view.apply_written(written.await?);
+        }
+        Ok(())
+    }
+
+    async fn delete_bind(&self, name: &str) -> Result<(), Status> {
+        let (objects, options) = (&self.objects, DeleteOptions::default());
+        objects.delete(PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), name, &options).await?;
+        objects.delete(PERSISTENT_VOLUMES, None, name, &options).await.map(drop)
+    }
+
+    /// The claim of `PATH` or `PATH@NODE`. A bind without a claim keeps this name, because it may
+    /// still have backups.
+    pub(crate) fn resolve_bind(&self, typed: &str) -> Result<ClaimName, RpcError> {
+        let (path, node) = typed.split_once('@').map_or((typed, None), |(a, b)| (a, Some(b)));
+        let path = normal_path(path);
+        let mut records: Vec<BindRecord> = BindRecord::all(&self.view.read()).collect();
+        records.retain(|it| it.bind.path == path && node.is_none_or(|node| node == it.node));
+
+        if records.iter().any(|record| record.node != records[0].node) {
+            let choices = Vec::from_iter(records.iter().map(|it| format!("{path}@{}", it.node)));
+            return Err(RpcError::conflict(format!(
+                "several nodes have {path}; choose one of {}",
+                choices.join(", ")
+            )));
+        }
+        let name = records.pop().map_or_else(|| normal_path(typed), |record| record.name);
+        Ok(ClaimName { namespace: NAMESPACE_SYSTEM.to_owned(), name })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bind_is_saved_until_its_own_user_drops_the_label() {
+        let mount = |user: &str, wish, resolved: &str| MountedPath {
+            wish,
+            source: "/srv".to_owned(),
+            resolved: Some(resolved.to_owned()),
+            ..MountedPath::new(PathKind::Bind, user, "/data")
+        };
+        let after = |present: &[SavedBind], mounts: &[MountedPath]| {
+            Vec::from_iter(wanted(present.to_vec(), mounts).into_values())
+        };
+
+        assert_eq!(after(&[], &[mount("web", Wish::Unstated, "/srv")]), []);
+        let saved = after(&[], &[mount("web", Wish::Save, "/srv")]);
+        assert_eq!(saved[0].users, ["web".to_owned()].into());
+
+        assert_eq!(after(&saved, &[]), saved);
+        assert_eq!(after(&saved, &[mount("other", Wish::Exclude, "/srv")]), saved);
+        assert_eq!(after(&saved, &[mount("web", Wish::Save, "/elsewhere")]), saved);
+        assert_eq!(after(&saved, &[mount("web", Wish::Unstated, "/srv")]), []);
+    }
+}

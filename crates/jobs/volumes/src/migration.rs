@@ -1,0 +1,249 @@
+//! Copies volumes on their own nodes before a migration changes their data, and says beforehand
+//! where the pause or the room does not allow that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::tags;
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
+use pontoon_mounts::disk_usage::DiskUsage;
+use pontoon_units::format_size;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinator};
+use crate::copy_rules::{CopyPurpose, VolumeCopy};
+use crate::local::LocalVolumes;
+use crate::operations::NODES_ASKED;
+use crate::requests::{ClaimName, StoredTree, StoredVolumes, VolumeData};
+use crate::sets;
+
+/// A file that has changed within this time is expected to change during the copy, too. All of it
+/// is then read during the pause, at about this speed.
+const RECENT: SignedDuration = SignedDuration::from_secs(60);
+const BYTES_PER_SECOND: u64 = 250 << 20;
+/// The types of XFS and Btrfs, where a file is cloned in an instant.
+const CLONING_FILE_SYSTEMS: [i128; 2] = [0x5846_5342, 0x9123_683e];
+
+/// The response to `POST measure`, which names volumes of a node.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Measurement {
+    bytes: u64,
+    /// What would be copied during the pause.
+    busy_bytes: u64,
+    /// The size of their copies from earlier migrations.
+    earlier_bytes: u64,
+    /// The free bytes that copies may use.
+    free_bytes: u64,
+}
+
+impl Measurement {
+    /// Returns whether the earlier copies have to go, or why there can be no copy. As much room as
+    /// the copy takes stays free: the migration may need it, and a restore does.
+    fn judge(&self, pause_seconds: u64, may_replace: bool) -> Result<bool, String> {
+        let seconds = self.busy_bytes.div_ceil(BYTES_PER_SECOND);
+        if pause_seconds > 0 && seconds > pause_seconds {
+            return Err(format!(
+                "needs a pause of about {seconds} s, and may take {pause_seconds} s"
+            ));
+        }
+
+        let (needed, free) = (self.bytes.saturating_mul(2), self.free_bytes);
+        let fits_instead = self.bytes < free && needed < free.saturating_add(self.earlier_bytes);
+        if needed < free || (may_replace && fits_instead) {
+            return Ok(needed >= free);
+        }
+        let (needed, free) = (format_size(needed), format_size(free));
+        Err(format!("needs {needed} with its restore, and its node has room for {free}"))
+    }
+}
+
+impl LocalVolumes {
+    /// Blocking.
+    pub(crate) fn measure(&self, volumes: &[VolumeData]) -> io::Result<Measurement> {
+        let free_bytes = self.directories.free_bytes()?;
+        let mut measured = Measurement { free_bytes, ..Measurement::default() };
+        for data in volumes {
+            let path = self.directories.path(&StoredTree::Volume(data.clone()))?;
+            let file_system = i128::from(rustix::fs::statfs(&path)?.f_type);
+            let usage = DiskUsage::with_changes(&path, Timestamp::now() - RECENT);
+
+            measured.bytes += usage.bytes;
+            if !CLONING_FILE_SYSTEMS.contains(&file_system) {
+                measured.busy_bytes += usage.changed_bytes;
+            }
+        }
+
+        let copies = self.directories.list_copies().into_iter();
+        let earlier = copies.filter(|copy| volumes.iter().any(|data| is_earlier(copy, data)));
+        measured.earlier_bytes = earlier.map(|copy| copy.totals.bytes).sum();
+        Ok(measured)
+    }
+}
+
+fn is_earlier(copy: &VolumeCopy, data: &VolumeData) -> bool {
+    copy.purpose == CopyPurpose::Migration && copy.volume.as_ref() == Some(&data.volume)
+}
+
+/// Volumes that are copied in one pause, because pods use them together.
+#[derive(Clone, Debug)]
+pub struct MigrationSet {
+    volumes: Vec<ClaimedVolume>,
+    pub node: String,
+    /// Zero: the application is not paused.
+    pub pause_seconds: u64,
+    /// `None` if the node has not measured them in time.
+    pub bytes: Option<u64>,
+    /// Whether the copy takes the place of those from earlier migrations.
+    pub replaces_earlier: bool,
+}
+
+impl MigrationSet {
+    pub fn claims(&self) -> impl Iterator<Item = &ClaimName> {
+        self.volumes.iter().map(|volume| &volume.claim)
+    }
+}
+
+/// What can be copied before a migration.
+#[derive(Clone, Debug, Default)]
+pub struct MigrationForecast {
+    pub sets: Vec<MigrationSet>,
+    /// The other claims, each with the reason.
+    pub skipped: Vec<(ClaimName, String)>,
+}
+
+impl VolumeCoordinator {
+    /// Decides which of these claims get a copy. Each has the seconds for which its application may
+    /// be paused. `may_replace` says whether earlier copies give way where room is short.
+    pub async fn forecast_migration(
+        &self,
+        pauses: &BTreeMap<ClaimName, u64>,
+        may_replace: bool,
+        patience: Duration,
+    ) -> Result<MigrationForecast, RpcError> {
+        let (mut forecast, mut volumes) = (MigrationForecast::default(), BTreeMap::new());
+        for claim in pauses.keys() {
+            let volume = self.find(claim).await?;
+            match self.why_no_copy(&volume.node) {
+                Some(why) => forecast.skipped.push((claim.clone(), why)),
+                None => drop(volumes.insert((claim.clone(), volume.node.clone()), volume)),
+            }
+        }
+        let sets = sets::group(volumes, |ClaimedVolume { claim, node, .. }| {
+            let others = sets::other_claims(&self.view.read(), claim).into_iter();
+            others.map(|name| (ClaimName { name, ..claim.clone() }, node.clone())).collect()
+        });
+
+        let mut measured = Vec::new();
+        for sets in sets.chunks(NODES_ASKED) {
+            measured.extend(join_all(sets.iter().map(|set| self.measure(set, patience))).await);
+        }
+        // A large volume of uploads must not take the room of a small database.
+        let mut measured = Vec::from_iter(measured.into_iter().zip(sets));
+        measured.sort_by_key(|(measurement, _)| measurement.map(|known| known.bytes));
+
+        let mut promised: BTreeMap<String, u64> = BTreeMap::new();
+        for (measurement, volumes) in measured {
+            let (node, bytes) = (volumes[0].node.clone(), measurement.map(|known| known.bytes));
+            let pause_seconds =
+                volumes.iter().map(|volume| pauses[&volume.claim]).max().unwrap_or(0);
+            let promised = promised.entry(node.clone()).or_default();
+            let verdict = measurement.map_or(Ok(false), |known| {
+                let free_bytes = known.free_bytes.saturating_sub(*promised);
+                Measurement { free_bytes, ..known }.judge(pause_seconds, may_replace)
+            });
+
+            match verdict {
+                Ok(replaces_earlier) => {
+                    *promised = promised.saturating_add(bytes.unwrap_or(0).saturating_mul(2));
+                    let set =
+                        MigrationSet { volumes, node, pause_seconds, bytes, replaces_earlier };
+                    forecast.sets.push(set);
+                }
+                Err(why) => {
+                    let claims = volumes.into_iter().map(|volume| (volume.claim, why.clone()));
+                    forecast.skipped.extend(claims);
+                }
+            }
+        }
+        Ok(forecast)
+    }
+
+    /// Older versions cannot read the description of such a copy.
+    fn why_no_copy(&self, node: &str) -> Option<String> {
+        if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
+            return Some("not all managers have run this version for an hour".to_owned());
+        }
+        if !self.live_nodes().iter().any(|live| live == node) {
+            return Some(format!("its node {node} does not respond"));
+        }
+
+        let members = self.gossip_members.borrow();
+        let member = members.iter().find(|member| member.name == node)?;
+        (tags::protocol(member) < STACK_SECRETS_PROTOCOL)
+            .then(|| format!("its node {node} has an older version"))
+    }
+
+    async fn measure(&self, set: &[ClaimedVolume], patience: Duration) -> Option<Measurement> {
+        let data = Vec::from_iter(set.iter().map(|volume| volume.data.clone()));
+        tokio::time::timeout(patience, self.call(&set[0].node, "measure", &data)).await.ok()?.ok()
+    }
+
+    /// Copies a set, and then removes its copies from earlier migrations, except those with the
+    /// names in `kept`.
+    pub async fn copy_for_migration(
+        &self,
+        set: &MigrationSet,
+        kept: &BTreeSet<String>,
+        report: &ReportStep,
+    ) -> Result<VolumeCopy, RpcError> {
+        let StoredVolumes { mut copies, .. } = self.call(&set.node, "list", &()).await?;
+        copies.retain(|copy| {
+            set.volumes.iter().any(|volume| is_earlier(copy, &volume.data))
+                && (set.replaces_earlier || !kept.contains(&copy.name))
+        });
+
+        let pause = Duration::from_secs(set.pause_seconds);
+        let options = CopyOptions { purpose: CopyPurpose::Migration, pause, rate: None };
+        let new = self.copy(&set.volumes, &set.node, options, report).await?;
+
+        for copy in &copies {
+            self.remove_copy(&ClaimName::of(copy), &set.node, &copy.name).await?;
+        }
+        Ok(new)
+    }
+
+    /// Describes a copy, and fails if a restore of it could not begin.
+    pub async fn check_copy(&self, claim: &ClaimName, name: &str) -> Result<Value, RpcError> {
+        self.check_application(&self.find(claim).await?).await?;
+        let (node, copy) = self.choose_copy(claim, Some(name), false).await?;
+        Ok(json!({"node": node, "copy": copy.name, "copied": copy.created}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_needs_its_pause_and_room_for_its_restore() {
+        let judge = |gibibytes: [u64; 4], pause, may_replace| {
+            let [bytes, busy_bytes, earlier_bytes, free_bytes] = gibibytes.map(|count| count << 30);
+            Measurement { bytes, busy_bytes, earlier_bytes, free_bytes }.judge(pause, may_replace)
+        };
+
+        assert_eq!(judge([10, 2, 0, 21], 10, true), Ok(false));
+        assert!(judge([10, 5, 0, 21], 10, true).unwrap_err().contains("pause of about 21 s"));
+        assert_eq!(judge([10, 5, 0, 21], 0, true), Ok(false));
+        assert!(judge([10, 0, 0, 19], 10, true).unwrap_err().contains("has room for"));
+
+        assert_eq!(judge([10, 0, 10, 11], 10, true), Ok(true));
+        assert!(judge([10, 0, 10, 11], 10, false).is_err());
+        assert!(judge([10, 0, 30, 9], 10, true).is_err());
+    }
+}
