@@ -154,6 +154,7 @@ fn a_hook_runs_first_and_a_claim_opts_out(site: &Site) {
     set_hook("cat /data/file > /data/dump");
     assert_backups_recover(site, "for-the-hook");
     assert_eq!(saved(site, "a", "dump"), "for-the-hook");
+    site.pontoon("c", "backup verify a").expect_ok();
     site.kubectl("a", "annotate pod a-0 pontoon.io/backup-hook-").expect_ok();
 
     write(site, "b", "private");

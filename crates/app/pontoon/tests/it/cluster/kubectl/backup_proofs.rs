@@ -53,8 +53,8 @@ pub(super) fn a_backup_that_lacks_a_file_fails_its_test(kubectl: &Kubectl) {
     let proof = || world.json("a", &["backup", "verify", "shop"])["volumes"][0].clone();
     let wait_for_problem = |is_wanted: bool| {
         wait_until("the problems follow the test", || {
-            let status = world.json_or_null("a", &["status"]);
-            let has_problem = status.to_string().contains("test restore");
+            let status = world.json_or_null("a", &["backup", "status"]);
+            let has_problem = status["problems"].to_string().contains("test restore");
             (status != Value::Null && has_problem == is_wanted).then_some(())
         });
     };
