@@ -279,11 +279,11 @@ fn into_set(mut members: Vec<Candidate>) -> Option<BackupSet> {
 
 impl BackupSet {
     /// The claims of the host's directories that had data at their last backup. If one of them is
-    /// empty now, its disk is probably not mounted. Nor is an empty clone trusted.
+    /// empty now, its disk is probably not mounted.
     #[must_use]
     pub fn filled_directories(&self) -> Vec<ClaimName> {
         let filled = self.volumes.iter().filter(|(volume, files)| {
-            matches!(files.0, Place::Directory(_) | Place::Bind(_) | Place::Cloned(_))
+            matches!(files.0, Place::Directory(_) | Place::Bind(_))
                 && volume.record.bytes.is_some_and(|it| it > 0)
         });
         filled.map(|(volume, _)| volume.saved.claim.clone()).collect()

@@ -54,8 +54,15 @@ pub(crate) fn run() -> io::Result<()> {
     // The daemon never writes, so the read returns when the daemon is gone.
     let (sender, receiver) = mpsc::channel();
     std::thread::Builder::new().spawn(move || sender.send(io::stdin().read(&mut [0])))?;
-    drop(receiver.recv_timeout(limit));
+    if receiver.recv_timeout(limit).is_err() {
+        resume(sandboxes)?;
+        // A slow daemon may still be stopping processes.
+        drop(receiver.recv());
+    }
+    resume(sandboxes)
+}
 
+fn resume(sandboxes: &[OsString]) -> io::Result<()> {
     let hierarchies = Hierarchies::detect()?;
     for [cgroup, mark] in sandboxes.as_chunks().0 {
         hierarchies.resume(&cgroup.to_string_lossy());

@@ -56,7 +56,7 @@ pub(crate) enum RehearsalCommand {
     Status,
     /// Let the rehearsal act on the world, with the original's Secrets
     #[command(
-        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nNodes follow within seconds, and pods that have waited start within a minute."
+        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. With `storage`, pods write to the original's shares, and CSI drivers can detach and delete its disks. Nodes follow within seconds, and pods that have waited start within a minute."
     )]
     Allow {
         /// What to allow

@@ -13,7 +13,8 @@ use pontoon_acme::{
     Record, STATE_KEY, Stored, TsigKey, terms_of_service,
 };
 use pontoon_http::percent::encode;
-use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
+use pontoon_model::rehearsal::{Outlet, Rehearsal};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -66,6 +67,8 @@ async fn enable(
         };
         bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
     }
+    check_rehearsal(client).await?;
+
     let config = config.replacing(read(client, Config::NAME).await?);
     write(client, Config::NAME, &config).await?;
     let spinner = output::spinner(format!("registering at {server} …"));
@@ -78,6 +81,16 @@ async fn enable(
     let message =
         format!("{server} now certifies the hosts of Ingresses; `pontoon ingress ls` shows them.");
     output::print_result(output, &status(client).await?, &message)
+}
+
+/// Fails if the leader would not register an account.
+async fn check_rehearsal(client: &DaemonClient) -> anyhow::Result<()> {
+    let system = client.get(&format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}")).await?;
+    let allowed = system["metadata"]["annotations"][ANNOTATION_REHEARSAL].as_str();
+    if allowed.is_some_and(|allowed| !Rehearsal::parse(allowed).allows(Outlet::Acme)) {
+        bail!(Outlet::Acme.refusal());
+    }
+    Ok(())
 }
 
 fn config(options: AcmeOptions) -> anyhow::Result<Config> {

@@ -360,7 +360,7 @@ fn field_text(status: &Value, key: &str) -> Option<String> {
             (!others.is_empty()).then(|| others.join("; "))
         }
         ("rehearsal", rehearsal) => {
-            Some(format!("{}; see `pontoon backup rehearsal`", text(&rehearsal["summary"])))
+            Some(format!("yes; {}; see `pontoon backup rehearsal`", text(&rehearsal["summary"])))
         }
         ("backups", backups) => Some(super::backup::summary(backups)),
         ("certificates", certificates) => Some(super::ingress::certificates_text(certificates)),

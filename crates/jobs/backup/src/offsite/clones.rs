@@ -16,13 +16,14 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::{DeleteOptions, WriteOptions};
+use pontoon_backoff::Schedule;
 use pontoon_cache::Key;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_controllers::EventType;
 use pontoon_model::backups::FailureKind;
 use pontoon_model::conditions::ConditionExt;
-use pontoon_model::names::ANNOTATION_SNAPSHOT_FAILED;
+use pontoon_model::names::{ANNOTATION_BACKUP_SNAPSHOTS, ANNOTATION_SNAPSHOT_FAILED};
 use pontoon_model::object::Object;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
 use pontoon_model::resource::{
@@ -40,7 +41,10 @@ use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
 use super::requests::{JobError, NodeRequest, Outcome, client};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A shorter pause is cheaper than a snapshot, which takes about as long to cut.
+const LONG_PAUSE_MILLISECONDS: u64 = 2_000;
+/// The polls of the view begin quickly, because the pods may stand still.
+const POLLS: Schedule = Schedule::new(Duration::from_millis(10), Duration::from_millis(200));
 const RENEW_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a driver may take to finish a snapshot that it has cut, and to provide its clone.
 const READY_TIMEOUT: Duration = Duration::from_hours(1);
@@ -65,7 +69,10 @@ impl BackupCoordinator {
         occasion: &Occasion,
     ) -> Result<Option<Outcome>, JobError> {
         let plan = ClonePlan::of(&self.volumes.view.read(), set, Timestamp::now());
-        let Some(plan) = plan.filter(|_| self.can_read_clones(&set.node)) else { return Ok(None) };
+        let Some(plan) = plan.filter(|plan| plan.is_wanted() && self.can_read_clones(&set.node))
+        else {
+            return Ok(None);
+        };
 
         // Each attempt costs a pause and a disk, which are in vain while the target is down.
         let repository = read_repository(&self.volumes.objects).await?;
@@ -79,6 +86,30 @@ impl BackupCoordinator {
                 Ok(None)
             }
         }
+    }
+
+    /// Marks the volumes of a set for snapshots if they can have any, and this backup has needed a
+    /// long pause. Returns whether the marks are new.
+    pub(super) async fn note_pause(
+        &self,
+        set: &BackupSet,
+        result: &Result<Outcome, JobError>,
+    ) -> bool {
+        let was_long = match result {
+            Ok(outcome) => outcome.paused_milliseconds > LONG_PAUSE_MILLISECONDS,
+            Err(error) => error.kind == FailureKind::Pause,
+        };
+        let plan = ClonePlan::of(&self.volumes.view.read(), set, Timestamp::now());
+        if !was_long || plan.is_none_or(|plan| plan.is_wanted()) {
+            return false;
+        }
+
+        let mark = json!({"metadata": {"annotations": {ANNOTATION_BACKUP_SNAPSHOTS: "true"}}});
+        for (volume, _) in &set.volumes {
+            let key = Key::new(PERSISTENT_VOLUMES, None, &volume.volume);
+            sweep::merge(&self.volumes, &key, mark.clone()).await;
+        }
+        true
     }
 
     async fn save_with_lease(
@@ -128,7 +159,7 @@ impl BackupCoordinator {
             // A disturbed pause or node says nothing about the driver.
             if error.kind == FailureKind::Other {
                 let key = Key::new(PERSISTENT_VOLUMES, None, &volume.volume);
-                sweep::merge(&self.volumes.objects, &key, mark.clone()).await;
+                sweep::merge(&self.volumes, &key, mark.clone()).await;
             }
         }
     }
@@ -177,9 +208,10 @@ impl Cloning<'_> {
             self.create(PERSISTENT_VOLUME_CLAIMS, claim).await?;
             clones.volumes[index].1 = VolumeFiles::of_clone(objects::name(self.lease, index));
         }
-        self.create(PODS, self.plan.pod(self.lease)).await?;
+        let pod = self.create(PODS, self.plan.pod(self.lease)).await?;
+        self.coordinator.volumes.view.apply_written(pod);
 
-        let deadline = Instant::now() + MOUNT_TIMEOUT;
+        let (deadline, mut polls) = (Instant::now() + MOUNT_TIMEOUT, POLLS.start());
         while !self.is_mounted()? {
             if Instant::now() >= deadline {
                 let (name, minutes) = (&self.lease.meta.name, MOUNT_TIMEOUT.as_secs() / 60);
@@ -187,19 +219,18 @@ impl Cloning<'_> {
                     "the snapshots were not mounted in {minutes} minutes; see the events of {name}"
                 )));
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(polls.next_delay()).await;
         }
         Ok(clones)
     }
 
     fn is_mounted(&self) -> Result<bool, JobError> {
         let (cache, name) = (self.coordinator.volumes.view.read(), &self.lease.meta.name);
-        let Some(pod) = cache.get::<Pod>(Some(&self.plan.namespace), name) else {
-            return Ok(false);
+        let pod = cache.get::<Pod>(Some(&self.plan.namespace), name);
+        let Some(pod) = pod.filter(|pod| !pod.is_finished()) else {
+            let message = format!("the pod {name} was refused or deleted; see its events");
+            return Err(JobError::new(FailureKind::Node, message));
         };
-        if pod.is_finished() {
-            return Err(failure(format!("the node has refused the pod {name}; see its events")));
-        }
 
         let has_sandbox = pod.condition(PodConditionType::ReadyToStartContainers);
         Ok(has_sandbox.is_some_and(ConditionExt::is_true))
@@ -212,7 +243,7 @@ impl Cloning<'_> {
         limit: Duration,
         has_state: fn(&Value) -> bool,
     ) -> Result<Vec<Value>, JobError> {
-        let deadline = Instant::now() + limit;
+        let (deadline, mut polls) = (Instant::now() + limit, POLLS.start());
         loop {
             let statuses = self.plan.statuses(&self.coordinator.volumes.view.read(), self.lease);
             let Some(late) = statuses.iter().find(|status| !has_state(status)) else {
@@ -225,14 +256,13 @@ impl Cloning<'_> {
                     (late["error"]["message"].as_str().unwrap_or(guess), limit.as_secs());
                 return Err(failure(format!("the snapshot was not {state} in {seconds} s: {why}")));
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(polls.next_delay()).await;
         }
     }
 
-    async fn create(&self, resource: &'static Resource, body: Value) -> Result<(), RpcError> {
+    async fn create(&self, resource: &'static Resource, body: Value) -> Result<Object, RpcError> {
         let (namespace, options) = (Some(self.plan.namespace.as_str()), WriteOptions::default());
-        self.coordinator.volumes.objects.create(resource, namespace, body, &options).await?;
-        Ok(())
+        Ok(self.coordinator.volumes.objects.create(resource, namespace, body, &options).await?)
     }
 
     async fn renew(&self) -> Infallible {
@@ -240,7 +270,7 @@ impl Cloning<'_> {
         loop {
             sleep(RENEW_INTERVAL).await;
             let renewal = json!({"spec": {"renewTime": format!("{:.6}", Timestamp::now())}});
-            sweep::merge(&self.coordinator.volumes.objects, &key, renewal).await;
+            sweep::merge(&self.coordinator.volumes, &key, renewal).await;
         }
     }
 }

@@ -131,8 +131,19 @@ impl BackupCoordinator {
         if let Some(outcome) = self.save_clones(set, occasion).await? {
             return Ok(outcome);
         }
-        match self.save_files(set, false, occasion).await {
+
+        let result = self.save_files(set, false, occasion).await;
+        if self.note_pause(set, &result).await
+            && result.is_err()
+            && let Some(outcome) = self.save_clones(set, occasion).await?
+        {
+            return Ok(outcome);
+        }
+        match result {
             Ok(outcome) => Ok(outcome),
+            Err(error) if error.kind == FailureKind::Node => {
+                Err(self.save_without_binds(set, error, occasion).await)
+            }
             Err(error) => Err(self.save_hook_output(set, error, occasion).await),
         }
     }
@@ -162,6 +173,22 @@ impl BackupCoordinator {
         let mut named = members.iter().filter(|member| member.name == node);
         named.any(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
             && self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
+    }
+
+    /// A bind that is missing or empty must not leave the volumes of its pods without a backup.
+    async fn save_without_binds(
+        &self,
+        set: &BackupSet,
+        mut error: JobError,
+        occasion: &Occasion,
+    ) -> JobError {
+        let mut rest = BackupSet { is_partial: true, ..set.clone() };
+        rest.volumes.retain(|(volume, _)| volume.saved.bind_path().is_none());
+        if (1..set.volumes.len()).contains(&rest.volumes.len()) {
+            let result = self.save_files(&rest, false, occasion).await;
+            error.message += &format!(". Without the binds, the volumes are {}", fate(&result));
+        }
+        error
     }
 
     /// Saves what the hooks of a set have written before its pause failed, and says so in `error`.

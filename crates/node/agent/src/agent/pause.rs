@@ -163,7 +163,8 @@ impl Agent {
 
         if volumes.claims.iter().any(|(namespace, name)| is_bind_name(namespace, name)) {
             let pods = self.pods_with_bind(&|source, mount| {
-                !mount.is_read_only && volumes.directories.iter().any(|saved| saved == source)
+                !mount.is_read_only
+                    && volumes.directories.iter().any(|saved| source.starts_with(saved))
             });
             uids.extend(pods.into_iter().filter_map(|pod| pod.metadata.uid));
         }
@@ -211,14 +212,13 @@ impl PausedPods {
 
 impl Drop for PausedPods {
     fn drop(&mut self) {
-        // The timer must not end a later pause.
-        self.timer = None;
+        // Held until the pods run and the timer is gone, so that neither ends a new pause.
+        let mut pauses = self.agent.inner.pauses.lock();
         for sandbox in self.containers.keys() {
-            // Held until the pod runs, so that no new pause gets a token before that.
-            let mut pauses = self.agent.inner.pauses.lock();
             pauses.remove(sandbox);
             self.agent.inner.runtime.resume(sandbox);
         }
+        self.timer = None;
     }
 }
 

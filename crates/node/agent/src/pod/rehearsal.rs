@@ -6,8 +6,9 @@ use pontoon_agent_state::pod_spec::{containers, uses_host_network};
 use pontoon_model::rehearsal::{Outlet, Rehearsal};
 use pontoon_mounts::{NamedVolumes, Storage, VolumeSource};
 
-/// The option by which all sidecars of CSI find their driver.
+/// The option by which the sidecars of CSI find their driver, and the images of a controller's.
 const CSI_OPTION: &str = "-csi-address";
+const CSI_IMAGES: [&str; 4] = ["csi-provisioner", "csi-attacher", "csi-snapshotter", "csi-resizer"];
 
 /// Why the pod must not start. `has_remote_volume` says whether one of its volumes [`is_remote`].
 pub(crate) fn obstacle(
@@ -18,8 +19,8 @@ pub(crate) fn obstacle(
     let needs = [
         (uses_host_network(pod), Outlet::Network, "it uses the host's network"),
         (uses_host_network(pod), Outlet::LoadBalancers, "it could announce addresses on the host"),
-        (has_remote_volume, Outlet::Storage, "it has a volume on NFS or CSI"),
-        (is_csi_driver(pod), Outlet::Storage, "it is a CSI driver"),
+        (has_remote_volume, Outlet::Storage, "it could write to the original's NFS or CSI storage"),
+        (is_csi_driver(pod), Outlet::Storage, "it could detach and delete the original's disks"),
     ];
     let (_, outlet, why) =
         needs.into_iter().find(|(applies, outlet, _)| *applies && !rehearsal.allows(*outlet))?;
@@ -42,10 +43,11 @@ pub(crate) fn is_remote(source: &VolumeSource, named: &NamedVolumes) -> bool {
     }
 }
 
-/// A driver's controller would detach and delete the original's disks.
 fn is_csi_driver(pod: &Pod) -> bool {
     let lists = containers(pod).iter().flat_map(|container| [&container.command, &container.args]);
+    let mut images = containers(pod).iter().filter_map(|container| container.image.as_ref());
     lists.flatten().flatten().any(|word| word.contains(CSI_OPTION))
+        || images.any(|image| CSI_IMAGES.iter().any(|sidecar| image.contains(sidecar)))
 }
 
 #[cfg(test)]

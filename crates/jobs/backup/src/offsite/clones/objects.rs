@@ -3,7 +3,9 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::{Cache, Key};
+use pontoon_model::backups::FailureKind;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_BACKUP_SNAPSHOTS, ANNOTATION_DEFAULT_SNAPSHOT_CLASS,
     ANNOTATION_SELECTED_NODE, ANNOTATION_SNAPSHOT_FAILED, LABEL_BACKUP_CLONE,
@@ -17,7 +19,7 @@ use serde_json::{Value, json};
 /// What the names of all these objects begin with.
 pub(super) const PREFIX: &str = "pontoon-backup-clone-";
 const GROUP: &str = "snapshot.storage.k8s.io";
-/// How long a volume goes without snapshots after one has failed, unless its backups fail, too. An
+/// How long a volume goes without snapshots after one has failed, unless its pauses fail, too. An
 /// attempt can cost the application its whole pause.
 const RETRY_AFTER: SignedDuration = SignedDuration::from_hours(7 * 24);
 
@@ -36,6 +38,7 @@ pub(super) struct Source {
     snapshot_class: String,
     access_modes: Vec<String>,
     bytes: i64,
+    is_wanted: bool,
 }
 
 impl ClonePlan {
@@ -52,6 +55,11 @@ impl ClonePlan {
             namespace: set.volumes.first()?.0.saved.claim.namespace.clone(),
             node: set.node.clone(),
         })
+    }
+
+    /// Whether a claim asks for snapshots, or a volume has been marked after a long pause.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.sources.iter().any(|source| source.is_wanted)
     }
 
     pub(super) fn snapshot(&self, lease: &Object, index: usize) -> Value {
@@ -133,11 +141,11 @@ impl Source {
         let spec = persistent.spec.as_ref()?;
         let (driver, class) = (&spec.csi.as_ref()?.driver, spec.storage_class_name.as_ref()?);
 
-        let choice = claim.metadata.annotations.as_ref();
-        let choice = choice.and_then(|all| all.get(ANNOTATION_BACKUP_SNAPSHOTS));
-        if choice.is_some_and(|choice| choice == "false")
+        let failure = volume.record.failure.as_ref().map(|failure| failure.kind);
+        let choice = choice(&claim.metadata).or_else(|| choice(&persistent.metadata));
+        if choice == Some(false)
             || cache.get::<StorageClass>(None, class)?.provisioner != *driver
-            || (has_failed_lately(persistent, now) && volume.record.failure.is_none())
+            || (has_failed_lately(persistent, now) && failure != Some(FailureKind::Pause))
         {
             return None;
         }
@@ -146,12 +154,17 @@ impl Source {
         let classes = classes.filter_map(|(_, entry)| entry.object.value().ok());
         Some(Self {
             claim: name.name.clone(),
+            is_wanted: choice == Some(true),
             storage_class: class.clone(),
             snapshot_class: choose_class(classes, driver)?,
             access_modes: claim.spec.as_ref()?.access_modes.clone()?,
             bytes: quantity::bytes(&spec.capacity.as_ref()?.get("storage")?.0).ok()?,
         })
     }
+}
+
+fn choice(metadata: &ObjectMeta) -> Option<bool> {
+    metadata.annotations.as_ref()?.get(ANNOTATION_BACKUP_SNAPSHOTS)?.parse().ok()
 }
 
 fn has_failed_lately(volume: &PersistentVolume, now: Timestamp) -> bool {

@@ -32,20 +32,23 @@ pub async fn run(volumes: &VolumeCoordinator) {
         let retained = retained_clones(&volumes.view.read());
         for key in retained {
             let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
-            merge(&volumes.objects, &key, patch).await;
+            merge(volumes, &key, patch).await;
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
 /// Patches an object, for callers that can do without.
-pub(super) async fn merge(objects: &Objects, key: &Key, patch: Value) {
+pub(super) async fn merge(volumes: &VolumeCoordinator, key: &Key, patch: Value) {
     let (patch, options) = (Patch::Merge(patch), WriteOptions::default());
-    let namespace = key.namespace.as_deref();
+    let (objects, namespace) = (&volumes.objects, key.namespace.as_deref());
     let patching =
         objects.patch(key.resource, namespace, &key.name, &patch, WrittenPart::None, &options);
-    if let Err(status) = patching.await {
-        tracing::warn!(%key, error = status.message, "cannot update an object of a backup");
+    match patching.await {
+        Ok(written) => volumes.view.apply_written(written),
+        Err(status) => {
+            tracing::warn!(%key, error = status.message, "cannot update an object of a backup");
+        }
     }
 }
 

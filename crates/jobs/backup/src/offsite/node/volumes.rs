@@ -72,6 +72,11 @@ impl LocalBackups {
         }
         let hooks_ran = started..SystemTime::now();
 
+        // A hook may have replaced the path of a bind with a link.
+        let again =
+            volumes.iter().map(|volume| (volume.claim.clone(), volume.files.clone())).collect();
+        self.block("find the volumes", move |this| this.locate(again, &[])).await?;
+
         let source = |volume: &Located| Source::new(&volume.path, volume_path(&volume.claim));
         let backup = Backup {
             tags: job.tags.to_strings(),
@@ -113,6 +118,9 @@ impl LocalBackups {
             if filled.contains(&claim) {
                 check_filled(&claim, &path)?;
             }
+            if files.mounted_claim(&claim) != claim.name {
+                check_clone(&path, &self.agent.mounts_of_claim(&claim.namespace, &claim.name))?;
+            }
             Ok(Located { claim, files, path })
         };
         volumes.into_iter().map(locate).collect()
@@ -152,6 +160,18 @@ fn check_filled(claim: &ClaimName, path: &Path) -> io::Result<()> {
             "{} is empty, but had data at its last backup; mount its disk, or save it empty with `pontoon backup now {claim}`",
             path.display()
         )));
+    }
+    Ok(())
+}
+
+/// Fails if a driver has provided a blank disk for the snapshot of a volume with these mounts.
+fn check_clone(clone: &Path, originals: &[PathBuf]) -> io::Result<()> {
+    let is_blank = |path: &Path| {
+        fs::read_dir(path)
+            .is_ok_and(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found"))
+    };
+    if is_blank(clone) && !originals.iter().any(|original| is_blank(original)) {
+        return Err(io::Error::other("the snapshot is empty, but its volume is not"));
     }
     Ok(())
 }
@@ -227,6 +247,19 @@ impl Paused for LimitedPause {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_blank_clone_stands_only_for_a_blank_volume() {
+        let [clone, volume] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let check = || check_clone(clone.path(), &[volume.path().to_owned()]);
+        fs::create_dir(clone.path().join("lost+found")).unwrap();
+        check().unwrap();
+
+        fs::write(volume.path().join("rows"), "").unwrap();
+        check().unwrap_err();
+        fs::write(clone.path().join("rows"), "").unwrap();
+        check().unwrap();
+    }
 
     #[test]
     fn an_empty_mount_point_is_not_saved() {

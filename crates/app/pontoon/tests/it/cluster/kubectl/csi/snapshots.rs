@@ -23,7 +23,7 @@ pub(super) fn a_volume_is_backed_up_from_a_snapshot(kubectl: &Kubectl) {
     kubectl.run("wait --for=condition=Established crd --all");
     let class = json!({"driver": NAME, "deletionPolicy": "Delete"});
     apply(kubectl, &[object(&format!("{GROUP}/v1"), "VolumeSnapshotClass", "test", class)]);
-    kubectl.run("annotate pvc shared pontoon.io/backup=pause=10m");
+    kubectl.run("annotate pvc shared pontoon.io/backup=pause=10m pontoon.io/backup-snapshots=true");
 
     let saved = scope(|threads| {
         threads.spawn(|| serve_snapshot(kubectl));
