@@ -21,6 +21,11 @@ use serde::{Deserialize, Serialize};
 /// The kernel and the system keep no data of applications below these.
 const SYSTEM: [&str; 7] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/var/lib/kubelet", "/lib/modules"];
+/// The host runs what is below these, or takes its settings from there.
+const CONFIGURATION: [&str; 8] =
+    ["/etc", "/usr", "/lib", "/lib64", "/bin", "/sbin", "/boot", "/var/spool"];
+/// Exists in the staging directory while the files change places in several steps.
+const UNFINISHED: &str = "unfinished";
 const PATH_BYTES_MAX: usize = 512;
 const STAGING_SUFFIX: &str = ".pontoon-restore";
 const FORMER_INFIX: &str = ".before-restore-";
@@ -30,6 +35,11 @@ const FORMER_INFIX: &str = ".before-restore-";
 pub fn is_system_path(path: &Path) -> bool {
     // Removable disks are mounted there.
     !path.starts_with("/run/media") && SYSTEM.iter().any(|system| path.starts_with(system))
+}
+
+/// Whether files in this directory can change what the host does, as in `/etc` or `~/.ssh`.
+pub(crate) fn configures_host(path: &str) -> bool {
+    path.contains("/.") || CONFIGURATION.iter().any(|above| Path::new(path).starts_with(above))
 }
 
 /// Checks that a path can be the name of a saved bind, in commands and in the tags of snapshots.
@@ -146,6 +156,11 @@ impl Replacement {
         Ok(!self.entries(&self.directory)?.is_empty())
     }
 
+    /// Whether a crash has left the directory with a part of its files.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.staging().join(UNFINISHED).exists()
+    }
+
     /// Makes an empty directory for the new files, and removes those of an earlier attempt.
     pub(crate) fn prepare(&self, operation: &str) -> io::Result<PathBuf> {
         DirBuilder::new().recursive(true).mode(0o755).create(&self.beside)?;
@@ -160,7 +175,8 @@ impl Replacement {
 
     /// Removes the new files of this operation.
     pub(crate) fn discard(&self, operation: &str) -> io::Result<()> {
-        if self.tree(operation)?.exists() { remove_tree(&self.staging()) } else { Ok(()) }
+        let is_unneeded = self.tree(operation)?.exists() && !self.is_unfinished();
+        if is_unneeded { remove_tree(&self.staging()) } else { Ok(()) }
     }
 
     /// Gives the directory its new files, durably. Returns where the former files are, if any.
@@ -178,7 +194,7 @@ impl Replacement {
         if self.beside == self.directory {
             self.move_entries(&tree, &former)?;
         } else if has_files {
-            exchange(&tree, &self.directory, &former)?;
+            self.exchange(&tree, &former)?;
         } else {
             fs::rename(&tree, &self.directory)?;
         }
@@ -194,27 +210,47 @@ impl Replacement {
             DirBuilder::new().mode(0o700).create(former)?;
         }
 
-        for (paths, to) in [(present, former), (self.entries(tree)?, self.directory.as_path())] {
-            for path in paths {
-                fs::rename(&path, to.join(path.file_name().unwrap_or_default()))?;
-            }
-        }
+        let into = |directory: &Path, path: PathBuf| {
+            let target = directory.join(path.file_name().unwrap_or_default());
+            (path, target)
+        };
+        let aside = present.into_iter().map(|path| into(former, path));
+        let new = self.entries(tree)?.into_iter().map(|path| into(&self.directory, path));
+        let moved = self.rename_all(&Vec::from_iter(aside.chain(new)));
+        moved.inspect_err(|_| drop(fs::remove_dir(former)))?;
+
         chown(&self.directory, Some(root.uid()), Some(root.gid()))?;
         fs::set_permissions(&self.directory, root.permissions())
     }
-}
 
-/// The former files are never in the staging directory, which the next attempt removes.
-fn exchange(tree: &Path, directory: &Path, former: &Path) -> io::Result<()> {
-    fs::rename(tree, former)?;
-    if renameat_with(CWD, former, CWD, directory, RenameFlags::EXCHANGE).is_ok() {
-        return Ok(());
+    /// The former files are never in the staging directory, which the next attempt removes.
+    fn exchange(&self, tree: &Path, former: &Path) -> io::Result<()> {
+        let directory = &self.directory;
+        fs::rename(tree, former)?;
+        if renameat_with(CWD, former, CWD, directory, RenameFlags::EXCHANGE).is_ok() {
+            return Ok(());
+        }
+
+        // NFS cannot exchange.
+        fs::rename(former, tree)?;
+        self.rename_all(&[(directory.clone(), former.into()), (tree.into(), directory.clone())])
     }
 
-    // NFS cannot exchange.
-    fs::rename(former, tree)?;
-    fs::rename(directory, former)?;
-    fs::rename(tree, directory)
+    /// If one path cannot be renamed, such as a mount, the others go back.
+    fn rename_all(&self, moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
+        let marker = self.staging().join(UNFINISHED);
+        fs::File::create_new(&marker)?;
+        sync_dir(&self.staging())?;
+
+        for (done, (from, to)) in moves.iter().enumerate() {
+            if let Err(error) = fs::rename(from, to) {
+                moves[..done].iter().rev().try_for_each(|(from, to)| fs::rename(to, from))?;
+                fs::remove_file(marker)?;
+                return Err(io::Error::other(format!("move {}: {error}", from.display())));
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -251,6 +287,25 @@ mod tests {
             assert_eq!([content(&photos), content(&former)], ["second", "first"]);
             assert!(!replacement.staging().exists());
         }
+    }
+
+    #[test]
+    fn a_swap_that_fails_is_undone() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().canonicalize().unwrap().join(name);
+        let replacement = Replacement::of(path("photos"));
+        replacement.prepare("operation").unwrap();
+        fs::create_dir(path("photos")).unwrap();
+
+        let moves = [(path("photos"), path("former")), (path("missing"), path("photos"))];
+        replacement.rename_all(&moves).unwrap_err();
+        assert!(path("photos").exists() && !replacement.is_unfinished());
+    }
+
+    #[test]
+    fn settings_of_the_host_are_told_from_data() {
+        assert!(["/etc/cron.d", "/root/.ssh"].into_iter().all(configures_host));
+        assert!(!["/root/app/data", "/library"].into_iter().any(configures_host));
     }
 
     #[test]

@@ -54,8 +54,15 @@ impl LocalVolumes {
         claim: &ClaimName,
         directory: &HostDirectory,
     ) -> io::Result<PathBuf> {
-        let why = match directory.locate(self.agent.data_directory()) {
-            Ok(found) if found.exists() => return Ok(PathBuf::from(&directory.path)),
+        let why = match self.replacement(directory) {
+            Ok(found) if found.is_unfinished() => {
+                return Err(io::Error::other(format!(
+                    "a restore of {} was interrupted, and has moved files to `*.before-restore-*`; \
+                     run it again",
+                    directory.path
+                )));
+            }
+            Ok(found) if found.directory.exists() => return Ok(PathBuf::from(&directory.path)),
             Ok(_) => format!("{} is missing", directory.path),
             Err(error) => error.to_string(),
         };

@@ -12,6 +12,7 @@ use pontoon_apiserver::ListOptions;
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_http::{Body, full, percent};
+use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::{VolumeUse, is_record};
 use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::volumes::{VolumeState, only_node};
@@ -346,6 +347,9 @@ fn describe(
         described["capacity"] = Value::Null;
         described["usedBytes"] = json!(VolumeUse::of(record).bytes);
         described["docker"] = json!(true);
+    }
+    if found.and_then(SavedBind::of).is_some() {
+        described["capacity"] = Value::Null;
     }
     if let Some(problem) = found.and_then(|volume| VolumeState::of(volume).problem) {
         described["problem"] = json!(problem);

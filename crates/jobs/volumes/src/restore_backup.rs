@@ -208,9 +208,11 @@ fn choose<'a>(
         )));
     }
     found.first().copied().ok_or_else(|| {
-        let (namespace, condition) = (&claim.namespace, moment.condition());
+        let is_bind = shown.starts_with('/');
+        let namespace = if is_bind { String::new() } else { format!("{}/", claim.namespace) };
+        let condition = moment.condition();
         RpcError::not_found(format!(
-            "{namespace}/{shown} has no backup{condition}; see `pontoon backup ls`"
+            "{namespace}{shown} has no backup{condition}; see `pontoon backup ls`"
         ))
     })
 }

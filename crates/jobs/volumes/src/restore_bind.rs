@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::bind_records::unmountable_path;
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::hold::{VolumeHold, VolumeLocation};
-use crate::host_directory::{HostDirectory, check_name};
+use crate::host_directory::{HostDirectory, check_name, configures_host};
 use crate::local_binds::{BindAnswer, BindRequest, BindStep};
 use crate::requests::VolumeData;
 use crate::restore_awaited::AwaitedVolume;
@@ -51,6 +51,8 @@ pub enum AwaitedBind {
     Kept,
     /// It still waits, because the directory has files, or because there is no backup.
     Undecided,
+    /// It still waits, because its files would give the former node power over the new one.
+    ConfiguresHost,
 }
 
 /// A directory that gets files.
@@ -142,8 +144,10 @@ impl VolumeCoordinator {
     ) -> Result<AwaitedBind, RpcError> {
         let destination = Destination::new(node, &record.bind.path, Some(record.clone()));
         let has_files = self.ask_bind(&destination, BindStep::Inspect).await?.has_files;
+        let needs_consent =
+            configures_host(&record.bind.path) || configures_host(&record.bind.resolved);
 
-        let outcome = if volume.backup().is_some() && !has_files {
+        let outcome = if volume.backup().is_some() && !has_files && !needs_consent {
             let files = volume.files(repository);
             let (claim, operation) = (volume.claim.clone(), new_operation());
             let request = DownloadRequest { claim, operation, files, host: None };
@@ -153,6 +157,8 @@ impl VolumeCoordinator {
             let holds = self.hold_bind(&destination).await?;
             self.end_holds(&holds, Ok(location(node))).await?;
             AwaitedBind::Kept
+        } else if needs_consent && !has_files {
+            AwaitedBind::ConfiguresHost
         } else {
             AwaitedBind::Undecided
         };

@@ -72,7 +72,7 @@ export function losses({ volumes, paths = [], gaps = [], advice }) {
   const rows = nodes.includes(values.server) ? all.filter(({ node }) => node === values.server) : all;
   const rest = rows.length > ROWS_MAX ? `${rows.length - ROWS_MAX} more are in \`pontoon backup status\`.` : '';
   return chapter('What would be lost', html`${note('With a server, you lose what is not saved, and what has changed since the last backup.')}
-    ${nodes.length > 1 ? pick('Server', values, 'server', [['', 'All servers'], ...nodes.map((node) => [node, node])]) : ''}
+    ${nodes.length > 1 ? pick('Node', values, 'server', [['', 'All nodes'], ...nodes.map((node) => [node, node])]) : ''}
     ${table(['Data', 'Node', 'State', 'Last backup', 'Last restore'], rows.slice(0, ROWS_MAX).map(({ cells }) => cells))}
     ${[rest, ...gaps, advice].map((text) => (text ? note(prose(text)) : ''))}`);
 }

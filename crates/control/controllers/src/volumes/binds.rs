@@ -71,10 +71,14 @@ fn limits(cache: &Cache, pod: &Pod) -> Vec<(RequirementOperator, String)> {
     let mut limits = Vec::new();
     for mount in &mounts {
         let mounted = records.iter().filter(|record| record.bind.is_source_of(mount));
-        for record in mounted.filter(|record| hold(&record.volume).is_some()) {
-            // After the restore of a cluster, any node may get the directory.
+        let (held, ready): (Vec<_>, Vec<_>) =
+            mounted.partition(|record| hold(&record.volume).is_some());
+        for record in held {
+            // After the restore of a cluster, any node that lacks the directory may get it.
             let nodes = match annotation(&record.volume.metadata, ANNOTATION_AWAITS_RESTORE) {
-                Some(_) => RequirementOperator::In(Vec::new()),
+                Some(_) => {
+                    RequirementOperator::In(ready.iter().map(|other| other.node.clone()).collect())
+                }
                 None => RequirementOperator::NotIn(vec![record.node.clone()]),
             };
             limits.push((nodes, format!("waiting for the restore of {}", record.bind.path)));

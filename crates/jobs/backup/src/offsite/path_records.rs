@@ -1,7 +1,6 @@
 //! Asks the nodes for their writable paths, and records the answers. The records outlive the nodes,
 //! so that the status and a restore can say what was lost.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,17 +8,20 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_apiserver::DeleteOptions;
+use pontoon_cache::Cache;
 use pontoon_cluster::rpc::read_json;
+use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_diagnosis::backup::paths::{PATHS_KEY, recorded};
-use pontoon_model::mounted_paths::{CONTAINER_PREFIX, MountedPath, PathKind, user_of};
+use pontoon_model::mounted_paths::{CONTAINER_PREFIX, MountedPath, PathKind, Wish};
 use pontoon_model::names::{BACKUP_PATHS_PREFIX, NAMESPACE_SYSTEM};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_model::status::Status;
 use serde_json::json;
 
 use super::coordinator::BackupCoordinator;
-use super::paths::{PATHS_MAX, Reports};
+use super::paths::{Reports, limit};
 
 /// How often the leader asks.
 pub(super) const RECORD_INTERVAL: Duration = Duration::from_secs(30);
@@ -40,12 +42,8 @@ impl BackupCoordinator {
     async fn paths_on(&self, node: String) -> Option<(String, Vec<MountedPath>)> {
         let body = self.send(&node, "paths", Vec::new()).await.ok()?;
         let mut mounts: Vec<MountedPath> = read_json(body).await.ok()?;
-        mounts.truncate(PATHS_MAX);
-
-        // A saved bind draws its users to the node, so a node speaks only for its own pods.
-        let users: BTreeSet<String> =
-            self.volumes.view.read().pods_on(&node).map(|pod| user_of(pod)).collect();
-        mounts.retain(|it| it.user.starts_with(CONTAINER_PREFIX) || users.contains(&it.user));
+        limit(&mut mounts);
+        keep_confirmed(&self.volumes.view.read(), &node, &mut mounts);
         Some((node, mounts))
     }
 
@@ -109,6 +107,38 @@ impl BackupCoordinator {
         }
         Ok(())
     }
+}
+
+/// A saved bind draws its users to its node. So a pod's own object has to ask for it, and a pod
+/// that has ended gets no second record for a bind that has gone to another node.
+fn keep_confirmed(cache: &Cache, node: &str, mounts: &mut Vec<MountedPath>) {
+    let needs_pod =
+        |mount: &MountedPath| mount.resolved.is_some() && !mount.user.starts_with(CONTAINER_PREFIX);
+    if !mounts.iter().any(needs_pod) {
+        return;
+    }
+
+    let has_moved = |mount: &MountedPath| {
+        let records = BindRecord::all(cache).filter(|record| record.bind.is_source_of(mount));
+        let own: Vec<_> =
+            records.filter(|record| record.bind.users.contains(&mount.user)).collect();
+        !own.is_empty() && own.iter().all(|record| record.node != node)
+    };
+    let mut asked = Vec::new();
+    for pod in cache.pods_on(node) {
+        let has_ended = pod.is_finished() || pod.metadata.deletion_timestamp.is_some();
+        let wishes = MountedPath::of_pod(pod).into_iter().filter(|mount| mount.wish == Wish::Save);
+        asked.extend(wishes.filter(|mount| !(has_ended && has_moved(mount))));
+    }
+
+    mounts.retain(|mount| {
+        // Only the node knows where an existing volume of Docker leads.
+        let is_same = |own: &MountedPath| {
+            (&own.user, &own.volume) == (&mount.user, &mount.volume)
+                && (own.volume.is_some() || own.source == mount.source)
+        };
+        !needs_pod(mount) || asked.iter().any(is_same)
+    });
 }
 
 /// Each backup of a directory that has the target would hold all earlier ones.

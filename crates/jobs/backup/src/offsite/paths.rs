@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_diagnosis::backup::{paths::recorded, settings};
+use pontoon_diagnosis::words::cut_at;
 use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish};
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_BACKUP_EXCLUDE, ANNOTATION_BACKUP_PATHS, LABEL_BACKUP_CLONE,
@@ -18,6 +19,9 @@ use serde::Serialize;
 
 /// The most paths of one node.
 pub(super) const PATHS_MAX: usize = 2_000;
+/// The most mistakes of one user that are listed, and the most characters of a text.
+const MISTAKES_MAX: usize = 8;
+const TEXT_MAX: usize = 600;
 /// How many paths a warning names.
 const NAMED_MAX: usize = 10;
 /// Files that Compose files often mount without `:ro`.
@@ -71,15 +75,41 @@ pub(crate) fn keeps_data(pod: &Pod) -> bool {
 
 /// Keeps the mounts that can hold data without a claim, and those whose label is a mistake.
 pub(super) fn select(mut mounts: Vec<MountedPath>) -> Vec<MountedPath> {
-    for mount in &mut mounts {
-        mount.mistake = mount.mistake.take().or_else(|| mistake(mount));
-    }
-    mounts.retain(|mount| mount.mistake.is_some() || holds_data(mount));
-
+    let writers = mounts.iter().filter(|mount| mount.wish == Wish::Save && !mount.is_read_only);
+    let written: BTreeSet<String> = writers.map(|mount| mount.source.clone()).collect();
+    let mut mistakes: BTreeMap<String, usize> = BTreeMap::new();
     mounts.sort();
     mounts.dedup();
-    mounts.truncate(PATHS_MAX);
+
+    mounts.retain_mut(|mount| {
+        // A backup pauses the directory's writers, which is more than a reader may do.
+        if mount.kind == PathKind::Bind && mount.wish == Wish::Save && mount.is_read_only {
+            if written.contains(&mount.source) {
+                return false;
+            }
+            mount.resolved = None;
+            mount.mistake = Some("only a writable mount can be saved".to_owned());
+        }
+        mount.mistake = mount.mistake.take().or_else(|| mistake(mount));
+
+        let count = mistakes.entry(mount.user.clone()).or_default();
+        *count += usize::from(mount.mistake.is_some());
+        holds_data(mount) || (mount.mistake.is_some() && *count <= MISTAKES_MAX)
+    });
+    limit(&mut mounts);
     mounts
+}
+
+/// Binds come first, so that pods without that privilege cannot displace them.
+pub(super) fn limit(mounts: &mut Vec<MountedPath>) {
+    mounts.sort_by_key(|mount| mount.kind);
+    mounts.truncate(PATHS_MAX);
+    for MountedPath { source, user, target, volume, option, resolved, mistake, .. } in mounts {
+        let optional = [volume, option, resolved, mistake].into_iter().flatten();
+        for text in optional.chain([source, user, target]).filter(|text| text.len() > TEXT_MAX) {
+            *text = cut_at(text, TEXT_MAX);
+        }
+    }
 }
 
 fn holds_data(mount: &MountedPath) -> bool {
@@ -126,6 +156,7 @@ pub(crate) fn join(node: &str, mounts: Vec<MountedPath>, is_enabled: bool) -> Ve
     for mount in mounts {
         let state = match (mount.wish, mount.kind) {
             _ if mount.mistake.is_some() => PathState::NotSaved,
+            (Wish::Save, PathKind::Bind) if mount.resolved.is_none() => PathState::NotSaved,
             (Wish::Save, _) | (_, PathKind::Volume) if is_enabled => PathState::Pending,
             (Wish::Exclude, _) => PathState::OptedOut,
             (_, PathKind::Scratch) => PathState::Scratch,

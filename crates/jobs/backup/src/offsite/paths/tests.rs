@@ -19,7 +19,9 @@ fn rows(annotations: &Value, volumes: &Value, of_image: &[&str]) -> Vec<String> 
 
     let of_image: Vec<String> = of_image.iter().map(ToString::to_string).collect();
     let pod = serde_json::from_value(pod).unwrap();
-    let mounts = select(MountedPath::with_images(&pod, &|_| of_image.clone()));
+    let mut mounts = MountedPath::with_images(&pod, &|_| of_image.clone());
+    mounts.iter_mut().for_each(|mount| mount.resolved = Some(mount.source.clone()));
+    let mounts = select(mounts);
     let row = |path: WritablePath| {
         let mark = if path.mistake.is_some() { "!" } else { "" };
         format!("{} {:?} {:?}{mark}", path.path, path.kind, path.state)
@@ -74,6 +76,14 @@ fn a_label_saves_only_a_bind_that_is_mounted() {
         "/srv/other Unknown NotSaved!",
     ];
     assert_eq!(rows(&json!({ANNOTATION_CONTAINER: docker.to_string()}), &volumes, &[]), expected);
+}
+
+#[test]
+fn a_reader_saves_nothing_and_mistakes_displace_nothing() {
+    let typos: String = (0..50).map(|number| format!(",/typo{number}")).collect();
+    let annotations = json!({ANNOTATION_BACKUP_PATHS: format!("/ro{typos}")});
+    let found = rows(&annotations, &json!([{"name": "ro", "hostPath": {"path": "/srv"}}]), &[]);
+    assert_eq!((found[0].as_str(), found.len()), ("/srv Bind NotSaved!", MISTAKES_MAX));
 }
 
 #[test]

@@ -73,7 +73,9 @@ fn set_up() -> Option<Story> {
     let world = machines(&["a", "b", "x"])?;
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
-    let story = Story { site: Site::new(world), files: tempfile::tempdir().unwrap() };
+    // A bind in a hidden directory would not come back by itself.
+    let files = tempfile::TempDir::with_prefix("story").unwrap();
+    let story = Story { site: Site::new(world), files };
     let (site, world) = (&story.site, &story.site.world);
 
     site.pontoon("a", &format!("image load {}", archives.join("postgres.tar").display()))

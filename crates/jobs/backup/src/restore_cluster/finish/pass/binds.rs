@@ -63,7 +63,11 @@ impl Pass<'_> {
                      --allow-empty to use those, or move them aside with `{command} --backup \
                      {snapshot:.8} --node {node} --overwrite`"
                 )),
-                (Ok(AwaitedBind::Undecided), None) => problems.add(format!(
+                (Ok(AwaitedBind::ConfiguresHost), Some((snapshot, _))) => problems.add(format!(
+                    "{name} is not restored, because its files can configure the server; if you \
+                     trust them, run `{command} --backup {snapshot:.8} --node {node}`"
+                )),
+                (Ok(_), None) => problems.add(format!(
                     "{name} has no backup, so nothing that uses it starts; add --allow-empty to \
                      use what node {node} has there"
                 )),
