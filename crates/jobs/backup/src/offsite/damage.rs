@@ -192,9 +192,14 @@ impl BackupCoordinator {
         let mut vanished = self.vanished(&snapshots, listed_at).await?;
         let mut findings = self.check_each(&root, reads_all, repairs, occasion).await?;
         vanished.retain(|lost| findings.damaged.iter().all(|found| found.id != lost.id));
-        findings.damaged.extend(vanished);
 
         let (before, now) = (self.known_damage().await?, Timestamp::now());
+        if !before.had_found(&vanished, Timestamp::MAX) {
+            let fault = "snapshots have vanished, perhaps many more; see `pontoon backup ls`";
+            findings.faults.insert(0, fault.to_owned());
+        }
+        findings.damaged.extend(vanished);
+
         let known = before.after(&findings, now);
         if known != before {
             self.write_times(DAMAGE_NAME, &known.0).await?;

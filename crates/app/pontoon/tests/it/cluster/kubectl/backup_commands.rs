@@ -239,7 +239,7 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
         .run("exec db -- sh -c 'head -c 3000000 /dev/urandom >/data/photo; echo hi >/data/note'");
     let snapshot = save_volumes(kubectl);
     // No backup can heal the damage until the file is back.
-    kubectl.run("exec db -- mv /data/photo /cache/photo");
+    kubectl.run("exec db -- sh -c 'mv /data/photo /cache/photo'");
 
     let new_packs = packs(kubectl).into_iter().filter(|pack| !earlier.contains(pack));
     let pack = new_packs.max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
@@ -260,9 +260,9 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
     let restore = ["volume", "restore", "data", "--backup", &snapshot, "--as", "rest"];
     assert_contains(&kubectl.world.pontoon("a", &restore).expect_error(), "--skip-damaged");
     let restored = kubectl.world.json("a", &[&restore[..], &["--skip-damaged"]].concat());
-    assert_eq!(restored["leftOut"], json!([{"volume": "rest", "path": "photo"}]));
+    assert_eq!(restored["leftOut"], json!([{"volume": "default/rest", "path": "photo"}]));
 
-    kubectl.run("exec db -- mv /cache/photo /data/photo");
+    kubectl.run("exec db -- sh -c 'mv /cache/photo /data/photo'");
     save_volumes(kubectl);
     assert_eq!(kubectl.world.json("a", &["backup", "check"])["warning"], Value::Null);
     backup(kubectl, &["prune"]).expect_ok();
