@@ -214,7 +214,14 @@ impl VolumeCoordinator {
             .is_some_and(|(_, data)| data.directory == taken.directory)
             && (is_bound || volume.metadata.deletion_timestamp.is_none());
 
-        if has_files {
+        let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_ref());
+        if has_files && owner.is_none() {
+            Err(RpcError::conflict(format!(
+                "an interrupted command has left the data in a PersistentVolume without a claim; \
+                 run `kubectl delete pv {}`, which keeps the data, and try again",
+                taken.volume
+            )))
+        } else if has_files {
             self.ask(found, DeletedRequest::Erase(found.id())).await
         } else if hold(&volume).is_some() {
             Err(RpcError::conflict("the volume is being moved or restored; try again later"))

@@ -171,6 +171,10 @@ impl TreeDirectories {
         DeletedVolumes::new(&self.data_dir)
     }
 
+    pub(crate) fn deleted_bytes(&self) -> u64 {
+        self.deleted().bytes_on(&self.data_dir)
+    }
+
     /// Erases the oldest deleted volumes if [`Self::free_bytes`] then exceeds `needed`.
     pub(crate) fn make_room(&self, needed: u64) -> io::Result<()> {
         let reserve = reserve(&statvfs(&self.data_dir)?);

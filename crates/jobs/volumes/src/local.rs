@@ -174,6 +174,10 @@ impl LocalVolumes {
         Ok(BusyClaim { volumes: Arc::clone(self), key })
     }
 
+    pub(crate) fn is_restoring(&self, claim: &ClaimName) -> bool {
+        self.busy.lock().contains(&(claim.clone(), IncomingTree::Volume))
+    }
+
     /// Issues a ticket for a tree.
     ///
     /// # Errors

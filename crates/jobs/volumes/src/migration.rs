@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,13 +20,15 @@ use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinat
 use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::local::LocalVolumes;
 use crate::operations::NODES_ASKED;
-use crate::requests::{ClaimName, StoredTree, StoredVolumes, VolumeData};
+use crate::requests::{ClaimName, RemoveRequest, StoredTree, StoredVolumes, VolumeData};
 use crate::sets;
 
 /// A file that has changed within this time is expected to change during the copy, too. All of it
 /// is then read during the pause, at about this speed.
 const RECENT: SignedDuration = SignedDuration::from_secs(60);
 const BYTES_PER_SECOND: u64 = 250 << 20;
+/// How often a node checks whether its older copies have to go.
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 /// The types of XFS and Btrfs, where a file is cloned in an instant.
 const CLONING_FILE_SYSTEMS: [i128; 2] = [0x5846_5342, 0x9123_683e];
 
@@ -40,6 +43,8 @@ pub(crate) struct Measurement {
     earlier_bytes: u64,
     /// The free bytes that copies may use.
     free_bytes: u64,
+    /// What deleted volumes would add to that for a restore.
+    deleted_bytes: u64,
 }
 
 impl Measurement {
@@ -67,7 +72,8 @@ impl LocalVolumes {
     /// Blocking.
     pub(crate) fn measure(&self, volumes: &[VolumeData]) -> io::Result<Measurement> {
         let free_bytes = self.directories.free_bytes()?;
-        let mut measured = Measurement { free_bytes, ..Measurement::default() };
+        let deleted_bytes = self.directories.deleted_bytes();
+        let mut measured = Measurement { free_bytes, deleted_bytes, ..Measurement::default() };
         for data in volumes {
             let path = self.directories.path(&StoredTree::Volume(data.clone()))?;
             let file_system = i128::from(rustix::fs::statfs(&path)?.f_type);
@@ -83,6 +89,35 @@ impl LocalVolumes {
         let earlier = copies.filter(|copy| volumes.iter().any(|data| is_earlier(copy, data)));
         measured.earlier_bytes = earlier.map(|copy| copy.totals.bytes).sum();
         Ok(measured)
+    }
+
+    /// Once the disk has no room for copies, removes all but the newest copy from before a
+    /// migration of each claim. That comes before deleted volumes are erased. Never returns.
+    pub async fn trim_migration_copies(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(TRIM_INTERVAL).await;
+            if let Err(error) = self.block(Self::trim).await {
+                tracing::warn!(error = error.message, "cannot remove a copy of a volume");
+            }
+        }
+    }
+
+    fn trim(&self) -> io::Result<()> {
+        if self.directories.free_bytes()? > 0 {
+            return Ok(());
+        }
+        let (mut copies, mut seen) = (self.directories.list_copies(), BTreeSet::new());
+        copies.retain(|copy| copy.purpose == CopyPurpose::Migration);
+        copies.sort_by_key(|copy| copy.created);
+
+        for copy in copies.into_iter().rev() {
+            let claim = ClaimName::of(&copy);
+            if !seen.insert(claim.clone()) && !self.is_restoring(&claim) {
+                tracing::warn!(%claim, copy = copy.name, "removing a copy to make room on the disk");
+                self.remove(&RemoveRequest { claim, copy: copy.name })?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -213,16 +248,26 @@ impl VolumeCoordinator {
         let new = self.copy(&set.volumes, &set.node, options, report).await?;
 
         for copy in &copies {
-            self.remove_copy(&ClaimName::of(copy), &set.node, &copy.name).await?;
+            if let Err(error) = self.remove_copy(&ClaimName::of(copy), &set.node, &copy.name).await
+            {
+                tracing::warn!(error = error.message, "an earlier copy stays until it expires");
+            }
         }
         Ok(new)
     }
 
-    /// Describes a copy, and fails if a restore of it could not begin.
+    /// Returns the size of a copy with its set, and the room on its node. Fails if a restore of it
+    /// could not begin.
     pub async fn check_copy(&self, claim: &ClaimName, name: &str) -> Result<Value, RpcError> {
         self.check_application(&self.find(claim).await?).await?;
         let (node, copy) = self.choose_copy(claim, Some(name), false).await?;
-        Ok(json!({"node": node, "copy": copy.name, "copied": copy.created}))
+
+        let StoredVolumes { copies, .. } = self.call(&node, "list", &()).await?;
+        let set = copies.iter().filter(|other| other.name == name);
+        let bytes = set.map(|copy| copy.totals.bytes).fold(0, u64::saturating_add);
+        let disk: Measurement = self.call(&node, "measure", &Vec::<VolumeData>::new()).await?;
+        let room = disk.free_bytes.saturating_add(disk.deleted_bytes);
+        Ok(json!({"node": node, "copied": copy.created, "bytes": bytes, "roomBytes": room}))
     }
 }
 
@@ -234,7 +279,8 @@ mod tests {
     fn a_copy_needs_its_pause_and_room_for_its_restore() {
         let judge = |gibibytes: [u64; 4], pause, may_replace| {
             let [bytes, busy_bytes, earlier_bytes, free_bytes] = gibibytes.map(|count| count << 30);
-            Measurement { bytes, busy_bytes, earlier_bytes, free_bytes }.judge(pause, may_replace)
+            Measurement { bytes, busy_bytes, earlier_bytes, free_bytes, deleted_bytes: 0 }
+                .judge(pause, may_replace)
         };
 
         assert_eq!(judge([10, 2, 0, 21], 10, true), Ok(false));

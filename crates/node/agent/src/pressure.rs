@@ -23,8 +23,6 @@ use signals::{Conditions, Resource};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often images and the storage of pods are.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the disks with deleted volumes are.
-const ROOM_INTERVAL: Duration = Duration::from_secs(3);
 /// The pause after no pod was worth evicting. Measuring all pods is costly.
 const NO_VICTIM_PAUSE: Duration = Duration::from_secs(3);
 
@@ -66,7 +64,6 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
         biased;
         // First, so that it hears of the first erasure.
         () = deleted_volumes::keep(&agent) => {}
-        () = make_room(&agent, &images) => {}
         () = report => {}
         () = relieve(memory) => {}
         () = relieve(disk) => {}
@@ -75,24 +72,13 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
     }
 }
 
-/// Removes unused images, and evicts pods that exceed their limits. Never returns.
+/// Makes room on the disks, and evicts pods that exceed their limits. Never returns.
 async fn keep_house(agent: &Agent, images: &Mutex<ImageGc>) {
     loop {
         collect_images(agent, images).await;
         limits::enforce(agent).await;
+        deleted_volumes::relieve(agent).await;
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
-    }
-}
-
-/// Keeps deleted volumes from causing pressure. Images go first, because they can be pulled again.
-/// Never returns.
-async fn make_room(agent: &Agent, images: &Mutex<ImageGc>) {
-    loop {
-        tokio::time::sleep(ROOM_INTERVAL).await;
-        if deleted_volumes::lack_room(agent).await {
-            collect_images(agent, images).await;
-            deleted_volumes::relieve(agent).await;
-        }
     }
 }
 

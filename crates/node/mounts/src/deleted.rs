@@ -191,7 +191,7 @@ impl DeletedVolumes {
 
         for kept in self.list() {
             let volume = &kept.volume;
-            if volume.expires() <= now && volume.taken.is_none() {
+            if volume.expires() <= now && !volume.is_returning(now) {
                 info!(
                     namespace = volume.namespace,
                     volume = volume.name,
@@ -203,6 +203,17 @@ impl DeletedVolumes {
         for error in results.into_iter().filter_map(Result::err) {
             warn!(%error, "cannot erase a deleted volume");
         }
+    }
+
+    /// Sets [`DeletedVolume::read_until`].
+    ///
+    /// # Errors
+    /// If the volume is gone, or the disk cannot be written.
+    pub fn set_read_until(&self, id: &str, until: Option<Timestamp>) -> io::Result<KeptVolume> {
+        let _lock = CHANGING.lock();
+        let mut kept = self.find_untaken(id)?;
+        kept.volume.read_until = until;
+        describe(&kept.path, &kept.volume).map(|()| kept)
     }
 
     /// Lets `rename` take a volume's whole directory away. It returns the new path.

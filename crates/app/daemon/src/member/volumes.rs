@@ -35,6 +35,7 @@ impl ClusterMember {
             self.inner.stop.clone(),
         );
         self.spawn_until_stop(volumes.clone().clean_up());
+        self.spawn_until_stop(volumes.clone().trim_migration_copies());
         volumes
     }
 }

@@ -197,7 +197,12 @@ fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec<String> {
 }
 
 fn describe(set: &MigrationSet) -> String {
-    let size = set.bytes.map_or_else(|| "size unknown,".to_owned(), format_size);
+    let Some(size) = set.bytes.map(format_size) else {
+        return format!(
+            "on node {}; not measured, so only if the pause and the room allow",
+            set.node
+        );
+    };
     let pause = match set.pause_seconds {
         0 => "without a pause".to_owned(),
         seconds => format!("with a pause of up to {seconds} s"),

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::undelete::Undelete;
+use crate::named::shown_name;
 use crate::replication::FormerData;
 use crate::requests::ClaimName;
 use crate::restore_awaited::keep_on_node;
@@ -25,6 +26,7 @@ impl Undelete<'_> {
     pub(super) async fn create_claim(
         &mut self,
         mut former: FormerClaim,
+        typed: &str,
         new_name: Option<&str>,
     ) -> Result<(), RpcError> {
         let (coordinator, node) = (self.coordinator, self.found.node.clone());
@@ -39,6 +41,12 @@ impl Undelete<'_> {
 
         self.ensure_namespace().await?;
         let (wanted, new_claim) = match coordinator.claim(&claim).await? {
+            Some(other)
+                if new_name.is_none() && claim.name != typed && shown_name(&other) != typed =>
+            {
+                let advice = "--as NAME makes another volume";
+                return Err(RpcError::conflict(format!("{claim} is not {typed}; {advice}")));
+            }
             Some(waiting) => (waiting, None),
             None => {
                 let new = new_claim(&former, &name);

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use jiff::{SignedDuration, Timestamp};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_mounts::deleted::{DeletedVolume, TakenData};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,8 @@ use crate::local::LocalVolumes;
 
 /// The most deleted volumes that a node lists: the newest.
 pub(crate) const LISTED_MAX: usize = 2_000;
+/// How long an open volume is kept from being erased, if its command never closes it.
+const OPEN_FOR: SignedDuration = SignedDuration::from_hours(24);
 
 /// `POST deleted`. Most requests name the ID of a deleted volume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,8 +32,9 @@ pub(crate) enum DeletedRequest {
     /// The response is the new path of the files.
     Take(String, TakenData),
     PutBack(String, TakenData),
-    Mount(String),
-    Unmount(String),
+    /// Prepares for a copy of the files, and mounts an image.
+    Open(String),
+    Close(String),
 }
 
 impl LocalVolumes {
@@ -54,11 +58,17 @@ impl LocalVolumes {
                     volumes.directories.named().undelete(&id, &name)?
                 }
                 DeletedRequest::PutBack(id, taken) => deleted.put_back(&id, &taken)?,
-                DeletedRequest::Mount(id) => {
-                    runtime.block_on(pontoon_drbd::mount_retired(&deleted.find(&id)?.path))?;
+                DeletedRequest::Open(id) => {
+                    let kept = deleted.set_read_until(&id, Some(Timestamp::now() + OPEN_FOR))?;
+                    if kept.volume.kind.is_image() {
+                        runtime.block_on(pontoon_drbd::mount_retired(&kept.path))?;
+                    }
                 }
-                DeletedRequest::Unmount(id) => {
-                    runtime.block_on(pontoon_drbd::unmount_retired(&deleted.find(&id)?.path))?;
+                DeletedRequest::Close(id) => {
+                    let kept = deleted.set_read_until(&id, None)?;
+                    if kept.volume.kind.is_image() {
+                        runtime.block_on(pontoon_drbd::unmount_retired(&kept.path))?;
+                    }
                 }
             }
             Ok(Value::Null)

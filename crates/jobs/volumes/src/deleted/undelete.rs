@@ -118,7 +118,7 @@ impl Undelete<'_> {
                 Err(RpcError::conflict(format!("a volume {name} exists; choose another name")))
             }
             (None, _) => match self.found.volume.claim.clone() {
-                Some(former) => self.create_claim(former, new_name).await,
+                Some(former) => self.create_claim(former, typed, new_name).await,
                 None => self.revive(name).await,
             },
         }
@@ -195,9 +195,7 @@ impl Undelete<'_> {
         }
 
         self.is_copied = true;
-        if kind.is_image() {
-            coordinator.ask::<()>(found, DeletedRequest::Mount(found.id())).await?;
-        }
+        coordinator.ask::<()>(found, DeletedRequest::Open(found.id())).await?;
         let transfer = TreeTransfer {
             coordinator,
             claim,
@@ -213,7 +211,7 @@ impl Undelete<'_> {
         transfer.run(SourceUser::Running).await?;
         transfer.run(SourceUser::Stopped).await?;
 
-        // If the node has begun to erase the volume meanwhile, the copy lacks files.
+        // If a user has begun to erase the volume meanwhile, the copy lacks files.
         coordinator.ask::<Value>(found, DeletedRequest::Get(found.id())).await.map(drop)
     }
 
@@ -249,10 +247,8 @@ impl Undelete<'_> {
                 }
                 Ok(())
             }
-            (None, true) if found.volume.kind.is_image() => {
-                coordinator.ask(found, DeletedRequest::Unmount(found.id())).await
-            }
-            (None, _) => Ok(()),
+            (None, true) => coordinator.ask(found, DeletedRequest::Close(found.id())).await,
+            (None, false) => Ok(()),
         }
     }
 }
@@ -262,8 +258,9 @@ fn choose<'f>(all: &'f [Found], choice: &DeletedChoice) -> Result<Option<&'f Fou
     let Some(newest) = all.first() else { return Ok(None) };
     let (name, node) = (&newest.volume.name, &newest.node);
 
-    let of_docker = all.iter().filter(|found| found.volume.kind == DeletedKind::Docker);
-    let places = BTreeSet::from_iter(of_docker.map(|found| format!("{name}@{}", found.node)));
+    // The times are those that the nodes report, so they do not decide between nodes.
+    let originals = all.iter().filter(|found| found.volume.kind != DeletedKind::Mirror);
+    let places = BTreeSet::from_iter(originals.map(|found| format!("{name}@{}", found.node)));
     if places.len() > 1 {
         return Err(RpcError::conflict(format!(
             "several nodes have a deleted volume {name}; choose one of {}",
@@ -290,7 +287,8 @@ mod tests {
     #[test]
     fn the_newest_is_chosen_but_never_a_node_or_a_mirror_by_guess() {
         for (typed, volumes, expected) in [
-            ("db", &[("a", "2", Local), ("b", "1", Local)][..], Some("a")),
+            ("db", &[("a", "2", Local), ("a", "1", Local)][..], Some("a")),
+            ("db", &[("a", "2", Local), ("b", "1", Local)], None),
             ("db", &[("a", "2", Docker), ("b", "1", Docker)], None),
             ("db", &[("a", "2", Mirror), ("b", "2", Replicated)], Some("b")),
             ("db", &[("a", "2", Mirror), ("b", "1", Replicated)], None),

@@ -58,6 +58,8 @@ pub struct DeletedVolume {
     pub claim: Option<FormerClaim>,
     /// Where its files have gone while it is being brought back.
     pub taken: Option<TakenData>,
+    /// Until when its files may be read, for a copy that brings it back.
+    pub read_until: Option<Timestamp>,
 }
 
 /// The claim of a deleted volume.
@@ -140,6 +142,11 @@ impl DeletedVolume {
     #[must_use]
     pub fn expires(&self) -> Timestamp {
         self.deleted.checked_add(KEPT).unwrap_or(Timestamp::MAX)
+    }
+
+    /// Whether it is being brought back, so that the node must not erase it by itself.
+    pub(super) fn is_returning(&self, now: Timestamp) -> bool {
+        self.taken.is_some() || self.read_until.is_some_and(|until| now < until)
     }
 
     /// Whether this is its name, or that of its claim.

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use pontoon_model::replicated::MOUNT_POINT;
+use jiff::Timestamp;
 use pontoon_units::format_size;
 use rustix::fs::{StatVfs, statvfs, syncfs};
 use tokio::sync::broadcast;
@@ -68,47 +68,60 @@ impl DeletedVolumes {
     fn on_disk(&self, disk: &Path) -> Vec<KeptVolume> {
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
         let (mut all, wanted) = (self.list(), device(disk));
-        all.retain(|kept| kept.volume.taken.is_none() && device(&kept.path) == wanted);
+        all.retain(|kept| {
+            !kept.volume.is_returning(Timestamp::now()) && device(&kept.path) == wanted
+        });
         all
     }
 
-    /// Erases volumes until the disk of a path has this much free, or none is left.
+    /// Erases volumes until the disk of a path has the `wanted` room. If all of them together are
+    /// too small for that, they go only for the `needed` room.
     ///
     /// # Errors
     /// If something cannot be removed.
-    pub fn relieve(&self, disk: &Path, wanted: Room) -> io::Result<()> {
+    pub fn relieve(&self, disk: &Path, wanted: Room, needed: Room) -> io::Result<()> {
         let _lock = CHANGING.lock();
-        let Some(lacking) = wanted.lacking_on(&statvfs(disk)?) else { return Ok(()) };
-        let all = self.on_disk(disk);
-        erase_early(disk, first_that_free(&all, lacking).unwrap_or(&all))
+        let (state, all) = (statvfs(disk)?, self.on_disk(disk));
+        let victims_for = |room: Room| match room.lacking_on(&state) {
+            Some(lacking) => oldest_that_free(&all, lacking),
+            None => Some(Vec::new()),
+        };
+        let victims = victims_for(wanted).or_else(|| victims_for(needed));
+        erase_early(disk, &victims.unwrap_or_else(|| all.iter().collect()))
     }
 
     /// Erases volumes until the disk of a path has these bytes free. If all of them together are
-    /// too small, none is erased. An image that is being read stays.
+    /// too small, none is erased.
     ///
     /// # Errors
     /// If something cannot be removed.
     pub fn make_room(&self, disk: &Path, bytes: u64) -> io::Result<()> {
         let (_lock, wanted) = (CHANGING.lock(), Room { bytes, inodes: 0 });
         let Some(lacking) = wanted.lacking_on(&statvfs(disk)?) else { return Ok(()) };
-        let mut all = self.on_disk(disk);
-        all.retain(|kept| !kept.path.join(MOUNT_POINT).exists());
-        erase_early(disk, first_that_free(&all, lacking).unwrap_or_default())
+        erase_early(disk, &oldest_that_free(&self.on_disk(disk), lacking).unwrap_or_default())
     }
 }
 
-/// The first volumes that free this much together; `None` if not even all do.
-pub(super) fn first_that_free(all: &[KeptVolume], mut lacking: Room) -> Option<&[KeptVolume]> {
-    for (index, kept) in all.iter().enumerate() {
-        match lacking.less(kept.volume.bytes, kept.volume.files) {
-            Some(rest) => lacking = rest,
-            None => return Some(&all[..=index]),
-        }
+/// The oldest volumes that free this much together; `None` if not even all do. A small volume stays
+/// if a larger one has to go anyway, and is enough.
+pub(super) fn oldest_that_free(mut all: &[KeptVolume], lacking: Room) -> Option<Vec<&KeptVolume>> {
+    let less =
+        |room: Option<Room>, kept: &KeptVolume| room?.less(kept.volume.bytes, kept.volume.files);
+    let (mut victims, mut lacking) = (Vec::new(), Some(lacking));
+    while lacking.is_some() {
+        let mut rest = lacking;
+        let newest = all.iter().position(|kept| {
+            rest = less(rest, kept);
+            rest.is_none()
+        })?;
+        victims.push(&all[newest]);
+        (lacking, all) = (less(lacking, &all[newest]), &all[..newest]);
     }
-    None
+    victims.reverse();
+    Some(victims)
 }
 
-fn erase_early(disk: &Path, victims: &[KeptVolume]) -> io::Result<()> {
+fn erase_early(disk: &Path, victims: &[&KeptVolume]) -> io::Result<()> {
     if victims.is_empty() {
         return Ok(());
     }

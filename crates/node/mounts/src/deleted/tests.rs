@@ -84,16 +84,26 @@ fn the_oldest_give_their_room_but_not_to_a_hopeless_request() {
     let dir = tempfile::tempdir().unwrap();
     delete(dir.path(), "old");
     let (deleted, mut messages) = (delete(dir.path(), "new"), watch_early_erasures());
-    let all = deleted.list();
+    let mut all = deleted.list();
+    (all[0].volume.bytes, all[1].volume.bytes) = (10, 100);
     let victims = |bytes, inodes| {
-        let victims = room::first_that_free(&all, Room { bytes, inodes }).unwrap();
+        let victims = room::oldest_that_free(&all, Room { bytes, inodes }).unwrap();
         Vec::from_iter(victims.iter().map(|kept| content(&kept.data())))
     };
-    assert_eq!(victims(all[0].volume.bytes, 0), ["old"]);
+    assert_eq!(victims(10, 0), ["old"]);
+    assert_eq!(victims(11, 0), ["new"]);
+    assert_eq!(victims(101, 0), ["old", "new"]);
     assert_eq!(victims(1, all[0].volume.files + 1), ["old", "new"]);
 
+    let everything = Room { bytes: u64::MAX, inodes: 0 };
     deleted.make_room(dir.path(), u64::MAX).unwrap();
+    deleted.relieve(dir.path(), everything, Room::default()).unwrap();
     assert_eq!(deleted.list().len(), 2);
-    deleted.relieve(dir.path(), Room { bytes: u64::MAX, inodes: 0 }).unwrap();
-    assert!(deleted.list().is_empty() && messages.try_recv().unwrap().contains("default/db"));
+
+    // Not even pressure takes the source of a copy.
+    deleted.set_read_until(&all[0].volume.id, Some(Timestamp::MAX)).unwrap();
+    deleted.relieve(dir.path(), everything, everything).unwrap();
+    deleted.expire(all[0].volume.expires());
+    assert_eq!(Vec::from_iter(deleted.list().iter().map(|kept| content(&kept.data()))), ["old"]);
+    assert!(messages.try_recv().unwrap().contains("default/db"));
 }

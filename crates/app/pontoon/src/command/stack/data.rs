@@ -1,9 +1,12 @@
 //! The data in a rollback: offers the copies from before a migration, and restores them on request.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, bail, ensure};
 use pontoon_model::stack::{DataCopy, DeploymentPhase, Stack, StackDeployment};
 use pontoon_model::stack_plan::PlannedAction;
-use serde_json::json;
+use pontoon_units::format_size;
+use serde_json::{Value, json};
 
 use super::client::{StackClient, new_request};
 use super::plan::Deployer;
@@ -31,18 +34,37 @@ fn describe(migration: &StackDeployment) -> String {
     format!("{names} from before deployment {}, {age} ago", migration.spec.number)
 }
 
-/// Sends a request about each copy of a deployment.
+/// Sends a request about each copy of a deployment, and returns the results.
 async fn for_each_copy(
     client: StackClient<'_>,
     migration: &StackDeployment,
     action: &str,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<Value>> {
+    let mut results = Vec::new();
     for copy in copies(migration) {
         let (namespace, name) = (client.namespace.to_owned(), copy.claim.clone());
         let claim = VolumeClaim { client: client.cluster, namespace, name };
         let result = claim.work(action, &[("copy", Some(copy.name.clone()))]).await;
-        output::print_warning(
-            &result.with_context(|| format!("restore {}", copy.volumes.join(", ")))?,
+        let result = result.with_context(|| format!("restore {}", copy.volumes.join(", ")))?;
+        output::print_warning(&result);
+        results.push(result);
+    }
+    Ok(results)
+}
+
+/// Fails unless all copies exist, and their nodes have room for restoring all of them.
+async fn check(client: StackClient<'_>, migration: &StackDeployment) -> anyhow::Result<()> {
+    let mut needs: BTreeMap<String, u64> = BTreeMap::new();
+    for copy in for_each_copy(client, migration, "check-copy").await? {
+        let [bytes, room] = ["bytes", "roomBytes"].map(|field| copy[field].as_u64().unwrap_or(0));
+        let node = output::text(&copy["node"]);
+        let needed = needs.entry(node.clone()).or_default();
+        *needed = needed.saturating_add(bytes);
+        ensure!(
+            *needed < room,
+            "the restore needs {} on node {node}, which has room for {}; free some space there",
+            format_size(*needed),
+            format_size(room)
         );
     }
     Ok(())
@@ -79,7 +101,7 @@ pub(super) fn choose(
 
     let others = history.iter().filter(|deployment| !copies(deployment).is_empty());
     let others = others.map(|other| {
-        format!("\n--restore-data={} restores {}", other.spec.number, describe(other))
+        format!("\n--restore-data={} asks for {}", other.spec.number, describe(other))
     });
     let moment = match number {
         Some(number) => format!("from before deployment {number}"),
@@ -97,7 +119,7 @@ pub(super) async fn roll_back(
     is_exact: bool,
 ) -> anyhow::Result<()> {
     let (client, request) = (deployer.client, new_request());
-    for_each_copy(client, migration, "check-copy").await.context("nothing has changed")?;
+    check(client, migration).await.context("nothing has changed")?;
     output::note(&format!(
         "the stack stops, and gets {}; the present data stays as a copy for 7 days",
         describe(migration)
