@@ -182,13 +182,19 @@ groups:
         for: 30m
         labels: {severity: critical}
         annotations:
-          summary: 'The check of the backups has failed, so a restore may fail, too. See `pontoon backup status`.'
+          summary: 'A check or a test restore of the backups has failed, so a restore may fail, too. See `pontoon backup status`.'
       - alert: PontoonBackupNeedsCare
         expr: pontoon_backup_problems{job="kube-state-metrics", cause=~"prune|settings"} > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: 'The backups have a problem with their {{ $labels.cause }}. See `pontoon backup status`.'
+      - alert: PontoonBackupsExposed
+        expr: pontoon_backup_exposed{job="kube-state-metrics"} > 0
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: 'A hacked node could read or delete all backups. `pontoon backup status` says what to do.'
       - alert: PontoonCopiesStopped
         expr: pontoon_backup_problems{job="kube-state-metrics", cause="copies"} > 0
         for: 15m
