@@ -48,6 +48,8 @@ fn start_shop(kubectl: &Kubectl) {
 /// Backups must be set up.
 pub(super) fn a_backup_that_lacks_a_file_fails_its_test(kubectl: &Kubectl) {
     let world = &kubectl.world;
+    // An earlier check may have turned backups off, and their problems with them.
+    world.pontoon("a", &["backup", "setup"]).expect_ok();
     start_shop(kubectl);
     let save = || world.pontoon("a", &["backup", "now", "shop"]).expect_ok();
     let proof = || world.json("a", &["backup", "verify", "shop"])["volumes"][0].clone();
