@@ -316,7 +316,13 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "pod-garbage-collector",
-        watches: &[resource::NODES, resource::PODS, resource::DEPLOYMENTS, resource::JOBS],
+        watches: &[
+            resource::NODES,
+            resource::PODS,
+            resource::NAMESPACES,
+            resource::DEPLOYMENTS,
+            resource::JOBS,
+        ],
         keys: pod_garbage::keys,
         reconcile: pod_garbage::reconcile,
     },

@@ -170,13 +170,16 @@ impl ClaimCause {
                 places.join("; ")
             ),
             Self::Twin { name, node, used } => {
-                let place = used.node.as_ref().map(|node| format!("on node {node}"));
+                let (place, target) = match &used.node {
+                    Some(other) => (format!("on node {other}"), format!("{name}@{other}")),
+                    None => ("of its new driver".to_owned(), name.clone()),
+                };
                 format!(
-                    "Two volumes have this name: {} uses the one {}, and does not see the files \
-                     on node {node}. Save them with `pontoon volume export {name}@{node}`, then \
-                     run `docker volume rm {name}` on {node}",
-                    used.service,
-                    place.as_deref().unwrap_or("of its new driver")
+                    "Two volumes have this name: {} uses the one {place}, and does not see the \
+                     files on node {node}. To use those instead, run `pontoon volume export \
+                     {name}@{node} --file FILE` and `pontoon volume restore {target} FILE`. Once \
+                     they are not needed, run `docker volume rm {name}` on {node}",
+                    used.service
                 )
             }
             Self::Unreplicated(why) => {

@@ -4,19 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_cache::Cache;
-use pontoon_controllers::volumes::{nodes_meeting, nodes_of_slots, record_on};
+use pontoon_controllers::volumes::{nodes_meeting, nodes_of_slots};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_WAIT_FOR_NODE, TaskMount};
-use pontoon_model::docker_volumes::{VolumeUse, may_leave};
+use pontoon_model::docker_volumes::may_leave;
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_LEAVE_VOLUMES};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::settings::VOLUME_GUARD;
 use pontoon_model::volumes::absolute_path;
 
-use crate::mounted::{Mounted, Storage, constraints};
+use crate::mounted::{Mounted, Storage, constraints, tasks};
 
 /// The most losses that a refusal explains.
 const EXPLAINED_MAX: usize = 3;
+/// The tasks of further slots wait for their volumes, but cause no refusal.
+const SLOTS_CHECKED_MAX: u64 = 10_000;
 
 /// The item of the label that accepts a loss, and what would happen.
 type Loss = (String, String);
@@ -63,16 +66,21 @@ pub fn excluded_volumes(spec: &DockerServiceSpec, cache: &Cache) -> BTreeSet<Str
 
     let (service, allowed) = (object_name(&spec.name), nodes_meeting(cache, constraints(spec)));
     let replicas = spec.mode.tasks_at_once().map_or(0, |count| count.max(1));
-    let is_excluded = |node: &String| !allowed.contains(node) && cache.node(node).is_some();
+    let is_own = |slot: &str| {
+        let number = slot.rsplit_once('.').filter(|(name, _)| *name == service);
+        number
+            .and_then(|(_, number)| number.parse::<u64>().ok())
+            .is_some_and(|number| number <= replicas)
+    };
+
     for volume in volumes.iter().filter(|volume| volume.storage() == Storage::Node) {
-        let mut slots = nodes_of_slots(cache, &volume.name());
-        for number in 1..=replicas {
-            let name = volume.name_in(&number.to_string());
-            if volume.is_per_slot() {
-                slots = nodes_of_slots(cache, &name);
-            }
-            let Some(node) = slots.get(&format!("{service}.{number}")) else { break };
-            excluded.extend(is_excluded(node).then(|| format!("{name}@{node}")));
+        let count = if volume.is_per_slot() { replicas.min(SLOTS_CHECKED_MAX) } else { 1 };
+        for name in (1..=count).map(|number| volume.name_in(&number.to_string())) {
+            let mut slots = nodes_of_slots(cache, &name);
+            slots.retain(|slot, node| {
+                is_own(slot) && !allowed.contains(node) && cache.node(node).is_some()
+            });
+            excluded.extend(slots.values().map(|node| format!("{name}@{node}")));
         }
     }
     excluded
@@ -119,10 +127,21 @@ fn volumes_of(spec: &DockerServiceSpec) -> Vec<Mounted> {
     volumes
 }
 
-/// What a service mounts in the place that a volume has in another version.
-fn mount_at(spec: &DockerServiceSpec, volume: &Mounted) -> Option<TaskMount> {
-    let container = spec.containers().into_iter().nth(volume.container)?;
-    container.mounts.into_iter().find(|mount| absolute_path(&mount.target) == volume.path())
+/// The volume that a service mounts at this path of one of its containers.
+fn volume_at(spec: &DockerServiceSpec, container: usize, path: &str) -> Option<Mounted> {
+    let mut volumes = volumes_of(spec).into_iter();
+    volumes.find(|volume| volume.container == container && volume.path() == path)
+}
+
+/// The same for a mount of any type.
+fn mount_at(spec: &DockerServiceSpec, container: usize, path: &str) -> Option<TaskMount> {
+    let container = spec.containers().into_iter().nth(container)?;
+    container.mounts.into_iter().find(|mount| absolute_path(&mount.target) == path)
+}
+
+/// Consent to a new driver does not cover later changes of the new volume, which has the same name.
+fn new_driver(volume: &Mounted) -> Loss {
+    (format!("{}:driver", volume.name()), describe_new_driver(volume))
 }
 
 struct Change<'c> {
@@ -142,31 +161,30 @@ impl Change<'_> {
     }
 
     /// Whether somebody has prepared a volume for tasks on these nodes.
-    fn has_files(&self, volume: &Mounted, nodes: &BTreeSet<String>) -> bool {
-        let is_filled = |node: &String| {
-            let record = record_on(self.cache, node, &volume.name());
-            record.is_some_and(|record| VolumeUse::of(&record).bytes != Some(0))
+    fn is_prepared(&self, volume: &Mounted, nodes: &BTreeSet<String>) -> bool {
+        let is_there = match volume.storage() {
+            Storage::Node => self.nodes(volume).is_some_and(|own| own.is_superset(nodes)),
+            Storage::Claim => true,
+            Storage::Elsewhere => self.was_mounted(volume),
         };
-        self.nodes(volume).is_some()
-            && (volume.storage() == Storage::Claim || nodes.iter().all(is_filled))
+        is_there && !volume.is_empty(self.namespace, self.cache)
     }
 
-    /// The volumes whose paths get something else.
+    /// The volumes whose paths get something else, or nothing.
     fn replaced(&self) -> Vec<Loss> {
-        let new = volumes_of(self.new);
         let loss = |volume: Mounted| {
-            let (name, path, nodes) = (volume.name(), volume.path(), self.nodes(&volume)?);
-            let successor =
-                new.iter().find(|new| new.container == volume.container && new.path() == path);
-            let is_meant = match successor {
-                Some(successor) => self.was_mounted(successor) || self.has_files(successor, &nodes),
-                None if volume.mount.read_only => true,
-                None if mount_at(self.new, &volume).is_some() => false,
-                // `--mount-rm` says what it does, but a line of a file can get lost.
-                None => {
-                    !self.new.labels.contains_key(LABEL_DOCKER_STACK)
-                        || new.iter().any(|new| new.id() == volume.id())
+            let (name, path) = (volume.name(), volume.path());
+            // No record is found by a name that depends on the node.
+            let nodes =
+                self.nodes(&volume).or_else(|| name.contains("{{.Node.").then(BTreeSet::new))?;
+            let is_meant = match volume_at(self.new, volume.container, &path) {
+                Some(new) if new.id() == volume.id() => true,
+                Some(new) if new.name() == name && new.storage() != Storage::Elsewhere => {
+                    return Some(new_driver(&new));
                 }
+                Some(new) => self.is_prepared(&new, &nodes),
+                None if volume.mount.read_only => true,
+                None => self.is_removal(&volume),
             };
 
             let text = format!(
@@ -178,27 +196,52 @@ impl Change<'_> {
         self.old.into_iter().flat_map(volumes_of).filter_map(loss).collect()
     }
 
-    /// The paths of the host, and the shares, in whose place a volume would be created.
-    fn unbound(&self) -> Vec<Loss> {
-        let loss = |volume: Mounted| {
-            let former = mount_at(self.old?, &volume)?;
-            let (source, name, path) = (outside_source(&former)?, volume.name(), volume.path());
-
-            let is_empty = volume.storage() != Storage::Elsewhere && self.nodes(&volume).is_none();
-            let text = format!(
-                "would start with the empty volume {name} at {path}, while its data stays in \
-                 {source}; first mount the volume at another path, and copy the files"
-            );
-            is_empty.then(|| (source.clone(), text))
+    /// Whether a path that has no volume any more has evidently lost it on purpose.
+    fn is_removal(&self, volume: &Mounted) -> bool {
+        let had_mount = |new: Mounted| {
+            self.old.and_then(|old| mount_at(old, new.container, &new.path())).is_some()
         };
-        volumes_of(self.new).into_iter().filter_map(loss).collect()
+        let elsewhere = volumes_of(self.new).into_iter().find(|new| new.id() == volume.id());
+        // `--mount-rm` says what it does, but a line of a file can get lost.
+        let is_explicit = !self.new.labels.contains_key(LABEL_DOCKER_STACK);
+
+        // A volume that got its files at this path may now take the place of their origin.
+        mount_at(self.new, volume.container, &volume.path()).is_none()
+            && elsewhere.map_or(is_explicit, had_mount)
+    }
+
+    /// The paths of the host, and the shares, whose place something empty would take.
+    fn unbound(&self) -> Vec<Loss> {
+        let loss = |container: usize, former: &TaskMount| {
+            let (source, path) = (outside_source(former)?, absolute_path(&former.target));
+            let new = mount_at(self.new, container, &path)?;
+            if new.read_only || outside_source(&new).is_some() {
+                return None;
+            }
+
+            let tasks = tasks(self.namespace, self.new, self.cache);
+            let nodes =
+                tasks.iter().filter_map(|task| task.node_name().map(str::to_owned)).collect();
+            let volume = volume_at(self.new, container, &path);
+            let text = format!(
+                "would start without its data at {path}, which stays in {source}; first mount a \
+                 volume at another path, and copy the files"
+            );
+            volume.is_none_or(|new| !self.is_prepared(&new, &nodes)).then(|| (source.clone(), text))
+        };
+
+        let mut losses = Vec::new();
+        for (position, container) in self.old.iter().flat_map(|old| old.containers()).enumerate() {
+            losses.extend(container.mounts.iter().filter_map(|mount| loss(position, mount)));
+        }
+        losses
     }
 
     /// The volumes that get another driver, also after their service was removed.
     fn hidden(&self) -> Vec<Loss> {
         let added = volumes_of(self.new).into_iter().filter(|volume| !self.was_mounted(volume));
         let hiding = added.filter(|volume| volume.hides_namesake(self.namespace, self.cache));
-        hiding.map(|volume| (volume.name(), describe_new_driver(&volume))).collect()
+        hiding.map(|volume| new_driver(&volume)).collect()
     }
 
     /// The volumes from which new constraints would keep their tasks.
@@ -214,6 +257,23 @@ impl Change<'_> {
             let text = format!("has constraints that keep it from its volume {volume}; {advice}");
             (volume, text)
         };
-        excluded_volumes(self.new, self.cache).into_iter().map(loss).collect()
+        let excluded = match self.new.mode.replicated_job {
+            Some(_) => self.excluded_from_job(),
+            None => excluded_volumes(self.new, self.cache),
+        };
+        excluded.into_iter().map(loss).collect()
+    }
+
+    /// A job has no slots, so any node with its volume will do.
+    fn excluded_from_job(&self) -> BTreeSet<String> {
+        let allowed = nodes_meeting(self.cache, constraints(self.new));
+        let excluded = |volume: Mounted| {
+            let nodes = self.nodes(&volume).filter(|nodes| nodes.is_disjoint(&allowed))?;
+            Some(format!("{}@{}", volume.name(), nodes.first()?))
+        };
+
+        let is_kept =
+            |volume: &Mounted| volume.storage() == Storage::Node && self.was_mounted(volume);
+        volumes_of(self.new).into_iter().filter(is_kept).filter_map(excluded).collect()
     }
 }

@@ -8,6 +8,7 @@ use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{node_of_claim, records_named};
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::{DockerServiceSpec, TaskMount};
+use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_UNNAMED_VOLUME, NAMESPACE_DEFAULT};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{absolute_path, only_node, volume_name};
@@ -101,6 +102,18 @@ impl Mounted {
     /// The nodes that have it: none if it is not tied to a node, and `None` if it does not exist.
     pub fn nodes(&self, namespace: &str, cache: &Cache) -> Option<BTreeSet<String>> {
         self.nodes_in(self.storage(), namespace, cache)
+    }
+
+    /// Whether it is known to have no files. A node notices the first file within a minute.
+    pub fn is_empty(&self, namespace: &str, cache: &Cache) -> bool {
+        match self.storage() {
+            Storage::Node => {
+                let records = records_named(cache, &self.name());
+                records.iter().all(|record| VolumeUse::of(record).bytes == Some(0))
+            }
+            Storage::Claim => self.nodes(namespace, cache).is_none(),
+            Storage::Elsewhere => false,
+        }
     }
 
     /// Whether it would be created, although another driver has a volume of its name.

@@ -1,8 +1,6 @@
 //! The versions of the DRBD modules on this server's disk. No module is loaded to learn them.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -32,15 +30,15 @@ pub(crate) fn faults() -> Faults {
 
 fn read() -> Option<Faults> {
     program::find("drbdsetup")?;
-    let modinfo = program::find("modinfo")?;
     let kernels = fs::read_dir(KERNELS).ok()?.flatten();
     let kernels = kernels.filter_map(|entry| entry.file_name().into_string().ok());
-    Some(compare(&running_kernel(), kernels, |kernel| version(&modinfo, kernel)))
+    Some(compare(&running_kernel(), kernels, version))
 }
 
-fn version(modinfo: &Path, kernel: &str) -> Option<String> {
+fn version(kernel: &str) -> Option<String> {
+    let mut modinfo = program::command("modinfo").ok()?;
     let output =
-        Command::new(modinfo).args(["-k", kernel, "-F", "version", "drbd"]).output().ok()?;
+        modinfo.as_std_mut().args(["-k", kernel, "-F", "version", "drbd"]).output().ok()?;
     String::from_utf8(output.stdout).ok()?.split_whitespace().next().map(str::to_owned)
 }
 

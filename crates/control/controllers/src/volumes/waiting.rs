@@ -7,6 +7,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{is_provisioned_here, only_node, volume_name};
 use pontoon_scheduler::ClusterSnapshot;
 
+use super::named::records_named;
 use super::needs::claims;
 use super::{binds, name_of, tasks};
 use crate::failover;
@@ -74,10 +75,18 @@ fn why_kept_out(cache: &Cache, pod: &Pod, node: &str, volume: &str) -> Option<St
         return None;
     };
 
+    // As after the rollback of a constraint. No volume can move to a node with a namesake.
+    let records = records_named(cache, volume);
+    let other = records.iter().filter_map(|record| only_node(record)).find(|other| *other != node);
+    let start = match other {
+        Some(other) => format!(
+            "node {other} has another volume of this name; to start without the files on {node}"
+        ),
+        None => "to start elsewhere with an empty volume".to_owned(),
+    };
     Some(format!(
         "waiting for node {node}, which has the volume {volume} but {obstacle}, or move the data \
-         with `pontoon volume move {volume}@{node} NODE`; to start elsewhere with an empty volume, \
-         give the service the label {label}"
+         with `pontoon volume move {volume}@{node} NODE`; {start}, give the service the label {label}"
     ))
 }
 

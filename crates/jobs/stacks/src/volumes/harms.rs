@@ -200,7 +200,7 @@ impl Comparison<'_> {
         common
     }
 
-    /// The volumes that a service loses, unless it has had the one in their place, too.
+    /// The volumes that a service loses, unless it has filled the one in their place.
     fn dropped(&self, service: &DesiredService, old: &DockerServiceSpec) -> Vec<Finding> {
         let (new, containers) = (Mounted::all(&service.spec), service.spec.containers());
         let finding = |volume: Mounted| {
@@ -209,7 +209,11 @@ impl Comparison<'_> {
             let successor =
                 new.iter().find(|new| new.container == volume.container && new.path() == path);
             let is_meant = match successor {
-                Some(successor) => Mounted::by_id([old]).contains_key(&successor.id()),
+                Some(successor) if successor.id() == volume.id() => true,
+                Some(successor) => {
+                    Mounted::by_id([old]).contains_key(&successor.id())
+                        && !successor.is_empty(&self.desired.name.namespace, self.cache)
+                }
                 None if volume.is_unnamed() => is_ephemeral(container, None, &path),
                 None => volume.mount.read_only,
             };
@@ -252,7 +256,7 @@ impl Comparison<'_> {
             let source =
                 outside_source(mounts.find(|mount| absolute_path(&mount.target) == path)?)?;
 
-            let is_empty = volume.storage() != Storage::Elsewhere && self.nodes(&volume).is_none();
+            let is_empty = volume.is_empty(&self.desired.name.namespace, self.cache);
             let text = format!(
                 "{user} would start with the empty volume {name} at {path}, while its data stays \
                  in {source}; first mount the volume at another path, and copy the files"

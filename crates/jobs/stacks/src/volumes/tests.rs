@@ -274,19 +274,24 @@ fn db(mounts: &str, deploy: &str) -> String {
 #[test]
 fn dockers_api_leaves_data_only_with_the_label_that_its_refusal_names() {
     let on_b = "placement: {constraints: [node.hostname==b]}";
+    let job = format!("{on_b}, mode: replicated-job");
     let free = format!("{on_b}, labels: [pontoon.wait-for-node=false]");
     for (before, after, deploy, expected) in [
         ("'x:/data'", "'x:/data', 'z:/z'", "", ""),
-        ("'x:/data'", "'x:/moved'", "", ""),
+        ("'x:/data'", "'x:/moved'", "", "shop_x"),
         ("'x:/data'", "'z:/data'", "", "shop_x"),
         ("'x:/data'", "'old:/data'", "", ""),
         ("'x:/data'", "'y:/data'", "", "shop_x"),
-        ("'x:/data'", "'fast:/data'", "", "shop_x"),
+        ("'x:/data'", "'fast:/data'", "", "shop_x:driver"),
         ("'x:/data'", "/data", "", "shop_x"),
         ("'x:/data'", "", "", "shop_x"),
         ("'x:/data:ro'", "", "", ""),
-        ("'x:/data', 'z:/copy'", "'z:/data'", "", ""),
-        ("", "'fast:/data'", "", "shop_x"),
+        ("'x:/data', 'z:/copy'", "'z:/data'", "", "shop_x"),
+        ("'x:/data', 'old:/copy'", "'old:/data'", "", ""),
+        ("'/srv:/data', 'x:/copy'", "'x:/data'", "", ""),
+        ("'/srv:/data'", "/data", "", "/srv"),
+        ("'x:/data'", "'x:/data'", &job, "shop_x@a"),
+        ("", "'fast:/data'", "", "shop_x:driver"),
         ("'/srv:/data'", "'z:/data'", "", "/srv"),
         ("'x:/data'", "'x:/data'", on_b, "shop_x@a"),
         ("'x:/data'", "'x:/data'", &free, ""),
