@@ -40,15 +40,15 @@ pub(super) fn data_is_shared_and_outlives_its_task(cluster: &Cluster) {
 }
 
 const LEDGER: &str = "services:
-  db: {image: 'box:1', command: sleep 3600, volumes: ['rows:/data'], QUICK,
-       deploy: {placement: {constraints: [node.hostname==a]}},
+  db: {image: 'box:1', command: sleep 3600, volumes: ['rows:/data'], stop_grace_period: 0s,
+       deploy: {placement: {constraints: [node.hostname==a]}, update_config: {monitor: 1s}},
        x-pre_deploy: {command: [sh, -c, 'echo SCHEMA >> /data/schema']}}
 volumes: {rows: {}}
 ";
 
 pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
     let deploy = |schema: &str| {
-        let file = LEDGER.replace("QUICK", QUICK).replace("SCHEMA", schema);
+        let file = LEDGER.replace("SCHEMA", schema);
         cluster
             .dev(&cluster.write("accounts", &[("compose.yaml", &file)]), "deploy")
             .expect_ok()
