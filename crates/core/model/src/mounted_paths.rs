@@ -15,6 +15,8 @@ use crate::names::{
 
 /// Precedes the name of a container of `docker run` in [`MountedPath::user`].
 pub const CONTAINER_PREFIX: &str = "container ";
+/// The most paths in a label. Further ones are listed as not saved.
+const ENTRIES_MAX: usize = 64;
 
 type Labels = BTreeMap<String, String>;
 
@@ -107,7 +109,9 @@ impl MountedPath {
             let mut own = Vec::new();
             for mount in container.volume_mounts.iter().flatten() {
                 let mut volumes = spec.volumes.iter().flatten();
-                let Some(volume) = volumes.find(|it| it.name == mount.name) else { continue };
+                let Some(volume) = volumes.find(|volume| volume.name == mount.name) else {
+                    continue;
+                };
                 let settings = sidecar.and_then(|sidecar| sidecar.volumes.get(&mount.name));
 
                 let mut path = Self::new(PathKind::Memory, &user, &mount.mount_path);
@@ -190,7 +194,7 @@ pub fn apply_labels(paths: &mut Vec<MountedPath>, user: &str, labels: &Labels) {
         [(ANNOTATION_BACKUP_EXCLUDE, Wish::Exclude), (ANNOTATION_BACKUP_PATHS, Wish::Save)]
     {
         let entries = labels.get(key).into_iter().flat_map(|text| text.split(','));
-        for entry in entries.map(str::trim).filter(|entry| !entry.is_empty()) {
+        for entry in entries.map(str::trim).filter(|entry| !entry.is_empty()).take(ENTRIES_MAX) {
             let (target, option) =
                 entry.split_once(':').map_or((entry, None), |(path, option)| (path, Some(option)));
             let target = normal_path(target);

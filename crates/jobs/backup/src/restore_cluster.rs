@@ -20,5 +20,5 @@ mod volumes;
 pub use download::{ChosenBackup, Download, NewManager};
 pub use finish::run as finish_restores;
 pub use request::RestoreRequest;
-pub(crate) use status::is_rehearsal;
 pub use status::{PROGRESS_KEY, RestorePlan, RestoreProgress};
+pub(crate) use status::{is_rehearsal, original_repository};

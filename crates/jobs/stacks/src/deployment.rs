@@ -27,7 +27,7 @@ use crate::plan::{obstacles, refusal};
 use crate::reader::StackReader;
 use crate::rollout::{self, Rollout};
 use crate::site::{self, RunningService};
-use crate::volumes::Copies;
+use crate::volumes::{Copies, undelete_warnings};
 use crate::{drift, history, images, log};
 
 /// How long a node may take to measure the volumes that are copied before the steps.
@@ -271,6 +271,9 @@ impl Run<'_> {
         if self.status.borrow().plan.is_none() {
             let (reader, version) = (&self.keeper.host.reader, &self.deployment.spec.version);
             let plan = reader.plan(self.earlier, version, Arc::clone(desired)).await?;
+            for text in undelete_warnings(&self.keeper.host, &desired.name.namespace, &plan).await {
+                self.report(StackEvent::Notice(text));
+            }
             self.status.send_modify(|status| status.plan = Some(plan));
         }
 

@@ -14,7 +14,7 @@ use pontoon_model::stack_plan::DeploymentPlan;
 
 use crate::plan::Transition;
 use crate::reader::{StackReader, off_runtime};
-use crate::volumes::Copies;
+use crate::volumes::{Copies, undelete_warnings};
 use crate::{StackHost, history, images, rollout};
 
 /// How long a preview waits for registries. Without them, a service keeps its digest.
@@ -67,6 +67,8 @@ impl Preview<'_> {
         let mut plan = self.reader.plan(history, version, Arc::clone(&desired)).await?;
         if let Some(host) = host {
             Copies::forecast(host, &desired, history, LOOKUP_TIME).await?.add_to(&mut plan);
+            let deleted = undelete_warnings(host, &name.namespace, &plan).await;
+            warnings.lock().extend(deleted);
         }
 
         let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);

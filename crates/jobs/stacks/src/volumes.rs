@@ -1,7 +1,8 @@
 //! A stack's volumes, which behave as they do under Compose on one machine, and their part of the
-//! plan. All but [`hand_over`] and [`Copies`] is pure.
+//! plan. All but [`hand_over`], [`Copies`] and [`undelete_warnings`] is pure.
 
 mod copies;
+mod deleted;
 mod groups;
 mod handover;
 mod harms;
@@ -21,6 +22,7 @@ use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind}
 use pontoon_services::{UpdateEffect, effect, mounted, named};
 
 pub(crate) use self::copies::Copies;
+pub(crate) use self::deleted::undelete_warnings;
 pub(crate) use self::handover::hand_over;
 use self::mounted::{Mounted, Storage, constraints};
 use self::unnamed::Naming;

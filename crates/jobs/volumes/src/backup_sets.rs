@@ -284,7 +284,7 @@ impl BackupSet {
     pub fn filled_directories(&self) -> Vec<ClaimName> {
         let filled = self.volumes.iter().filter(|(volume, files)| {
             matches!(files.0, Place::Directory(_) | Place::Bind(_))
-                && volume.record.bytes.is_some_and(|it| it > 0)
+                && volume.record.bytes.is_some_and(|bytes| bytes > 0)
         });
         filled.map(|(volume, _)| volume.saved.claim.clone()).collect()
     }

@@ -195,10 +195,13 @@ impl VolumeCoordinator {
         let (path, node) = typed.split_once('@').map_or((typed, None), |(a, b)| (a, Some(b)));
         let path = normal_path(path);
         let mut records: Vec<BindRecord> = BindRecord::all(&self.view.read()).collect();
-        records.retain(|it| it.bind.path == path && node.is_none_or(|node| node == it.node));
+        records.retain(|record| {
+            record.bind.path == path && node.is_none_or(|node| node == record.node)
+        });
 
         if records.iter().any(|record| record.node != records[0].node) {
-            let choices = Vec::from_iter(records.iter().map(|it| format!("{path}@{}", it.node)));
+            let choices =
+                Vec::from_iter(records.iter().map(|record| format!("{path}@{}", record.node)));
             return Err(RpcError::conflict(format!(
                 "several nodes have {path}; choose one of {}",
                 choices.join(", ")

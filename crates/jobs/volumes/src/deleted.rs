@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -85,6 +86,17 @@ impl VolumeCoordinator {
         let (all, warnings) = self.find_deleted(choice).await;
         let volumes = Vec::from_iter(all.iter().map(Found::describe));
         json!({"deleted": volumes, "warning": joined(&warnings)})
+    }
+
+    /// The names of a namespace's deleted volumes, on the live nodes that answer within this time.
+    pub async fn deleted_names(&self, namespace: &str, patience: Duration) -> BTreeSet<String> {
+        let request = DeletedRequest::List { namespace: Some(namespace.to_owned()), name: None };
+        let nodes = self.live_nodes();
+        let calls = Vec::from_iter(nodes.iter().map(|node| self.deleted_on(node, &request)));
+
+        let answers = stream::iter(calls).buffer_unordered(NODES_ASKED);
+        let answers: Vec<_> = answers.take_until(sleep(patience)).collect().await;
+        answers.into_iter().flatten().flatten().map(|volume| volume.name).collect()
     }
 
     /// Erases deleted volumes with their copies on the nodes.

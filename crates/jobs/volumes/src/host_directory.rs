@@ -315,7 +315,8 @@ mod tests {
         fs::create_dir(root.join("disk")).unwrap();
         symlink("disk", root.join("link")).unwrap();
         let locate = |path: &str, resolved: &str| {
-            let [path, resolved] = [path, resolved].map(|it| root.join(it).display().to_string());
+            let [path, resolved] =
+                [path, resolved].map(|path| root.join(path).display().to_string());
             let found = HostDirectory { path, resolved }.locate(&root.join("lib/pontoon"));
             found.map_err(|error| error.to_string())
         };

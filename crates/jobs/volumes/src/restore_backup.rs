@@ -26,6 +26,8 @@ pub struct VolumeBackup {
     /// The backup of the volume's node from that time, which has Docker's labels.
     pub(crate) node_snapshot: Option<String>,
     pub(crate) skips_damaged: bool,
+    /// Names the newer backup of files that was passed over for this dump.
+    warning: Option<String>,
 }
 
 impl VolumeBackup {
@@ -95,6 +97,11 @@ impl VolumeBackup {
         result["backup"] = json!(short_id(&snapshot.id));
         result["copied"] = json!(snapshot.time);
         result["leftOut"] = left_out.into();
+
+        if let Some(warning) = &self.warning {
+            let others = result["warning"].as_str().map(|others| format!("; {others}"));
+            result["warning"] = json!(format!("{warning}{}", others.unwrap_or_default()));
+        }
     }
 }
 
@@ -136,6 +143,7 @@ impl VolumeCoordinator {
         };
         let shown = self.shown(claim);
         let (mut snapshot, mut volume) = choose(&candidates, claim, &shown, moment)?;
+        let newest = snapshot;
         if only_dumps {
             candidates.retain(|candidate| candidate.tags.is_dump);
             (snapshot, volume) = choose(&candidates, claim, &shown, moment).map_err(|_| {
@@ -152,8 +160,16 @@ impl VolumeCoordinator {
                 && it.tags.round <= snapshot.tags.round
         };
         let node_snapshot = past.into_iter().find(is_of_node).map(|it| it.snapshot.id.clone());
+        let warning = note_on_newer(newest, snapshot);
         let (snapshot, volume) = (snapshot.clone(), volume.clone());
-        Ok(VolumeBackup { repository, snapshot, volume, node_snapshot, skips_damaged: false })
+        Ok(VolumeBackup {
+            repository,
+            snapshot,
+            volume,
+            node_snapshot,
+            skips_damaged: false,
+            warning,
+        })
     }
 
     /// Brings the files of volumes from their backup to `target`. Returns the id of the operation,
@@ -177,6 +193,13 @@ impl VolumeCoordinator {
         }
         Ok((operation, left_out))
     }
+}
+
+fn note_on_newer(newest: &TaggedSnapshot, chosen: &TaggedSnapshot) -> Option<String> {
+    let (id, time) = (short_id(&newest.snapshot.id), newest.snapshot.time);
+    (time > chosen.snapshot.time).then(|| {
+        format!("a newer backup, of {time:.0}, has files instead of a dump; `pontoon volume restore` takes that with --backup {id}")
+    })
 }
 
 /// The first of the snapshots that has the volume, and that the user may mean. `shown` is the
@@ -238,6 +261,15 @@ mod tests {
             added: 0,
         };
         TaggedSnapshot::among(vec![snapshot]).remove(0)
+    }
+
+    #[test]
+    fn a_newer_backup_that_is_passed_over_is_named() {
+        let [dump, mut files] = ["11111111", "22222222"].map(|id| saved(id, "a", "shop/data/u"));
+        files.snapshot.time = Timestamp::from_second(60).unwrap();
+
+        assert!(note_on_newer(&files, &dump).unwrap().ends_with("--backup 22222222"));
+        assert_eq!(note_on_newer(&dump, &dump), None);
     }
 
     #[test]

@@ -247,13 +247,14 @@ impl VolumeCoordinator {
         };
         if let Some(BindRecord { bind, volume, .. }) = record {
             let mounts =
-                |pod: &Pod| MountedPath::of_pod(pod).iter().any(|it| bind.is_source_of(it));
+                |pod: &Pod| MountedPath::of_pod(pod).iter().any(|mount| bind.is_source_of(mount));
             pods.extend(cache.pods_on(node).filter(|pod| mounts(pod)).cloned());
             pods.extend(pods_saving(&cache, volume));
             pods.retain(|pod| returns(pod));
         }
 
-        let is_stopped = |uid: &String| pods.iter().any(|it| it.metadata.uid.as_ref() == Some(uid));
+        let is_stopped =
+            |uid: &String| pods.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid));
         match found.users.iter().find(|(uid, _)| !is_stopped(uid)) {
             None => Ok(pods),
             Some((_, name)) => Err(RpcError::conflict(format!(

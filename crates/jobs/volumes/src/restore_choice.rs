@@ -150,10 +150,17 @@ pub fn companions<'a>(
     moment: &Moment,
 ) -> Vec<&'a TaggedSnapshot> {
     let mut found = history(all, &state.snapshot.host, &state.tags.writer);
-    found.retain(|saved| match moment {
-        Moment::Snapshot(_) => saved.tags.round <= state.tags.round,
-        _ => moment.admits(saved),
-    });
+    if !matches!(moment, Moment::Snapshot(_)) {
+        found.retain(|saved| moment.admits(saved));
+        return found;
+    }
+
+    // A retry belongs to the scheduled round, however late it comes, and so ranks last.
+    let states = found.iter().filter(|saved| saved.tags.kind == BackupKind::Cluster);
+    let times = states.map(|saved| saved.snapshot.time);
+    let next_state = times.filter(|time| *time > state.snapshot.time).min();
+    found.retain(|saved| saved.tags.round <= state.tags.round);
+    found.sort_by_key(|saved| next_state.is_some_and(|next| saved.snapshot.time >= next));
     found
 }
 
@@ -354,6 +361,19 @@ mod tests {
         assert!(chosen(&all, None, Moment::Newest).is_err());
         assert_eq!(chosen(&all, Some("ot"), Moment::Newest), Ok(500));
         assert_eq!(chosen(&all, None, Moment::Snapshot("00000200".to_owned())), Ok(200));
+    }
+
+    #[test]
+    fn the_id_of_a_state_prefers_what_was_saved_before_the_next_state() {
+        let states = [100, 150].map(|second| saved(BackupKind::Cluster, "c/0", second));
+        let volumes = [110, 160].map(|second| saved(BackupKind::Volumes, "c/0", second));
+        let all = [states, volumes].concat();
+        let best = |state: &TaggedSnapshot| {
+            let found = companions(&all, state, &Moment::Snapshot(state.snapshot.id.clone()));
+            found[0].snapshot.time.as_second()
+        };
+
+        assert_eq!([best(&all[0]), best(&all[1])], [110, 160]);
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl VolumeCoordinator {
         request: &DownloadRequest,
         report: &ReportStep,
     ) -> Result<Vec<String>, RpcError> {
-        let name = &request.claim.name;
+        let name = self.shown(&request.claim);
         let report = |size: String| report(format!("restoring {name} on node {node}, {size}"));
         self.download(node, request, &report).await
     }

@@ -230,7 +230,8 @@ pub(crate) struct RollbackOptions {
     #[arg(long)]
     pub exact: bool,
     /// Also restore the volumes from before the pre-deploy steps that have run since, or from
-    /// before those of this deployment. Later writes stay only in a copy, for 7 days
+    /// before this deployment, with the version that ran then. Later writes stay only in a copy,
+    /// for 7 days
     #[arg(long, value_name = "NUMBER", require_equals = true, value_parser = number::<u32>)]
     pub restore_data: Option<Option<u32>>,
     #[command(flatten)]

@@ -76,13 +76,7 @@ pub(super) async fn run(
         }
         BackupCommand::Prune => {
             let pruned = work(client, "prune", &Value::Null).await?;
-            let message = format!(
-                "removed {} snapshots and freed {}; the backups take {}",
-                pruned["forgotten"],
-                size(&pruned["freed"]),
-                size(&pruned["size"])
-            );
-            output::print_result(output, &pruned, &message)?;
+            output::print_result(output, &pruned, &prune_message(&pruned))?;
         }
         BackupCommand::Password { new_password_file } => {
             change_password(client, output, &new_password_file).await?
@@ -172,6 +166,21 @@ fn setup_message(result: &Value) -> String {
     message
 }
 
+fn prune_message(pruned: &Value) -> String {
+    let plural = if pruned["forgotten"] == 1 { "" } else { "s" };
+    let mut message = format!(
+        "removed {} snapshot{plural} and {} of data; the backups take {}",
+        pruned["forgotten"],
+        size(&pruned["freed"]),
+        size(&pruned["size"])
+    );
+
+    if text(&pruned["target"]).starts_with("s3:") {
+        message += "\nA bucket with versioning or Object Lock keeps removed data until a lifecycle rule expires it.";
+    }
+    message
+}
+
 /// A line for each way in which nodes can reach the backups of others.
 fn exposure(result: &Value) -> String {
     let sentences = result["exposure"].as_array().into_iter().flatten();
@@ -206,7 +215,7 @@ async fn now(client: &DaemonClient, output: OutputFormat, request: &Value) -> an
         for backup in backups {
             let paused = backup["pausedMilliseconds"].as_u64().filter(|paused| *paused > 0);
             table.row(vec![
-                text(&backup["content"]),
+                text(&backup["content"]) + if backup["dump"] == true { " (dump)" } else { "" },
                 text(&backup["node"]),
                 backup["snapshot"].as_str().map_or_else(|| "failed".to_owned(), short_id),
                 size(&backup["bytes"]),
@@ -305,6 +314,13 @@ fn content(snapshot: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prune_promises_no_room_in_a_bucket() {
+        let message = |target: &str| prune_message(&json!({"forgotten": 1, "target": target}));
+        assert!(message("s3:https://s3.example/b").contains("lifecycle rule"));
+        assert!(!message("/mnt/backups").contains("bucket"));
+    }
 
     #[test]
     fn a_target_is_not_taken_for_a_volume() {

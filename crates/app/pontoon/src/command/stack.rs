@@ -267,7 +267,11 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     let (stack, history) = (client.get().await?, client.history().await?);
 
     let advice = format!("see `pontoon stack history {}`", client.id().argument());
-    let target = match options.to {
+    let wanted = match (options.to, options.restore_data) {
+        (None, Some(migration)) => data::implied_target(&history, migration)?,
+        (number, _) => number,
+    };
+    let target = match wanted {
         Some(number) => history
             .iter()
             .find(|one| one.spec.number == number)
@@ -294,6 +298,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
 
     let deployer = Deployer { client, options: options.plan, output: global.output };
     if let Some(migration) = migration {
+        data::note_mismatch(&history, number, migration.spec.number);
         return data::roll_back(deployer, target, migration, options.exact).await;
     }
     let result = go_back(deployer, target, options.exact).await;

@@ -72,7 +72,8 @@ fn why_kept_out(cache: &Cache, pod: &Pod, node: &str, volume: &str) -> Option<St
         let obstacle = format!("takes no tasks; run `pontoon node activate {node}`");
         (obstacle, "pontoon.wait-for-node=false".to_owned())
     } else {
-        return None;
+        // As just after a restore, or while the node is full. Neither is a reason to give up data.
+        return Some(format!("waiting for node {node}, which has the volume {volume}"));
     };
 
     // As after the rollback of a constraint. No volume can move to a node with a namesake.
@@ -96,4 +97,25 @@ fn responds(cache: &Cache, node: &str) -> bool {
 
 fn is_cordoned(cache: &Cache, node: &str) -> bool {
     cache.node(node).and_then(|node| node.spec.as_ref()?.unschedulable) == Some(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::resource::NODES;
+    use serde_json::json;
+
+    use super::*;
+    use crate::cases::add_object;
+
+    #[test]
+    fn no_empty_volume_is_advised_while_the_node_takes_tasks() {
+        let (mut cache, pod) = (Cache::default(), Pod::default());
+        add_object(&mut cache, NODES, json!({"metadata": {"name": "a", "uid": "a"}}));
+
+        let why = why_kept_out(&cache, &pod, "a", "data");
+        assert_eq!(why.as_deref(), Some("waiting for node a, which has the volume data"));
+
+        cache.set_liveness("a", Liveness::Lost).unwrap();
+        assert_eq!(why_kept_out(&cache, &pod, "a", "data"), None);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::pods_using_claim;
 use pontoon_model::backup_hooks::{Database, DumpMethod, DumpOptions, option};
@@ -24,7 +24,8 @@ pub fn dump_offers(cache: &Cache) -> Vec<String> {
 }
 
 fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
-    let mut containers = pod.spec.as_ref()?.containers.iter();
+    let mut containers =
+        pod.spec.as_ref()?.containers.iter().filter(|container| starts_server(container));
     let database =
         containers.find_map(|container| Database::of_image(container.image.as_deref()?))?;
     let dump = DumpOptions::with_method(pod, DumpMethod::Preset(database)).ok()?;
@@ -47,6 +48,15 @@ fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
     ))
 }
 
+/// Whether the command is that of a database's server. The same images also serve as clients.
+fn starts_server(container: &Container) -> bool {
+    let mut words = container.command.iter().chain(&container.args).flatten();
+    words.find(|word| !word.ends_with("docker-entrypoint.sh")).is_none_or(|first| {
+        let program = first.rsplit('/').next();
+        first.starts_with('-') || matches!(program, Some("postgres" | "mariadbd" | "mysqld"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -64,6 +74,20 @@ mod tests {
         });
         let claim = json!({"metadata": {"namespace": "shop", "name": "rows"}});
         offer(&serde_json::from_value(pod).unwrap(), &serde_json::from_value(claim).unwrap())
+    }
+
+    #[test]
+    fn a_client_is_not_taken_for_a_server() {
+        for (container, expected) in [
+            (json!({"name": "db", "args": ["-c", "fsync=on"]}), true),
+            (json!({"name": "db", "command": ["docker-entrypoint.sh"], "args": ["mysqld"]}), true),
+            (json!({"name": "db", "command": ["/usr/bin/postgres"]}), true),
+            (json!({"name": "db", "command": ["sleep", "9"]}), false),
+            (json!({"name": "db", "args": ["psql", "-U", "postgres"]}), false),
+        ] {
+            let container: Container = serde_json::from_value(container).unwrap();
+            assert_eq!(starts_server(&container), expected, "{container:?}");
+        }
     }
 
     #[test]

@@ -25,6 +25,8 @@ use super::plan::{Job, Plan, is_damaged};
 use super::requests::{JobError, Outcome, client};
 use crate::restore_cluster::is_rehearsal;
 
+pub(super) const REHEARSAL_REFUSAL: &str = "this cluster is a rehearsal, and leaves the original's backups alone; give it a target of its own with `pontoon backup setup TARGET`. If it replaces the original, run `pontoon backup rehearsal promote`, and then `pontoon backup setup`";
+
 /// Whether a user means this volume by a name in a namespace, or by `NAMESPACE/NAME`. The name is
 /// that of its claim, or that in Docker. A bind has its path, in any namespace.
 pub(super) fn is_meant(volume: &SavedVolume, namespace: &str, name: &str) -> bool {
@@ -70,9 +72,7 @@ impl BackupCoordinator {
     /// Fails unless the repository may be changed.
     pub(super) async fn begin(&self, report: Arc<ReportStep>) -> Result<Occasion, RpcError> {
         if self.settings().await?.is_off && is_rehearsal(&self.volumes.objects).await? {
-            return Err(RpcError::conflict(
-                "this cluster is a rehearsal, and leaves the original's backups alone; give it a target of its own with `pontoon backup setup TARGET`",
-            ));
+            return Err(RpcError::conflict(REHEARSAL_REFUSAL));
         }
         self.volumes.view.wait_until_synced().await;
         if is_restoring(&self.volumes.view.read()) {

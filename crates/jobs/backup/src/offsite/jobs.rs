@@ -92,7 +92,7 @@ impl BackupCoordinator {
             return self.save_one_moment(set, occasion).await;
         }
         let mut refusal = match self.save_dump(set, occasion).await {
-            Ok(Some(outcome)) => return Ok(outcome),
+            Ok(Some(outcome)) => return Ok(Outcome { is_dump: true, ..outcome }),
             Ok(None) => return self.save_without_dump(set, occasion).await,
             Err(error) if error.kind == FailureKind::Pause => error,
             Err(error) => return Err(error),
@@ -101,6 +101,16 @@ impl BackupCoordinator {
         // The failure stays, because the user has asked for a backup without a pause.
         let result = self.save_without_dump(set, occasion).await;
         refusal.message += &format!(". Its files are {}", fate(&result));
+        match &result {
+            Ok(_) => {
+                let name = set.volumes[0].0.saved.title();
+                refusal.message += &format!(
+                    "; the next round tries the dump again, as does `pontoon backup now {name}`"
+                );
+            }
+            // The volume has no backup of this round, so this cause decides about the retry.
+            Err(error) => refusal.kind = error.kind,
+        }
         Err(JobError { fallback: result.ok().map(Box::new), ..refusal })
     }
 

@@ -35,6 +35,7 @@ pub(super) struct Pruned {
     /// By how many bytes the repository shrank, and to how many.
     pub freed: u64,
     pub size: u64,
+    pub target: String,
 }
 
 impl BackupCoordinator {
@@ -64,7 +65,8 @@ impl BackupCoordinator {
         }
 
         // Also without forgotten snapshots, because interrupted backups leave data behind.
-        let mut total = Pruned { forgotten: forgotten.len(), freed: 0, size: 0 };
+        let target = repository.target.to_string();
+        let mut total = Pruned { forgotten: forgotten.len(), freed: 0, size: 0, target };
         let mut failure = None;
         for repository in client.repositories().await? {
             match repository.accept_damage(damage.ids()).prune().await {

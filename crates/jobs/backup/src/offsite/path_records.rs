@@ -68,8 +68,9 @@ impl BackupCoordinator {
     }
 
     async fn write_paths(&self, node: &str, mounts: &[MountedPath]) -> Result<(), Status> {
-        let lasting =
-            mounts.iter().filter(|it| it.kind != PathKind::Scratch || it.mistake.is_some());
+        let lasting = mounts
+            .iter()
+            .filter(|mount| mount.kind != PathKind::Scratch || mount.mistake.is_some());
         let lasting: Vec<MountedPath> = lasting.cloned().collect();
         if lasting == recorded(&self.volumes.view.read(), node) {
             return Ok(());

@@ -176,7 +176,7 @@ impl Plan {
         for set in sets {
             let subjects = set.volumes.iter().map(|(volume, _)| Subject {
                 created: volume.created,
-                record: volume.record.clone(),
+                record: record_for_retries(volume.record.clone(), set.dump.is_some()),
             });
             let subjects = subjects.collect();
             backups.push((Job::Volumes(set), subjects));
@@ -269,6 +269,18 @@ fn is_pending(record: &JobRecord, round: Timestamp, now: Timestamp) -> bool {
         || record
             .succeeded
             .is_none_or(|succeeded| succeeded < round || succeeded > now + CLOCK_SKEW)
+}
+
+/// A refused dump waits for the next round only while the volume is still to be dumped. Its record
+/// has a success at the time of the failure, because the files were saved instead.
+fn record_for_retries(mut record: JobRecord, has_dump: bool) -> JobRecord {
+    if let Some(failure) = &mut record.failure
+        && record.succeeded == Some(failure.at)
+        && !has_dump
+    {
+        failure.kind = FailureKind::Hook;
+    }
+    record
 }
 
 /// Whether the pause after the last failure is over. New settings end it.

@@ -111,6 +111,8 @@ pub(super) struct Outcome {
     /// By how much the repository has grown.
     pub added: u64,
     pub paused_milliseconds: u64,
+    #[serde(rename = "dump")]
+    pub is_dump: bool,
     /// Of a test restore, one for each volume.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proofs: Vec<Proof>,
@@ -124,6 +126,7 @@ impl From<Saved> for Outcome {
             volume_bytes: saved.source_bytes,
             added: saved.snapshot.added,
             paused_milliseconds: saved.paused.as_millis().try_into().unwrap_or(u64::MAX),
+            is_dump: false,
             proofs: Vec::new(),
         }
     }

@@ -18,10 +18,12 @@ use rand::seq::IndexedRandom;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::commands::REHEARSAL_REFUSAL;
 use super::coordinator::BackupCoordinator;
 use super::isolation::isolation_of;
 use super::paths;
 use super::requests::client;
+use crate::restore_cluster::original_repository;
 
 const DAY_SECONDS: i64 = 86_400;
 /// How long a target that has answered may take to write. It may have to set a new bucket up.
@@ -139,7 +141,7 @@ impl BackupCoordinator {
     /// Tests the target, creates its repository if there is none, and starts the schedule.
     ///
     /// # Errors
-    /// When the target does not work. The settings stay as they were.
+    /// When the target does not work, or is that of a rehearsal's original. The settings stay.
     pub async fn set_up(
         &self,
         request: SetupRequest,
@@ -213,7 +215,11 @@ impl BackupCoordinator {
         report: &Arc<ReportStep>,
     ) -> Result<bool, RpcError> {
         let can_nest = self.can_isolate() && !request.single_repository;
+        let original = original_repository(&self.volumes.objects).await?;
         match client(repository, true, report).open().await {
+            Ok(opened) if original.as_ref() == Some(&opened.id) => {
+                Err(RpcError::conflict(REHEARSAL_REFUSAL))
+            }
             Ok(opened) if opened.is_root && request.single_repository => Err(RpcError::conflict(
                 "the target has a repository for each set of volumes; --single-repository needs an empty prefix",
             )),

@@ -18,6 +18,7 @@ use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::mounted_paths::{CONTAINER_PREFIX, user_of};
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::volumes::{only_node, volume_name};
 use serde_json::{Value, json};
 
@@ -28,7 +29,8 @@ use super::paths::{self, PATHS_MAX, Reports, WritablePath};
 /// What `pontoon status` says about backups, besides their problems.
 pub fn summarize(cache: &Cache) -> Value {
     let now = Timestamp::now();
-    overview(&Survey::of(cache, &Clock::new(now.as_second())), &paths::list_recorded(cache), now)
+    let survey = Survey::of(cache, &Clock::new(now.as_second()));
+    overview(cache, &survey, &paths::list_recorded(cache), now)
 }
 
 impl BackupCoordinator {
@@ -47,7 +49,7 @@ impl BackupCoordinator {
         }
 
         let mut volumes =
-            Vec::from_iter(survey.volumes.iter().filter_map(|it| describe(&cache, it)));
+            Vec::from_iter(survey.volumes.iter().filter_map(|volume| describe(&cache, volume)));
         volumes.retain(|volume| is_wanted(volume["node"].as_str().unwrap_or_default()));
         if let Some(node) = node.filter(|node| cache.node(node).is_none() && volumes.is_empty()) {
             let message = format!("node {node:.253} not found; see `pontoon node ls`");
@@ -60,7 +62,7 @@ impl BackupCoordinator {
         let gaps = nodes.filter(|node| is_wanted(node)).filter_map(|node| gap(node, &reports));
 
         let settings = survey.settings.as_ref();
-        let mut status = overview(&survey, &writable, now);
+        let mut status = overview(&cache, &survey, &writable, now);
         status["settings"] = json!(settings);
         status["round"] = json!(settings.map(|settings| settings.round(now)));
         status["jobs"] = json!(survey.jobs);
@@ -116,7 +118,7 @@ fn gap(node: &str, reports: &Reports) -> Option<String> {
     }
 }
 
-fn overview(survey: &Survey, writable: &[WritablePath], now: Timestamp) -> Value {
+fn overview(cache: &Cache, survey: &Survey, writable: &[WritablePath], now: Timestamp) -> Value {
     let active = survey.settings.as_ref().filter(|settings| !settings.is_off);
     let count = survey.unprotected().count();
     let sentence = |finding: Finding| finding.cause.sentence();
@@ -126,6 +128,7 @@ fn overview(survey: &Survey, writable: &[WritablePath], now: Timestamp) -> Value
     };
     json!({
         "enabled": active.is_some(),
+        "isRehearsal": Rehearsal::of(cache.setting_annotations()).is_some(),
         "target": survey.settings.as_ref().map(|settings| &settings.target),
         "last": survey.jobs.get(JOB_CLUSTER).and_then(|record| record.succeeded),
         "next": active.map(|settings| settings.next_round(now)),

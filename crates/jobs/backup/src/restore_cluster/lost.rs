@@ -18,7 +18,9 @@ use crate::offsite::paths::{PathState, join, of_pod, with_unreported};
 /// Takes the objects of the saved state. A share has outlived the nodes, and is not named.
 pub(super) fn lost_paths(config_maps: &[Value], pods: &[Value], volumes: &[Value]) -> Vec<String> {
     let mut nodes: BTreeMap<String, Vec<MountedPath>> = BTreeMap::new();
-    for record in config_maps.iter().filter(|it| it["metadata"]["namespace"] == NAMESPACE_SYSTEM) {
+    for record in
+        config_maps.iter().filter(|record| record["metadata"]["namespace"] == NAMESPACE_SYSTEM)
+    {
         let name = record["metadata"]["name"].as_str().unwrap_or_default();
         nodes.extend(
             name.strip_prefix(BACKUP_PATHS_PREFIX).map(|node| (node.into(), parse(record))),
@@ -60,7 +62,7 @@ mod tests {
         let names = ["saved", "cache", "photos"];
         let mounts = names.map(|name| json!({"name": name, "mountPath": format!("/{name}")}));
         let volumes =
-            names.map(|it| json!({"name": it, "hostPath": {"path": format!("/srv/{it}")}}));
+            names.map(|name| json!({"name": name, "hostPath": {"path": format!("/srv/{name}")}}));
         let annotations = json!({ANNOTATION_BACKUP_EXCLUDE: "/cache"});
         let containers = json!([{"name": "c", "volumeMounts": mounts}]);
         let pod = json!({

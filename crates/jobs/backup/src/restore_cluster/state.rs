@@ -12,8 +12,8 @@ use pontoon_cluster::records::{
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
 use pontoon_model::names::{
-    ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE, NAMESPACE_SYSTEM,
-    RESTORE_STATUS_NAME,
+    ANNOTATION_BACKUP_STATUS, ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE,
+    NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
 };
 use pontoon_model::object::Object;
 use pontoon_model::rehearsal::Rehearsal;
@@ -32,7 +32,7 @@ use super::lost::lost_paths;
 use super::pods::{begin_deletion, is_inherited, unbind};
 use super::request::RestoreRequest;
 use super::status::{self, FormerNode, RestorePlan, add_line};
-use super::volumes::{Fate, fate, notes_on_later_volumes};
+use super::volumes::{Fate, fate, later_record, notes_on_later_volumes};
 use crate::DialectKeys;
 
 /// The backup from which a state comes.
@@ -170,6 +170,10 @@ impl Editor<'_> {
                             &mut notes,
                             format!("{name} is kept in a node's data directory from now on"),
                         );
+                    }
+                    if let Some(record) = later_record(&volume, &awaited) {
+                        value["metadata"]["annotations"][ANNOTATION_BACKUP_STATUS] =
+                            json!(json!(record).to_string());
                     }
                     awaited.mark(&mut value);
                     self.put(PERSISTENT_VOLUMES, value)?;

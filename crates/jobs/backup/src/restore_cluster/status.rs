@@ -137,6 +137,14 @@ pub(crate) async fn is_rehearsal(objects: &Objects) -> Result<bool, RpcError> {
     Ok(read(objects).await?.is_some_and(|(plan, _)| plan.rehearsal))
 }
 
+/// The ID of the repository that a rehearsal has come from. `None` once it is promoted, and for a
+/// rehearsal of an older version.
+pub(crate) async fn original_repository(objects: &Objects) -> Result<Option<String>, RpcError> {
+    let Some((plan, _)) = read(objects).await? else { return Ok(None) };
+    let system = objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await?;
+    Ok(system.meta.annotations.contains_key(ANNOTATION_REHEARSAL).then_some(plan.repository))
+}
+
 /// Opens more outlets of a rehearsal. One that has ended, or is of an older version, has all.
 pub(super) async fn allow(objects: &Objects, outlets: &[String]) -> Result<(), RpcError> {
     let system = objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await?;

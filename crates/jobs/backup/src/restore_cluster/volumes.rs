@@ -78,6 +78,14 @@ pub(super) fn fate(
     Fate::Awaits { awaited, becomes_local }
 }
 
+/// The record of a volume that gets a backup from after the cluster's state was saved.
+pub(super) fn later_record(volume: &PersistentVolume, awaited: &Awaited) -> Option<JobRecord> {
+    let Awaited::Backup { snapshot, time, .. } = awaited else { return None };
+    let record = JobRecord::of_volume(volume, ANNOTATION_BACKUP_STATUS);
+    let snapshot = Some(short_id(snapshot).to_owned());
+    (record.succeeded < *time).then_some(JobRecord { succeeded: *time, snapshot, ..record })
+}
+
 /// The least room that a snapshot needs in a data directory. Its binds may be on other disks.
 fn room_for(volume: &PersistentVolume, saved: &TaggedSnapshot) -> u64 {
     match saved.tags.volumes.iter().any(|other| other.bind_path().is_some()) {
@@ -159,6 +167,15 @@ mod tests {
         };
         let (volume, claim) = (serde_json::from_value(volume).unwrap(), Default::default());
         fate(&volume, Some(&claim), &[&snapshot()], &request)
+    }
+
+    #[test]
+    fn a_backup_that_the_state_does_not_know_is_recorded() {
+        let (volume, time) = (PersistentVolume::default(), Some(Timestamp::UNIX_EPOCH));
+        let backup = Awaited::Backup { snapshot: "s".to_owned(), time, dump: false, bytes: 7 };
+
+        assert_eq!(later_record(&volume, &backup).unwrap().succeeded, time);
+        assert_eq!(later_record(&volume, &Awaited::Decision), None);
     }
 
     #[test]

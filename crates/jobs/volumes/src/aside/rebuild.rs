@@ -98,6 +98,8 @@ impl LocalVolumes {
     pub(crate) async fn rebuild(self: &Arc<Self>, job: &Rebuild<'_>) -> io::Result<()> {
         let Rebuild { client, snapshot, tree, is_test, is_background, .. } = *job;
         let path = recipe_path(job.saved);
+        // The size of the recipe would be taken for that of the dump.
+        let client = client.clone().on_progress(|_| {});
         let text = client.read(snapshot, &format!("{path}/{RECIPE_FILE}")).await;
         let recipe: DumpRecipe = serde_json::from_slice(&text.map_err(io::Error::other)?)?;
         self.check_means(job, &recipe).await?;

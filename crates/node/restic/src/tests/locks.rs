@@ -55,7 +55,7 @@ fn bring_old_files_back(site: &Site) {
 fn an_oversized_lock_is_removed_unread() {
     let site = Site::new();
     let path = site.path(&format!("target/locks/{}", "0".repeat(64)));
-    std::fs::File::create(&path).unwrap().set_len(2 << 30).unwrap();
+    fs::File::create(&path).unwrap().set_len(2 << 30).unwrap();
 
     site.back_up();
     assert!(!path.exists());

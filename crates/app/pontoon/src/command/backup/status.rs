@@ -33,6 +33,10 @@ pub(crate) fn summary(backups: &Value) -> String {
         (false, _) if backups["target"].is_null() => {
             ("none".to_owned(), "; `pontoon backup setup TARGET` starts them")
         }
+        (false, _) if backups["isRehearsal"] == true => (
+            "off in this rehearsal".to_owned(),
+            "; backups need another target, or `pontoon backup rehearsal promote`",
+        ),
         (false, _) => ("off".to_owned(), "; `pontoon backup setup` turns them on"),
     };
     let note = backups["note"].as_str().map(|note| format!("; {note}"));
@@ -150,7 +154,12 @@ fn last_restore(record: &Value) -> String {
                 ..120 => format!("{seconds}s"),
                 _ => format!("{}m", seconds.div_ceil(60)),
             };
-            format!("{} ago in {took}, {}", age(time, Timestamp::now()), text(&record["depth"]))
+            let later = if record["skipped"].is_string() { "; then skipped" } else { "" };
+            format!(
+                "{} ago in {took}, {}{later}",
+                age(time, Timestamp::now()),
+                text(&record["depth"])
+            )
         }
         _ if record["skipped"].is_string() => "skipped".to_owned(),
         _ => "-".to_owned(),
@@ -260,6 +269,18 @@ pub(super) fn size(bytes: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rehearsal_is_not_told_to_turn_backups_on() {
+        let line = summary(&json!({"enabled": false, "target": "/b", "isRehearsal": true}));
+        assert!(line.contains("rehearsal promote") && !line.contains("backup setup"), "{line}");
+    }
+
+    #[test]
+    fn an_earlier_pass_does_not_hide_a_skipped_test() {
+        let record = json!({"restored": Timestamp::now(), "seconds": 1, "skipped": "no room"});
+        assert!(last_restore(&record).ends_with("; then skipped"));
+    }
 
     #[test]
     fn a_recent_state_does_not_hide_unsaved_volumes() {

@@ -1,10 +1,10 @@
 //! The data in a rollback: offers the copies from before a migration, and restores them on request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use pontoon_model::stack::{DataCopy, DeploymentPhase, Stack, StackDeployment};
-use pontoon_model::stack_plan::PlannedAction;
+use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_units::format_size;
 use serde_json::{Value, json};
 
@@ -20,6 +20,82 @@ fn first_migration(history: &[StackDeployment], target: u32) -> Option<&StackDep
     let later = history.iter().filter(|deployment| deployment.spec.number > target);
     let known = later.zip(target + 1..).take_while(|(later, number)| later.spec.number == *number);
     known.map(|(deployment, _)| deployment).find(|deployment| deployment.status.copies.is_some())
+}
+
+/// The deployment whose version had the data before this one. `None` if the history lacks it.
+fn predecessor(history: &[StackDeployment], number: u32) -> Option<u32> {
+    let mut wanted = number.checked_sub(1)?;
+    for StackDeployment { spec, status, .. } in history.iter().rev() {
+        if spec.number != wanted {
+            continue;
+        }
+
+        let has_succeeded = status.phase == DeploymentPhase::Succeeded;
+        if has_succeeded && !spec.version.stopped {
+            return Some(wanted);
+        }
+        // A stop names the deployment whose version it has.
+        wanted = spec.rollback_to.filter(|_| has_succeeded).or(wanted.checked_sub(1))?;
+    }
+    None
+}
+
+/// Where a rollback with data leads without `--to`. `None` if it leads where any rollback does.
+pub(super) fn implied_target(
+    history: &[StackDeployment],
+    migration: Option<u32>,
+) -> anyhow::Result<Option<u32>> {
+    if let Some(number) = migration {
+        // A missing copy is the more useful error.
+        choose(history, number, migration)?;
+        return predecessor(history, number).map(Some).with_context(|| {
+            format!(
+                "the history lacks the version from before deployment {number}; add --to NUMBER"
+            )
+        });
+    }
+
+    // Going further back by default would undo more writes than the last rollback has offered to.
+    if let Some(origin) = history.last().and_then(|last| last.spec.rollback_to)
+        && first_migration(history, origin).is_some()
+    {
+        bail!(
+            "the last rollback was to deployment {origin}; add --to {origin} for its data, or a \
+             lower number to go further back"
+        );
+    }
+    Ok(None)
+}
+
+/// Whether the data from before a migration is as the target's version has known it.
+fn is_matching(history: &[StackDeployment], target: u32, migration: u32) -> bool {
+    predecessor(history, migration) == Some(target)
+        || first_migration(history, target).is_some_and(|first| first.spec.number == migration)
+}
+
+/// Warns if the user has paired a version with the data of another.
+pub(super) fn note_mismatch(history: &[StackDeployment], target: u32, migration: u32) {
+    if !is_matching(history, target, migration) {
+        output::note(&format!(
+            "warning: the data from before deployment {migration} may not fit deployment \
+             {target}; without --to, it gets the version that ran on it"
+        ));
+    }
+}
+
+/// Shows the restored volumes as changed. The manager's plan knows only of the version.
+fn add_restores(plan: &mut DeploymentPlan, migration: &StackDeployment) {
+    let names = BTreeSet::from_iter(copies(migration).iter().flat_map(|copy| copy.volumes.clone()));
+    plan.changes.retain(|change| {
+        (change.kind, change.action) != (PlannedKind::Volume, PlannedAction::Keep)
+            || !names.contains(&change.name)
+    });
+
+    let detail = format!("gets the data from before deployment {}", migration.spec.number);
+    for name in &names {
+        let change = PlannedChange::new(PlannedAction::Change, PlannedKind::Volume, name, &detail);
+        plan.changes.push(change);
+    }
 }
 
 fn copies(deployment: &StackDeployment) -> &[DataCopy] {
@@ -128,17 +204,17 @@ pub(super) async fn roll_back(
     for skipped in changes.filter(|change| change.action == PlannedAction::Skip) {
         output::note(&format!("warning: {} has no copy, and stays as it is", skipped.name));
     }
-    if deployer.options.dry_run {
-        return go_back(deployer, target, is_exact).await;
-    }
 
     let stop = |stack: &mut Stack| {
         ensure!(stack.metadata.uid.is_some(), client.not_found());
         set_rollback(stack, target, is_exact);
-        (stack.spec.request, stack.spec.version.stopped) = (request.clone(), true);
+        stack.spec.request.clone_from(&request);
+        // A dry run shows where the rollback ends.
+        stack.spec.version.stopped |= !deployer.options.dry_run;
         Ok(())
     };
-    let Some(stack) = deployer.submit(stop).await? else { return Ok(()) };
+    let amend = |plan: &mut DeploymentPlan| add_restores(plan, migration);
+    let Some(stack) = deployer.submit_amended(stop, amend).await? else { return Ok(()) };
     let mut stopped = wait::until_ended(client, &stack).await?;
     ensure!(
         stopped.status.phase == DeploymentPhase::Succeeded,
@@ -165,6 +241,51 @@ pub(super) async fn roll_back(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Three deployments with migrations, and a rollback to the second.
+    fn rolled_back() -> [StackDeployment; 4] {
+        [1, 2, 3, 4].map(|number| {
+            let copy = DataCopy { volumes: vec!["db".to_owned()], ..DataCopy::default() };
+            let mut deployment = StackDeployment::default();
+            deployment.spec.number = number;
+            deployment.spec.rollback_to = (number == 4).then_some(2);
+            deployment.status.phase = DeploymentPhase::Succeeded;
+            deployment.status.copies = (number < 4).then(|| vec![copy]);
+            deployment
+        })
+    }
+
+    #[test]
+    fn data_gets_the_version_that_ran_on_it() {
+        let mut history = rolled_back();
+        assert_eq!(implied_target(&history, Some(3)).unwrap(), Some(2));
+        assert!(implied_target(&history[2..], Some(3)).is_err());
+        assert!(is_matching(&history, 2, 3));
+        assert!(!is_matching(&history, 1, 3));
+
+        history[3].spec.version.stopped = true;
+        assert_eq!(predecessor(&history, 5), Some(2));
+        history[1].status.phase = DeploymentPhase::RolledBack;
+        assert_eq!(predecessor(&history, 3), Some(1));
+    }
+
+    #[test]
+    fn data_goes_further_back_than_a_rollback_only_by_a_number() {
+        let history = rolled_back();
+        assert_eq!(implied_target(&history[..3], None).unwrap(), None);
+        assert!(implied_target(&history, None).unwrap_err().to_string().contains("--to 2"));
+    }
+
+    #[test]
+    fn the_plan_changes_the_restored_volumes() {
+        let keep = |name| PlannedChange::new(PlannedAction::Keep, PlannedKind::Volume, name, "");
+        let changes = vec![keep("db"), keep("cache")];
+        let mut plan = DeploymentPlan { changes, ..DeploymentPlan::default() };
+        add_restores(&mut plan, &rolled_back()[2]);
+
+        let lines = Vec::from_iter(plan.changes.iter().map(|line| (line.action, &*line.name)));
+        assert_eq!(lines, [(PlannedAction::Keep, "cache"), (PlannedAction::Change, "db")]);
+    }
 
     #[test]
     fn data_that_a_step_has_changed_is_restored_only_by_its_number() {

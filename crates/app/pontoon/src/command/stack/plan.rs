@@ -33,7 +33,20 @@ impl Deployer<'_> {
         &self,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<Stack>> {
-        let plan = self.client.plan(&change).await?;
+        self.submit_amended(change, |_| {}).await
+    }
+
+    /// Like [`Self::submit`], for a command that does more than the manager's plan says.
+    pub(super) async fn submit_amended(
+        &self,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+        amend: impl FnOnce(&mut DeploymentPlan),
+    ) -> anyhow::Result<Option<Stack>> {
+        let mut plan = self.client.plan(&change).await?;
+        if let Some(plan) = &mut plan {
+            amend(plan);
+        }
+
         self.show(plan.as_ref())?;
         let accepted = self.consent(&plan.unwrap_or_default())?;
         if self.options.dry_run {

@@ -40,7 +40,7 @@ impl LocalBackups {
         self.agent.running_users(&UsedVolumes::default())?;
 
         let (pods, local) = (self.agent.pods(), self.agent.local_runs().pods());
-        let is_local = |pod: &Pod| local.iter().any(|it| it.metadata.uid == pod.metadata.uid);
+        let is_local = |pod: &Pod| local.iter().any(|own| own.metadata.uid == pod.metadata.uid);
         let volumes_of = |container: &Container| {
             let reference = container.image.as_ref().and_then(|name| name.parse().ok());
             let image = reference.and_then(|reference| self.images.get(&reference));

@@ -120,6 +120,18 @@ fn a_pause_that_was_too_short_is_tried_again_in_the_next_round() {
 }
 
 #[test]
+fn a_refused_dump_is_retried_once_its_label_is_gone() {
+    let short_pause = failed(5, 1, FailureKind::Pause);
+    let refused = JobRecord { succeeded: Some(at(5)), ..short_pause.clone() };
+    let retries =
+        |record, has_dump| may_retry(&record_for_retries(record, has_dump), &settings(), at(6));
+
+    assert!(retries(refused.clone(), false));
+    assert!(!retries(refused, true));
+    assert!(!retries(short_pause, false));
+}
+
+#[test]
 fn a_prune_and_a_check_follow_the_backups() {
     let done = |now: i64| [("a", 0, succeeded(now))];
     let after = |prune, check, now| due(&done(now), prune, check, now);

@@ -97,7 +97,18 @@ pub(super) fn choose<'a>(
             "its last backup, {id}, was removed or changed at the target; take another with `pontoon backup now`"
         )));
     }
-    newest.ok_or_else(|| Verdict::Skipped("it has no backup yet".to_owned()))
+    newest.ok_or_else(|| Verdict::Skipped(why_unsaved(history, volume)))
+}
+
+/// The backups of a deleted claim prove nothing about a later claim of its name: the data may
+/// differ, and a restore of the cluster would not take them.
+fn why_unsaved(history: &[&TaggedSnapshot], volume: &BackupVolume) -> String {
+    let mut all = history.iter().flat_map(|found| &found.tags.volumes);
+    let why = match all.any(|saved| saved.claim == volume.saved.claim) {
+        true => "its backups are from before it was deleted, and only later ones are tested",
+        false => "it has no backup yet",
+    };
+    format!("{why}; run `pontoon backup now {}`", volume.saved.title())
 }
 
 /// A verdict in the light of earlier ones. `dump_since` is set if the backup is a dump, and says
@@ -118,7 +129,8 @@ pub(super) fn weigh(
                 remark.unwrap_or_default()
             ))
         }
-        // Only a test shows that a dump can be loaded.
+        // Only a test shows that a dump can be loaded. Files are also read by checks, and a healthy
+        // node may never have room for their test.
         Verdict::Skipped(why) if before.skipped.is_some() && unproven >= Some(UNPROVEN_MAX) => {
             Verdict::Failed(format!("its dump has not been loaded for two weeks: {why}"))
         }
@@ -165,6 +177,7 @@ pub(super) fn after(
 #[cfg(test)]
 mod tests {
     use pontoon_model::backups::{JobRecord, ProofDepth};
+    use pontoon_restic::Snapshot;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -213,6 +226,24 @@ mod tests {
     fn a_backup_that_is_gone_fails_the_test() {
         assert!(matches!(choose(&[], &volume(Some(1)), &settings()), Err(Verdict::Damaged(_))));
         assert!(matches!(choose(&[], &volume(Some(-1)), &settings()), Err(Verdict::Skipped(_))));
+    }
+
+    #[test]
+    fn an_undeleted_volume_is_told_why_its_backups_are_not_tested() {
+        let tags = ["pontoon=volumes", "round=2026-01-01T00:00:00Z", "writer=0", "node=a"];
+        let all = TaggedSnapshot::among(vec![Snapshot {
+            id: "s".to_owned(),
+            time: at(0),
+            host: "c".to_owned(),
+            tags: tags.into_iter().chain(["volume=n/db/former"]).map(String::from).collect(),
+            paths: Vec::new(),
+            files: 0,
+            bytes: 0,
+            added: 0,
+        }]);
+
+        let verdict = choose(&[&all[0]], &volume(None), &settings()).unwrap_err();
+        assert!(matches!(verdict, Verdict::Skipped(why) if why.contains("before it was deleted")));
     }
 
     #[test]

@@ -186,6 +186,7 @@ fn a_full_target_and_a_wrong_password_are_problems(site: &Site) {
     site.pontoon("c", "backup now a").expect_error();
     wait_for_problem(site, "password");
     set_password(PASSWORD);
+    assert_backups_recover(site, "too-much");
 
     let file = tempfile::NamedTempFile::new().unwrap();
     for password in ["a new password\n", PASSWORD] {
@@ -195,7 +196,6 @@ fn a_full_target_and_a_wrong_password_are_problems(site: &Site) {
         let opened = site.s3().restic("volume.default.a.", &["cat", "config", "--no-lock"]);
         assert_eq!(opened.ok, password == PASSWORD, "{opened:?}");
     }
-    assert_backups_recover(site, "too-much");
 }
 
 /// The server r goes back to the first backup while its daemon is off, and then to the newest.
@@ -227,7 +227,7 @@ fn a_rehearsal_leaves_the_original_alone(site: &Site) {
     assert_eq!(read(), "newest\n");
 
     assert_eq!(site.backup_status("r")["enabled"], false);
-    for command in ["backup now", "backup prune"] {
+    for command in ["backup now", "backup prune", "backup setup", "backup setup TARGET"] {
         let refusal = site.pontoon("r", command).expect_error();
         assert!(refusal.contains("is a rehearsal"), "{refusal}");
     }

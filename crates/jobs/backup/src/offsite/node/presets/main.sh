@@ -33,9 +33,11 @@ setting() {
 
 # While an entrypoint creates the database, a temporary server answers, but only on its socket.
 wait_for_server() {
+    local why
     until connect 2> /dev/null; do
         if [ "$SECONDS" -ge "$wait_seconds" ]; then
-            connect || refuse "cannot log in to a server that listens on the network"
+            why=$(connect 2>&1) ||
+                refuse "cannot log in: ${why:-the server does not listen on the network}"
         fi
         sleep 1
     done

@@ -5,6 +5,11 @@ sql() { psql --no-psqlrc --no-password -qAt --set ON_ERROR_STOP=1 --dbname templ
 
 connect() {
     local server
+    if [ ! -e "$PGDATA/postmaster.pid" ]; then
+        echo "found no running server with the data in $PGDATA" >&2
+        return 1
+    fi
+
     # Lines 4 to 6 have the port, the directory of the socket, and the first address.
     mapfile -t server < "$PGDATA/postmaster.pid" || return
     PGUSER=$(setting POSTGRES_USER)

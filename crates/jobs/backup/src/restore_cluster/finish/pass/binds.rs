@@ -45,8 +45,9 @@ impl Pass<'_> {
                 continue;
             };
 
-            let report =
-                |step: String| self.change(|it| it.step = format!("restoring {name}, {step}"));
+            let report = |step: String| {
+                self.change(|progress| progress.step = format!("restoring {name}, {step}"))
+            };
             let (bind, accepts_any) = ((volume, record), self.plan.allow_empty);
             let restored =
                 self.volumes.restore_awaited_bind(bind, node, repository, accepts_any, &report);
