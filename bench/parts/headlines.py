@@ -15,8 +15,10 @@ HEADLINES = {
     # Docker's API
     "`service create` → 50 tasks run, 1 node",
     "`docker run --rm` of `true`, network bridge",
+    "TCP between two nodes, pod network",
     "TCP between two nodes, overlay network",
     # Services
+    "TCP between two nodes, encrypted",
     "proxy on one core: plain",
     "proxy on one core: TLS",
     "a new route answers on 3 nodes, beside 3,000 others",

@@ -8,15 +8,18 @@ import shutil
 import subprocess
 import time
 
-from cluster import IMAGE, Cluster
+from cluster import IMAGE
 from connect import shim_of
 from docker import DOCKER, Engine
 from load import CpuOfOthers
+from switch import cluster_on_switch, inside
 from table import summary
 
 NETWORK = "bench"
-ROUNDS = 5
+ROUNDS = 9
 SECONDS = 2
+# More than the probes send through VXLAN during one stream, and far less than the stream.
+PROBE_PACKETS_MAX = 100
 PEERS = {"docker": "Docker's overlay network", "vxlan": "a bare VXLAN"}
 
 
@@ -25,19 +28,50 @@ def namespaces(cluster, addresses):
     return [*(f"/proc/{shim_of(cluster, address)}/ns/net" for address in addresses), addresses[0]]
 
 
-def own_links(cluster):
-    """A pair of pods in an overlay network, and one in the pod network."""
+def overlay_link(cluster):
+    """A pair of containers in an overlay network."""
+    cluster.load_image()
     engines = [Engine(cluster, name) for name in cluster.names]
     engines[0].run("network", "create", "--driver", "overlay", "--attachable", NETWORK)
     containers = [engine.run("run", "--detach", "--network", NETWORK, IMAGE, "sleep", "3000") for engine in engines]
     address_format = f"{{{{.NetworkSettings.Networks.{NETWORK}.IPAddress}}}}"
     members = [engine.run("inspect", "--format", address_format, container) for engine, container in zip(engines, containers)]
-    cluster.deploy("plain", len(cluster.names))
-    cluster.wait_ready("plain", len(cluster.names))
-    pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in cluster.pods("plain")}
+    return namespaces(cluster, members)
+
+
+def pod_link(cluster):
+    """A pair of pods in the pod network."""
+    cluster.deploy("pair", 2, image="pontoon.local/hello", args=None)
+    cluster.wait_ready("pair", 2)
+    pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in cluster.pods("pair")}
+    return namespaces(cluster, [pods[name] for name in cluster.names])
+
+
+def vxlan_packets(cluster):
+    """How many packets the first node's VXLAN device has sent and received."""
+    (link,) = json.loads(inside(cluster.machine(cluster.names[0])["pid"], "ip -json -stats link show pontoon-vx"))
+    return link["stats64"]["rx"]["packets"] + link["stats64"]["tx"]["packets"]
+
+
+def uses_vxlan(cluster, link):
+    """Whether a stream between two pods takes VXLAN, in either direction."""
+    before = vxlan_packets(cluster)
+    throughput(*link)
+    return vxlan_packets(cluster) - before > PROBE_PACKETS_MAX
+
+
+def own_links(stack, options):
+    """Pontoon's pairs, from a cluster with direct routes and one without."""
+    direct, tunnelled = (cluster_on_switch(stack, options, name) for name in ("direct", "vxlan"))
+    tunnelled.on(tunnelled.names[0], "settings", "set", "direct-routes=false")
+    direct_pods, tunnelled_pods = pod_link(direct), pod_link(tunnelled)
+
+    direct.wait_until(lambda: not uses_vxlan(direct, direct_pods), "the routes are direct")
+    tunnelled.wait_until(lambda: uses_vxlan(tunnelled, tunnelled_pods), "the routes take VXLAN")
     return {
-        "overlay network": namespaces(cluster, members),
-        "pod network": namespaces(cluster, [pods[name] for name in cluster.names]),
+        "pod network": direct_pods,
+        "pod network with `direct-routes=false`": tunnelled_pods,
+        "overlay network": overlay_link(direct),
     }
 
 
@@ -61,7 +95,7 @@ def peer_links(options):
 def throughput(server, client, address):
     """The throughput of one TCP stream between two network namespaces, in Gbit/s."""
     limit = SECONDS + 10
-    listener = subprocess.Popen(["nsenter", f"--net={server}", "iperf3", "-s", "-1"], stdout=subprocess.DEVNULL)
+    listener = subprocess.Popen(["nsenter", f"--net={server}", "iperf3", "-s", "-1"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         time.sleep(0.5)
         command = ["nsenter", f"--net={client}", "iperf3", "-c", address, "-t", str(SECONDS), "-J"]
@@ -77,9 +111,8 @@ def measure(options, rows, group):
     if missing:
         print(f"   skipped, because {missing[0]} is not installed (Debian's packages iperf3 and docker.io)")
         return
-    with Cluster(options, 2) as cluster, peer_links(options) as peers:
-        cluster.load_image()
-        own = own_links(cluster)
+    with contextlib.ExitStack() as stack, peer_links(options) as peers:
+        own = own_links(stack, options)
         links = {**own, **peers}
         speeds = {name: [] for name in links}
         with CpuOfOthers(group) as others:

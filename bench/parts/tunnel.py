@@ -9,40 +9,27 @@ import contextlib
 import pathlib
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 
 from cluster import Cluster
 from failover import APP, REPLICAS, power_off, restore
 from load import CpuOfOthers
-from overlay import namespaces, throughput
+from overlay import pod_link, throughput
+from switch import Switch, cluster_on_switch, inside, start, start_namespace, wait_for
 from table import Table, summary
 
-ROUNDS = 5
+ROUNDS = 9
 PORT = 51820
-
-
-def inside(pid: int, script: str) -> str:
-    """Runs a script in the network namespace of a process."""
-    command = ["nsenter", "--net", f"--target={pid}", "sh", "-ec", script]
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
-
-
-def start(stack: contextlib.ExitStack, command: list[str]) -> int:
-    """Starts a process that ends with the stack, and gives it time to set itself up."""
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    stack.enter_context(process)
-    stack.callback(process.terminate)
-    time.sleep(0.5)
-    return process.pid
 
 
 @contextlib.contextmanager
 def link_by_hand(scratch: pathlib.Path) -> Iterator[tuple[str, list[str]]]:
     """The peer's name, its pair of namespaces, and its server's address."""
     with contextlib.ExitStack() as stack:
-        ends = [start(stack, ["unshare", "--net", "sleep", "inf"]) for _ in range(2)]
-        inside(ends[0], f"ip link add eth0 type veth peer name eth0 netns {ends[1]}")
+        switch = Switch(stack)
+        ends = [start_namespace(stack) for _ in range(2)]
+        for end in ends:
+            switch.add_cable(end)
         files = [scratch / f"wireguard-{pid}.key" for pid in ends]
         keys = [inside(ends[0], f"wg genkey | tee {file} | wg pubkey") for file in files]
 
@@ -54,6 +41,7 @@ def link_by_hand(scratch: pathlib.Path) -> Iterator[tuple[str, list[str]]]:
             except subprocess.CalledProcessError:
                 name = "wireguard-go"
                 start(stack, ["nsenter", "--net", f"--target={ends[own]}", name, "-f", device])
+                wait_for(ends[own], f"wg show {device}")
             inside(
                 ends[own],
                 f"""ip address add 192.0.2.{own + 1}/24 dev eth0; ip link set eth0 up
@@ -76,12 +64,9 @@ def encrypt(cluster: Cluster) -> None:
 
 def measure_throughput(options: argparse.Namespace, rows: Table, group: object) -> None:
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(Cluster(options, 2))
+        cluster = cluster_on_switch(stack, options, "tunnel")
         encrypt(cluster)
-        cluster.deploy("pair", 2, image="pontoon.local/hello", args=None)
-        cluster.wait_ready("pair", 2)
-        pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in cluster.pods("pair")}
-        links = [namespaces(cluster, [pods[name] for name in cluster.names])]
+        links = [pod_link(cluster)]
 
         name = ""
         if options.peers.enabled and shutil.which("wg") and shutil.which("wireguard-go"):

@@ -64,7 +64,7 @@ fn range(option: &str, text: &str, prefix_max: u8) -> Result<Ipv4Net, RpcError> 
 
 /// Joins a cluster.
 pub(crate) async fn join(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
-    let JoinOutcome { membership, was_member, manager_error, former_state, problem } =
+    let JoinOutcome { membership, was_member, manager_error, former_state, problem, warnings } =
         daemon.join(read_json(body).await?).await?;
     Ok(json!({
         "node": membership.node,
@@ -74,6 +74,7 @@ pub(crate) async fn join(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Val
         "unreached": manager_error,
         "formerState": former_state,
         "problem": problem,
+        "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
     }))
 }
 

@@ -84,6 +84,8 @@ pub struct JoinParameters {
     /// Gives up the node's present membership once it is admitted.
     #[serde(default)]
     pub force: bool,
+    #[serde(default)]
+    pub skip_network_check: bool,
 }
 
 /// The result of `pontoon join`.
@@ -95,6 +97,8 @@ pub struct JoinOutcome {
     pub manager_error: Option<String>,
     /// Where the state of a membership that it gave up is now.
     pub former_state: Option<PathBuf>,
+    /// What the trial of the network has found, short of a refusal.
+    pub warnings: Vec<String>,
     /// Why its member does not run.
     pub problem: Option<String>,
 }

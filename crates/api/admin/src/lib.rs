@@ -21,6 +21,7 @@ mod listeners;
 mod logs;
 mod member;
 mod nodes;
+mod paths;
 #[cfg(test)]
 mod reader_tests;
 mod restore;
@@ -28,6 +29,7 @@ mod routes;
 mod shared;
 mod status;
 mod store;
+mod tunnel_trial;
 pub mod upgrade;
 mod users;
 mod volumes;

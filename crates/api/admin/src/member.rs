@@ -24,6 +24,7 @@ use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
 use pontoon_manager::view::View;
+use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_store::{Read, Store};
 use pontoon_volumes::VolumeCoordinator;
@@ -47,6 +48,10 @@ pub trait RunningMember: Send + Sync {
 
     /// The node's view of the tunnel, if it uses that.
     fn tunnel(&self) -> Option<TunnelStatus>;
+
+    /// The node's paths to all others, and its report of the bad ones.
+    fn paths(&self) -> PathStatuses;
+    fn path_report(&self) -> Option<PathReport>;
 
     /// On a manager, rewrites the administrator's kubeconfig if it no longer works. Returns the
     /// newest membership, since the node may have learned of a new CA meanwhile.

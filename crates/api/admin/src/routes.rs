@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, restore,
-    shared, status, store, upgrade, users, volumes,
+    backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, paths,
+    restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -127,6 +127,8 @@ async fn route(
         (method @ (&Method::GET | &Method::POST), ["nodes", name, "upgrade"]) => {
             upgrade::forward(&daemon.member().await?, name, method.clone(), body).await
         }
+        (&Method::POST, ["tunnel-trial"]) => tunnel_trial::run(daemon).await.map(|v| json(&v)),
+        (&Method::GET, ["paths"]) => Ok(json(&paths::survey(&daemon.member().await?).await)),
         (&Method::GET, ["ingress"]) => ingress::list(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["nodes"]) => nodes::list(daemon).await.map(|v| json(&v)),
         (&Method::POST, ["nodes", name, "role"]) => {

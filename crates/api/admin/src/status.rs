@@ -19,8 +19,8 @@ use pontoon_proxy::ProxyPaths;
 use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, NodeStatus};
-use crate::ingress;
 use crate::member::Member;
+use crate::{ingress, paths};
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
@@ -48,6 +48,9 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         if let Ok(manager) = member.manager() {
             problems = manager.problems().await;
         }
+        if let Some(problems) = &mut problems {
+            paths::add_own_problems(&member, problems);
+        }
     }
     add_diagnosis(&mut status, &conditions, problems);
     Ok(status)
@@ -58,6 +61,7 @@ async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError>
     status["ready"] = json!(readiness.ready);
     status["waitsFor"] = json!(readiness.waits_for);
     status["tunnel"] = json!(member.running.tunnel());
+    status["paths"] = json!(member.running.paths());
 
     if let Ok(manager) = member.manager() {
         let store = manager.store.status();

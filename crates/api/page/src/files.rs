@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The paths below `/ui` that `assets/api/types.js` names. They are not views of the page.
-const REQUESTS: [&str; 10] = [
+const REQUESTS: [&str; 11] = [
     "/ui/session",
     "/ui/oidc",
     "/ui/live",
@@ -26,6 +26,7 @@ const REQUESTS: [&str; 10] = [
     "/ui/objects",
     "/ui/tunnel",
     "/ui/disks",
+    "/ui/paths",
     "/ui/invitations",
     "/ui/stack",
     "/ui/templates",

@@ -11,6 +11,7 @@ pub mod ledger;
 pub mod live;
 pub mod objects;
 pub mod oidc;
+mod paths;
 pub mod respond;
 pub mod server;
 pub mod sessions;

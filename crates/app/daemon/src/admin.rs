@@ -14,6 +14,7 @@ use pontoon_diagnosis::State;
 use pontoon_diagnosis::cause::Ailment;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_distribution::changes::ImageNode;
+use pontoon_join::trial::NetworkCheck;
 use pontoon_volumes::ReportStep;
 use serde_json::Value;
 use tokio::net::UnixListener;
@@ -148,13 +149,18 @@ async fn join(
     lifecycle: Arc<Lifecycle>,
     parameters: JoinParameters,
 ) -> Result<JoinOutcome, RpcError> {
-    let JoinParameters { token, manager, advertise_addr, force } = parameters;
-    let mut former_state = None;
+    let JoinParameters { token, manager, advertise_addr, force, skip_network_check } = parameters;
+    let mut check = NetworkCheck::unless(skip_network_check);
+    let (mut former_state, mut warnings) = (None, Vec::new());
     if let Some(token) = token.as_deref().filter(|_| force) {
-        former_state = lifecycle.prepare_rejoin(token, &manager, advertise_addr).await?;
+        (former_state, warnings) =
+            lifecycle.prepare_rejoin(token, &manager, advertise_addr, check).await?;
+        // The node is admitted now.
+        check = NetworkCheck::Nothing;
     }
-    let Joined { membership, was_member, manager_error } =
-        lifecycle.join(token.as_deref(), &manager, advertise_addr, None).await?;
+    let Joined { membership, was_member, manager_error, warnings: further } =
+        lifecycle.join(token.as_deref(), &manager, advertise_addr, None, check).await?;
+    warnings.extend(further);
     let problem = lifecycle.failed_membership().map(|failed| failed.problem);
-    Ok(JoinOutcome { membership, was_member, manager_error, former_state, problem })
+    Ok(JoinOutcome { membership, was_member, manager_error, former_state, problem, warnings })
 }

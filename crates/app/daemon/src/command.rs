@@ -12,6 +12,8 @@ pub(crate) enum MemberCommand {
     ChangeRole(NodeRole),
     /// Clean up after the removal of the node with this id, which a manager has reported.
     HandleRemoval(u64),
+    /// Stop being the node with this id: another machine with the same disk was first.
+    GiveWay(u64),
     /// Leave the cluster, because a client of this node's APIs wants it. The result goes to that
     /// client, see [`pontoon_dialect::LeaveRequests`].
     Leave,

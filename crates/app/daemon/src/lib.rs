@@ -5,6 +5,7 @@ mod command;
 pub mod daemon;
 pub mod dialects;
 mod docker;
+mod instances;
 mod lifecycle;
 mod member;
 mod prometheus;

@@ -3,6 +3,7 @@
 
 mod address_change;
 mod bootstrap;
+mod clones;
 mod commands;
 mod failed_membership;
 mod forced;
@@ -31,6 +32,7 @@ use pontoon_cluster::rpc::{RpcError, RpcReason, error_chain};
 use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_distribution::Images;
 use pontoon_files::remove_tree;
+use pontoon_join::trial::NetworkCheck;
 use pontoon_join::{Joiner, host};
 use tokio::sync::{Notify, RwLock, TryLockError, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -47,6 +49,14 @@ pub(crate) struct Joined {
     /// If the node was a member: why the given manager could not be contacted. `None` if the
     /// manager responded.
     pub manager_error: Option<String>,
+    /// What the trial of the network has found, short of a refusal.
+    pub warnings: Vec<String>,
+}
+
+impl Joined {
+    fn before(membership: Membership) -> Self {
+        Self { membership, was_member: true, manager_error: None, warnings: Vec::new() }
+    }
 }
 
 /// A membership whose member does not run, and the reason.
@@ -179,6 +189,7 @@ impl Lifecycle {
         manager: &'a str,
         advertise: Option<IpAddr>,
         manager_port: Option<u16>,
+        check: NetworkCheck,
     ) -> BoxFuture<'a, Result<Joined, RpcError>> {
         Box::pin(async move {
             let mut slot = self.member.write().await;
@@ -190,6 +201,9 @@ impl Lifecycle {
                     let contacted = member
                         .contact_manager(pontoon_join::resolve::manager(manager).await?)
                         .await;
+                    if contacted.is_ok() {
+                        member.remember_manager(manager);
+                    }
                     joined.manager_error = contacted.err().map(|refusal| refusal.message);
                 }
                 return Ok(joined);
@@ -205,10 +219,13 @@ impl Lifecycle {
             if let Some(address) = address {
                 host::check_own(&self.config, address).await?;
             }
+            let manager_name = pontoon_join::resolve::name(manager);
             let manager = pontoon_join::resolve::manager(manager).await?;
             let config = self.config.with_manager_port(manager_port);
-            let joiner = Joiner { config: &config, address, token, manager };
-            let membership = Membership { manager_port, ..joiner.join().await? };
+            let joiner = Joiner { config: &config, address, token, manager, check };
+            let (membership, warnings) = joiner.join().await?;
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            let membership = Membership { manager_port, manager_name, ..membership };
             // The cluster now counts this node as a member. Save the membership before anything is
             // started, so that a node that crashes here resumes.
             let saved = membership.save(&self.config.membership_file());
@@ -229,7 +246,12 @@ impl Lifecycle {
             // for.
             drop(slot);
             member.wait_until_joined().await?;
-            Ok(Joined { membership: member.membership(), was_member: false, manager_error: None })
+            Ok(Joined {
+                membership: member.membership(),
+                was_member: false,
+                manager_error: None,
+                warnings,
+            })
         })
     }
 
@@ -406,6 +428,8 @@ impl Lifecycle {
             config.kubeconfig(),
             config.secrets_keys_file(),
             config.definitions_file(),
+            self.clone_marker(),
+            crate::instances::file(config),
             // Last: while this file exists, an interrupted cleanup is repeated.
             config.membership_file(),
         ] {
@@ -474,14 +498,14 @@ impl Lifecycle {
 /// cluster, otherwise an error.
 fn check_same_cluster(membership: Membership, token: Option<&str>) -> Result<Joined, RpcError> {
     let Some(token) = token else {
-        return Ok(Joined { membership, was_member: true, manager_error: None });
+        return Ok(Joined::before(membership));
     };
     let token: JoinToken =
         token.parse().map_err(|e| RpcError::bad_request(format!("join: {e}")))?;
     let ca_certificates =
         membership.credentials.ca_certificates().map_err(|e| RpcError::internal(&e))?;
     if ca_certificates.iter().any(|ca| token.matches_ca(ca)) {
-        return Ok(Joined { membership, was_member: true, manager_error: None });
+        return Ok(Joined::before(membership));
     }
     Err(RpcError::conflict(format!(
         "join: this node is a {} of cluster {} already, and the token is another cluster's; run `pontoon leave` first, then \

@@ -8,12 +8,15 @@ pub(crate) mod advertise;
 mod alarm;
 mod backups;
 mod clocks;
+mod closed_ports;
 pub(crate) mod conditions;
 mod confirm_access;
 pub(crate) mod docker;
+mod find_managers;
 mod follow;
 mod gossip;
 mod index_source;
+mod instance;
 mod leader_jobs;
 mod listeners;
 mod lockout;
@@ -23,6 +26,7 @@ mod manager_tasks;
 mod node_agent;
 mod node_api;
 mod partition;
+mod path_metrics;
 mod pod_tokens;
 mod poll_managers;
 mod raft_streams;
@@ -124,11 +128,18 @@ struct MemberInner {
 struct MemberProblems {
     /// Why the node has no usable address.
     address: Mutex<Option<String>>,
+    /// Why it cannot take another one.
+    failed_move: Mutex<Option<String>>,
+    /// Which other machine has the node's identity.
+    copy: Mutex<Option<String>>,
+    /// What to do, while a worker reaches no manager.
+    lost_managers: Mutex<Option<String>>,
     /// Why the node's certificate is out of date. A corrected clock ends only this problem.
     dates: Mutex<Option<String>>,
     /// The result of the last costly checks.
     surveyed: watch::Sender<Conditions>,
     clocks: watch::Sender<clocks::Rota>,
+    closed_ports: Mutex<Option<String>>,
 }
 
 /// What a member needs from the daemon that starts it.
@@ -259,7 +270,7 @@ impl ClusterMember {
         let (agent, stop) = (inner.agent.clone(), inner.stop.clone());
         inner.tasks.spawn(run_agent::run(agent, stream.agent_assignments(), stop).boxed());
         self.keep_mirrors();
-        inner.tasks.spawn(stream.run().boxed());
+        inner.tasks.spawn(stream.run(self.watch_for_copies()).boxed());
         inner.tasks.spawn(renew::run(self.clone()).boxed());
         inner.tasks.spawn(advertise::run(self.clone()).boxed());
         inner.tasks.spawn(advertise::refresh_manager_addresses(self.clone()).boxed());
@@ -268,13 +279,17 @@ impl ClusterMember {
         self.spawn_until_stop(self.follow_shared_images());
         self.spawn_until_stop(self.clone().report_conditions());
         self.spawn_until_stop(usage::report(self.clone()));
+        self.spawn_until_stop(path_metrics::serve(inner.agent.clone()));
         self.spawn_until_stop(tunnel::send_offers(self.clone()));
         if let Some(manager) = &inner.manager {
             inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());
             self.spawn_until_stop(self.clone().survey_regularly());
+            self.spawn_until_stop(closed_ports::run(self.clone(), manager.clone()));
             self.spawn_until_stop(alarm::run(self.clone()));
             let leader_contact = manager.assignment_source.leader_contact.clone();
             inner.tasks.spawn(partition::run(self.clone(), leader_contact).boxed());
+        } else {
+            self.spawn_until_stop(self.clone().find_moved_managers());
         }
         for dialect in inner.dialects.iter() {
             Arc::clone(dialect).run(&inner.context);

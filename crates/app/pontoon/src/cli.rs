@@ -208,7 +208,7 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon up\n  pontoon up --join PNTN-1-…@192.0.2.1:2377\n  pontoon up --manager-port 12377 --gossip-port 17946     beside Docker Swarm"
     )]
     Up(UpOptions),
-    /// Check whether this server can be a node; changes nothing
+    /// Check whether this server can be a node, and the paths between nodes; changes nothing
     #[command(
         after_help = "Examples:\n  pontoon doctor\n  pontoon doctor --join PNTN-1-…@192.0.2.1:2377     also the way to and from a cluster"
     )]

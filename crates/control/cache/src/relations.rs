@@ -8,6 +8,8 @@ use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity, VolumeAttachmen
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, LABEL_DOCKER_STACK, LABEL_INGRESS, MANAGER_CONTROLLERS,
 };
+use pontoon_model::node_paths::current_report;
+use pontoon_model::paths::PathFault;
 use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, JOBS};
 use pontoon_model::{csi, docker_volumes, load_balancer, networks, volumes};
 use pontoon_routes::gateway::objects::Reference;
@@ -35,6 +37,10 @@ pub enum Relation {
     RefersInto(String),
     /// Nodes whose label says that they serve Ingresses.
     ChosenForIngress,
+    /// Ready nodes whose pods reach those of no other node.
+    Isolated,
+    /// The other ready nodes whose pods do not reach those of this node.
+    CutFrom(String),
     /// Pods that use the claim with this namespace and name.
     UserOf(String, String),
     /// Claims without a volume, by their StorageClass; `None` if they wait for a default class.
@@ -82,7 +88,23 @@ pub enum Relation {
 pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
     let mut all = of_kind(entry);
     all.extend(of_csi(entry));
+    all.extend(of_paths(entry));
     all
+}
+
+/// The relations that a node has by its own report of bad paths.
+fn of_paths(entry: &CachedObject) -> Vec<Relation> {
+    let Some(mut report) = entry.get::<Node>().and_then(|node| current_report(node)) else {
+        return Vec::new();
+    };
+    if report.is_isolated {
+        return vec![Relation::Isolated];
+    }
+
+    report
+        .paths
+        .retain(|_, path| !matches!(path.fault, PathFault::OverlayCut | PathFault::Relayed(_)));
+    report.paths.into_keys().map(Relation::CutFrom).collect()
 }
 
 /// The relations that an object has because of CSI drivers.

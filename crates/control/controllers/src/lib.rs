@@ -33,6 +33,7 @@ pub mod gateway_routes;
 mod gateway_status;
 mod generated_name;
 pub mod ingress;
+mod isolation;
 mod job;
 mod label_autoscalers;
 pub mod label_routes;

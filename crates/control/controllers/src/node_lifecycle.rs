@@ -16,6 +16,7 @@ use serde_json::json;
 use crate::edit;
 use crate::failover;
 use crate::fencing;
+use crate::isolation;
 use crate::outages::Outages;
 use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
 use crate::volumes;
@@ -24,10 +25,11 @@ use crate::volumes;
 /// probes.
 pub(crate) const SERVING_SECONDS: i64 = 10;
 
-/// The node, or the node of a pod that is ready although the node does not respond, or the reverse.
+/// The node and those that it reports, or the node of a pod that is ready although the node does
+/// not respond, or the reverse.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     if change.key.is(resource::NODES) {
-        return vec![change.key.clone()];
+        return isolation::reported_nodes(change).chain([change.key.clone()]).collect();
     }
     let Some(pod) = change.new.as_ref().and_then(|e| e.get::<Pod>()) else { return Vec::new() };
     let node = pod.node_name().filter(|n| match cache.liveness(n) {
@@ -45,7 +47,11 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     plan.subject = Some(Box::new(edit::object_reference(cache, key)));
     let liveness = cache.liveness(&key.name);
     let conditions = desired_conditions(now, node, liveness);
-    let taints = desired_taints(now, node, &conditions);
+    let is_isolated = isolation::is_confirmed(cache, &key.name);
+    if is_isolated {
+        plan.requeue_in(isolation::RECHECK);
+    }
+    let taints = desired_taints(now, node, &conditions, is_isolated && isolation::may_taint(cache));
     // Each plan patches an object once. Taints come first, because they evict pods.
     let current_taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
     if taints != current_taints {
@@ -201,7 +207,12 @@ fn patch_conditions(key: &Key, node: &Node, conditions: &[NodeCondition]) -> Opt
 
 /// The node's taints, updated by its `conditions` and by `spec.unschedulable`. Taints that users
 /// have added stay, but a node that is schedulable again is not drained any more.
-fn desired_taints(now: Timestamp, node: &Node, conditions: &[NodeCondition]) -> Vec<Taint> {
+fn desired_taints(
+    now: Timestamp,
+    node: &Node,
+    conditions: &[NodeCondition],
+    is_isolated: bool,
+) -> Vec<Taint> {
     let is_true = |type_: NodeConditionType| conditions::is_true(conditions, type_);
     let unschedulable = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
     let ready = conditions::find(conditions, NodeConditionType::Ready);
@@ -223,7 +234,7 @@ fn desired_taints(now: Timestamp, node: &Node, conditions: &[NodeCondition]) -> 
         (
             names::TAINT_NETWORK_UNAVAILABLE,
             "NoSchedule",
-            is_true(NodeConditionType::NetworkUnavailable),
+            is_isolated || is_true(NodeConditionType::NetworkUnavailable),
         ),
     ];
     for (key, effect, is_expected) in managed_taints {
@@ -330,7 +341,7 @@ mod tests {
             ),
         ] {
             let now = Timestamp::UNIX_EPOCH;
-            let taints_of = |node: &Node| desired_taints(now, node, node.conditions());
+            let taints_of = |node: &Node| desired_taints(now, node, node.conditions(), false);
             let taints = taints_of(&node(ready_condition, kind, "True"));
             let keys_and_effects: Vec<_> =
                 taints.iter().map(|t| (t.key.as_str(), t.effect.as_str())).collect();

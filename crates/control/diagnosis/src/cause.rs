@@ -9,6 +9,7 @@ mod backup;
 mod fit;
 mod host;
 mod node;
+mod paths;
 mod pod;
 mod verdict;
 
@@ -21,6 +22,7 @@ pub use backup::{BackupCause, Saved};
 pub use fit::{Lack, Misfit};
 pub use host::{BackendMistake, HostCause};
 pub use node::NodeCause;
+pub use paths::{Loss, LossKind, PathCause, Remedy};
 pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
 pub use pontoon_controllers::volumes::Twin;
 pub use verdict::Topic;

@@ -19,6 +19,7 @@ mod finding;
 pub mod fit;
 pub mod host;
 pub mod node;
+pub mod paths;
 pub mod pod;
 pub mod service;
 mod sight;

@@ -8,9 +8,11 @@ use pontoon_model::object::Meta;
 use pontoon_units::format_size;
 
 /// The most characters of a text that the page shows.
-const TEXT_MAX: usize = 1_000;
+pub(crate) const TEXT_MAX: usize = 1_000;
 /// The most characters of a message that a cause keeps.
 const QUOTE_MAX: usize = 4 * TEXT_MAX;
+/// The most items in a list of names.
+const NAMES_MAX: usize = 5;
 
 pub type Labels = BTreeMap<String, String>;
 
@@ -52,6 +54,17 @@ pub fn clause(message: &str) -> String {
 /// A colon and the message as a clause; nothing for an empty message.
 pub(crate) fn because(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {}", clause(message)) }
+}
+
+/// `a`, `a and b`, or `a, b, c, d and 7 more`.
+pub(crate) fn names(all: impl ExactSizeIterator<Item = impl ToString>) -> String {
+    let count = all.len();
+    let shown = if count > NAMES_MAX { NAMES_MAX - 1 } else { count };
+    let mut items = Vec::from_iter(all.take(shown).map(|name| name.to_string()));
+    items.extend((count > shown).then(|| format!("{} more", count - shown)));
+
+    let last = items.pop().unwrap_or_default();
+    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
 }
 
 /// `64 MiB`, `1.5 GiB`; rounded down.

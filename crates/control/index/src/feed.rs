@@ -65,6 +65,7 @@ pub fn apply(index: &mut Index, view: &View, inbox: Inbox, now: i64) {
         index.note_reports(reports);
     }
     index.note_time(now);
+    index.fold_paths(now);
 
     while index.step(&view.read(), now) {}
     index.tables.answered = inbox.requests;

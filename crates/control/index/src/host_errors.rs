@@ -44,6 +44,8 @@ pub struct Counters {
 pub struct Errors {
     pub percent: u8,
     pub since: i64,
+    /// The time of the last such step.
+    pub last: i64,
 }
 
 impl Errors {
@@ -59,8 +61,11 @@ impl Errors {
         let all: f32 = failing.iter().map(|(_, all, _)| all).sum();
         let failed: f32 = failing.iter().map(|(.., failed)| failed).sum();
         let is_recent = time(requests.len()) - newest <= RECENT_SECONDS;
-        (is_recent && (failed * history.step as f32).round() >= ERRORS_MIN)
-            .then(|| Self { percent: (100.0 * failed / all).round() as u8, since })
+        (is_recent && (failed * history.step as f32).round() >= ERRORS_MIN).then(|| Self {
+            percent: (100.0 * failed / all).round() as u8,
+            since,
+            last: newest,
+        })
     }
 }
 

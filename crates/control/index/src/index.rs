@@ -17,6 +17,7 @@ use crate::lists::context::Context;
 use crate::lists::{self, apps, changes, cluster};
 use crate::losses::Losses;
 use crate::outdated::{Outdated, Task};
+use crate::paths::Paths;
 use crate::relations::{Count, Relations, with_pod};
 use crate::row::{List, Row, id_of};
 use crate::source::Reports;
@@ -37,6 +38,7 @@ pub struct Index {
     host_errors: HostErrors,
     reports: Reports,
     losses: Losses,
+    paths: Paths,
     outdated: Outdated,
     /// When rows change by time alone.
     timers: BTreeSet<(i64, Task)>,
@@ -68,6 +70,8 @@ impl Index {
                 Some(_) => self.tables.namespaces.insert(key.name.clone()),
                 None => self.tables.namespaces.remove(&key.name),
             };
+        } else if key.is(NODES) {
+            self.paths.note(change);
         } else if key.resource.plural == AUTOSCALERS && !key.resource.is_custom {
             for (state, count) in [(&change.old, Count::Out), (&change.new, Count::In)] {
                 let Some((app, range)) = state.as_deref().and_then(apps::autoscaled) else {
@@ -102,13 +106,26 @@ impl Index {
             return;
         }
 
-        let rows = Vec::from_iter(reports.cluster.iter().map(cluster::row));
-        self.tables.replace(List::Problems, &id_of(&cluster::key()), &rows);
         for key in self.reports.objects.keys().chain(reports.objects.keys()) {
             let list = if key.is(NODES) { List::Nodes } else { List::Configs };
             self.outdated.mark(list, [key.clone()]);
         }
         self.reports = reports;
+        self.compute_cluster();
+    }
+
+    /// Marks the rows that the changes of bad paths have outdated.
+    pub(crate) fn fold_paths(&mut self, now: i64) {
+        let Some(nodes) = self.paths.update(now) else { return };
+        self.outdated.mark(List::Nodes, nodes.iter().map(|node| Key::new(NODES, None, node)));
+        self.outdated.mark(List::Hosts, self.host_errors.keys().map(|(key, _)| key.clone()));
+        self.compute_cluster();
+    }
+
+    fn compute_cluster(&mut self) {
+        let findings = self.reports.cluster.iter().chain(self.paths.findings(None));
+        let rows = Vec::from_iter(findings.map(cluster::row));
+        self.tables.replace(List::Problems, &id_of(&cluster::key()), &rows);
     }
 
     fn mark_warned(&mut self, key: Key) {
@@ -148,6 +165,7 @@ impl Index {
             host_errors: &self.host_errors,
             reports: &self.reports,
             losses: &self.losses,
+            paths: &self.paths,
             clock: Clock::new(now),
         };
         let entry = cache.entry(&key);

@@ -15,6 +15,7 @@ mod losses;
 mod metrics;
 mod observer;
 mod outdated;
+mod paths;
 pub mod problem;
 mod problem_rows;
 pub mod relations;

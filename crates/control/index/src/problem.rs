@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use pontoon_cache::Key;
-use pontoon_diagnosis::cause::{HostCause, Topic};
+use pontoon_diagnosis::cause::{HostCause, NodeCause, Topic};
 use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
 use pontoon_model::resource::{self, INGRESSES, NODES, Resource};
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,8 @@ use crate::deployment::Deployment;
 
 /// The kind of the cluster as a whole, which has no API object.
 const CLUSTER: &str = "Cluster";
+/// The most nodes that a problem lists.
+const NODES_MAX: usize = 64;
 
 /// An object, as users name it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,6 +33,10 @@ impl Subject {
     pub fn node(name: &str) -> Self {
         let [kind, name, title] = [NODES.kind, name, name].map(str::to_owned);
         Self { kind, name, title, ..Self::default() }
+    }
+
+    pub fn node_or_cluster(node: Option<&str>) -> Self {
+        node.map_or_else(Self::cluster, Self::node)
     }
 
     /// What a user must be allowed to list to see it. Whoever sees the nodes sees the cluster.
@@ -110,6 +116,9 @@ pub struct Problem {
     /// The hosts of an app that has no ready pod.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sites: Vec<String>,
+    /// The ends of its bad paths.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
     /// The pod whose log shows the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
@@ -130,8 +139,16 @@ impl Problem {
     /// What the finding alone says.
     pub fn of(subject: Subject, finding: &Finding) -> Self {
         let is_failing = finding.state == State::Failing;
+        let nodes = match &finding.cause {
+            Cause::Node(NodeCause::Paths(cause)) => {
+                cause.nodes.iter().take(NODES_MAX).cloned().collect()
+            }
+            _ => Vec::new(),
+        };
+
         Self {
             subject,
+            nodes,
             topic: finding.cause.topic(),
             severity: if is_failing { Severity::Failing } else { Severity::Warning },
             verdict: finding.cause.verdict().unwrap_or_default().to_owned(),
@@ -140,9 +157,16 @@ impl Problem {
             pod: finding.evidence.pod.clone().filter(|_| finding.evidence.show == Show::Log),
             needs: plurals(finding.needs),
             is_of_backups: matches!(finding.cause, Cause::Backup(_)),
-            is_sampled: matches!(finding.cause, Cause::Host(HostCause::ServerErrors { .. })),
+            is_sampled: matches!(
+                finding.cause,
+                Cause::Host(HostCause::ServerErrors { .. } | HostCause::CutOff { .. })
+            ),
             ..Self::default()
         }
+    }
+
+    pub fn is_of_paths(&self) -> bool {
+        matches!(self.topic, Topic::Paths | Topic::Relays)
     }
 
     /// Whether a site is down.
@@ -164,6 +188,8 @@ pub enum Origin {
     Unknown,
     /// The loss of this node.
     Node(String),
+    /// The bad paths of this node, or of the cluster.
+    Paths(Subject),
     /// A failure of one of these apps, which serve a site.
     Apps(Vec<Subject>),
     /// A node whose proxy does not serve.

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use pontoon_cache::Key;
 use pontoon_diagnosis::cause::{AppCause, HostCause, NodeCause, Topic};
 use pontoon_diagnosis::{Cause, Finding, State};
-use pontoon_model::resource::{JOBS, PODS, STACKS};
+use pontoon_model::resource::{JOBS, NODES, PODS, STACKS};
 use pontoon_model::stack::DeploymentPhase;
 
 use crate::backups::settings_key;
@@ -40,7 +40,12 @@ pub(crate) fn changes(tables: &Tables) -> Vec<Change> {
 }
 
 /// Whether the subject of an absent problem makes a new attempt, or cannot say how it is.
-pub(crate) fn is_undecided(tables: &Tables, Problem { subject, topic, .. }: &Problem) -> bool {
+pub(crate) fn is_undecided(tables: &Tables, problem: &Problem) -> bool {
+    if problem.is_of_paths() {
+        return is_unmeasured(tables, problem);
+    }
+
+    let Problem { subject, topic, .. } = problem;
     let Some(id) = subject.key().as_ref().map(id_of) else { return false };
     let has = |list: List, is_wanted: fn(&Cause) -> bool| {
         let row = tables.row(list, &id);
@@ -56,6 +61,15 @@ pub(crate) fn is_undecided(tables: &Tables, Problem { subject, topic, .. }: &Pro
             .is_some_and(|row| matches!(&row.fields, Fields::Stack(stack) if stack.is_busy)),
         _ => has(List::Nodes, |cause| matches!(cause, Cause::Node(NodeCause::Silent))),
     }
+}
+
+/// Whether a problem's paths are not probed, because their ends are not ready.
+fn is_unmeasured(tables: &Tables, problem: &Problem) -> bool {
+    let is_away = |name: &str| {
+        let row = tables.row(List::Nodes, &id_of(&Key::new(NODES, None, name)));
+        row.is_some_and(|row| matches!(&row.fields, Fields::Node(node) if !node.is_ready))
+    };
+    is_away(&problem.subject.name) || problem.nodes.iter().filter(|node| !is_away(node)).count() < 2
 }
 
 fn subject(row: &Row) -> Subject {
@@ -157,7 +171,10 @@ fn origin_in_stack(stack: &Row, fields: &StackFields, finding: &Finding) -> Opti
 }
 
 fn origin(apps: &[&Row], finding: &Finding) -> Origin {
-    match finding.cause {
+    match &finding.cause {
+        Cause::Host(HostCause::CutOff { node, .. }) => {
+            Origin::Paths(Subject::node_or_cluster(node.as_deref()))
+        }
         Cause::Host(HostCause::ServerErrors { .. } | HostCause::NoEndpoint { .. }) => {
             Origin::Apps(apps.iter().map(|app| subject(app)).collect())
         }

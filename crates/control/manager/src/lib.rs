@@ -7,6 +7,7 @@ pub mod events;
 pub mod leader;
 pub mod node_removal;
 pub mod object_state;
+pub mod path_survey;
 pub mod report;
 pub mod secrets_encryption;
 pub mod secrets_keys;

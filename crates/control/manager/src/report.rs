@@ -23,12 +23,14 @@ use pontoon_controllers::EventType;
 use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::names::{
-    ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_REPLICATION_SUPPORT,
-    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
-    ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_OWN_LABELS, ANNOTATION_PATH_OFFER,
+    ANNOTATION_PATH_REPORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_CSI,
+    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
+use pontoon_model::node_paths::CURRENT_MARK;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
+use pontoon_model::paths::{OFFER_BYTES_MAX, REPORT_BYTES_MAX};
 use pontoon_model::replicated::CopyReport;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
@@ -43,9 +45,6 @@ pub use limiter::ReportLimiter;
 
 /// How often a node's status is written if only its heartbeat times have changed.
 pub(crate) const HEARTBEAT_SECONDS: i64 = 60;
-/// The annotation that lists the labels that a node has set itself, so that those that it no longer
-/// reports can be removed.
-const OWN_LABELS: &str = "pontoon.io/own-labels";
 /// The longest reason and field path of an event. The recorder truncates the message.
 const REASON_BYTES_MAX: usize = 128;
 const FIELD_PATH_BYTES_MAX: usize = 512;
@@ -120,10 +119,18 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 7] = [
+const BUILT_IN: [OwnAnnotation; 9] = [
     OwnAnnotation {
         key: ANNOTATION_FOREIGN_IMAGES,
         accept: |names| (names.len() <= FOREIGN_IMAGES_BYTES_MAX).then(|| names.to_owned()),
+    },
+    OwnAnnotation {
+        key: ANNOTATION_PATH_OFFER,
+        accept: |offer| (offer.len() <= OFFER_BYTES_MAX).then(|| offer.to_owned()),
+    },
+    OwnAnnotation {
+        key: ANNOTATION_PATH_REPORT,
+        accept: |report| (report.len() <= REPORT_BYTES_MAX).then(|| report.to_owned()),
     },
     OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
     OwnAnnotation { key: ANNOTATION_SERVES_HANDOVERS, accept: |_| Some("true".to_owned()) },
@@ -379,7 +386,7 @@ impl ReportHandler {
     ) -> Result<(), Status> {
         let node = reporter.name;
         let labels = node_labels::node_object_labels(reported_labels, reporter.role);
-        let own_labels = node_labels::own_labels_annotation(&labels);
+        let own_labels = own_labels_annotation(&labels, reported_annotations);
         let key = Key::new(resource::NODES, None, node);
         let cached = self.view.read().entry(&key).cloned();
         let is_unchanged = (cached.as_ref().and_then(|entry| entry.get::<Node>()))
@@ -389,7 +396,7 @@ impl ReportHandler {
             None => self.stored_node(node).await?,
         };
         // The annotations to write. In a merge patch, null removes one.
-        let mut annotations = json!({ OWN_LABELS: own_labels });
+        let mut annotations = json!({ ANNOTATION_OWN_LABELS: own_labels });
         let mut has_new_annotations = false;
         for OwnAnnotation { key, accept } in self.annotations.iter().chain(&BUILT_IN) {
             let current =
@@ -400,7 +407,8 @@ impl ReportHandler {
                 has_new_annotations = true;
             }
         }
-        let options = WriteOptions::by(MANAGER_NODE);
+        // A full store must not refuse a new condition or report, and the node's heartbeat with it.
+        let (objects, options) = (self.objects.with_reserve(), WriteOptions::by(MANAGER_NODE));
         let existing = match existing {
             Some(existing) => existing,
             None => {
@@ -419,14 +427,13 @@ impl ReportHandler {
                 }
             }
         };
-        let has_new_own_labels = existing.meta.annotations.get(OWN_LABELS) != Some(&own_labels);
+        let has_new_own_labels =
+            existing.meta.annotations.get(ANNOTATION_OWN_LABELS) != Some(&own_labels);
         let label_patch = label_patch(&existing, &labels, reporter.role);
         if has_new_annotations || has_new_own_labels || changes_labels(&existing, &label_patch) {
             let meta = json!({ "labels": label_patch, "annotations": annotations });
             let patch = pontoon_apiserver::Patch::Merge(json!({ "metadata": meta }));
-            self.objects
-                .patch(resource::NODES, None, node, &patch, WrittenPart::None, &options)
-                .await?;
+            objects.patch(resource::NODES, None, node, &patch, WrittenPart::None, &options).await?;
         }
         if is_unchanged {
             return Ok(());
@@ -435,10 +442,7 @@ impl ReportHandler {
         let body = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": { "name": node }, "status": status,
         });
-        // A full store must not refuse a new condition, and the node's heartbeat with it.
-        let updated = self
-            .objects
-            .with_reserve()
+        let updated = objects
             .update(resource::NODES, None, node, body, WrittenPart::Status, &options)
             .await?;
         self.view.apply_written(updated);
@@ -455,6 +459,15 @@ impl ReportHandler {
     }
 }
 
+fn own_labels_annotation(
+    labels: &BTreeMap<String, String>,
+    annotations: &BTreeMap<String, String>,
+) -> String {
+    let has_paths = annotations.contains_key(ANNOTATION_PATH_OFFER)
+        || annotations.contains_key(ANNOTATION_PATH_REPORT);
+    node_labels::own_labels_annotation(labels) + if has_paths { CURRENT_MARK } else { "" }
+}
+
 /// The merge patch that gives a Node object these labels. Null removes a label: that of another
 /// role, or one that the node has set before but no longer reports.
 fn label_patch(existing: &Object, labels: &BTreeMap<String, String>, role: NodeRole) -> Value {
@@ -465,7 +478,7 @@ fn label_patch(existing: &Object, labels: &BTreeMap<String, String>, role: NodeR
         }
     };
     node_labels::labels_of_other_roles(role).for_each(&mut remove);
-    let own_labels = existing.meta.annotations.get(OWN_LABELS).map(String::as_str);
+    let own_labels = existing.meta.annotations.get(ANNOTATION_OWN_LABELS).map(String::as_str);
     node_labels::no_longer_reported(own_labels, labels).into_iter().for_each(remove);
     patch
 }

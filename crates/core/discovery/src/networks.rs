@@ -15,7 +15,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 pub use self::joined::{JoinedNetwork, NetworkService, NetworkServicePort};
 use self::joined::{SliceChange, network_service};
 use self::objects::{ServiceAttachment, network_of, service_attachments};
-use crate::services::{ObjectKey, ObjectMap, ServiceIndex, old_and_new};
+use crate::services::{ObjectKey, ObjectMap, ServiceIndex, UnreachableNodes, old_and_new};
 
 /// The joined networks with their ranges, by the namespaces and names of the `Network` objects.
 pub type JoinedNetworks = BTreeMap<ObjectKey, Ipv4Net>;
@@ -75,6 +75,11 @@ impl NetworkIndex {
             }
         }
         changed
+    }
+
+    /// See [`ServiceIndex::set_unreachable`].
+    pub fn set_unreachable(&mut self, nodes: UnreachableNodes) {
+        self.services.set_unreachable(nodes);
     }
 
     /// The content of a joined network.

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_ip_family::IpFamily;
+use pontoon_ip_family::{IpFamily, last_bits};
 use pontoon_model::names::{
     ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_DRAINING, LABEL_HEADLESS, LABEL_SERVICE_NAME,
     LABEL_SERVICE_PROXY_NAME,
@@ -60,6 +61,20 @@ impl PortProtocol {
     }
 }
 
+/// A node to which this node's overlay is cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnreachableNode {
+    /// Its pod range. Pods with host networking need no overlay.
+    pub pods: Ipv4Net,
+    /// Whether pods still reach each other in the pod network.
+    pub has_direct_route: bool,
+    /// Whether the cut path is that of the tunnel. If not, encrypted networks may still work.
+    pub is_encrypted: bool,
+}
+
+/// Such nodes by their names.
+pub type UnreachableNodes = BTreeMap<String, UnreachableNode>;
+
 /// All Services with their EndpointSlices.
 #[derive(Debug, Default)]
 pub struct ServiceIndex {
@@ -67,9 +82,30 @@ pub struct ServiceIndex {
     slices: ObjectMap<EndpointSlice>,
     /// The names of each Service's EndpointSlices, which are in its namespace.
     slice_names: BTreeMap<ObjectKey, BTreeSet<String>>,
+    unreachable: UnreachableNodes,
+    /// The Services that a change of those nodes has affected since the last update.
+    affected: BTreeSet<ObjectKey>,
 }
 
 impl ServiceIndex {
+    /// Sets the nodes whose pods are backends only if there are no others. Returns whether that is
+    /// a change. The next update then returns the affected Services.
+    pub fn set_unreachable(&mut self, nodes: UnreachableNodes) -> bool {
+        if self.unreachable == nodes {
+            return false;
+        }
+
+        let is_affected = |slice: &&Arc<EndpointSlice>| {
+            let endpoints = slice.endpoints.iter().flatten();
+            let mut names = endpoints.filter_map(|endpoint| endpoint.node_name.as_ref());
+            names.any(|name| self.unreachable.get(name) != nodes.get(name))
+        };
+        let slices = self.slices.values().filter(is_affected);
+        self.affected.extend(slices.filter_map(|slice| service_of(slice)));
+        self.unreachable = nodes;
+        true
+    }
+
     /// Replaces the objects with the newest ones. Returns the keys of the Services that changed or
     /// whose endpoints changed, including deleted ones.
     pub fn update(
@@ -79,6 +115,7 @@ impl ServiceIndex {
     ) -> BTreeSet<ObjectKey> {
         let changed = self.services.diff(services).map(|item| old_and_new(item).0.clone());
         let mut changed: BTreeSet<_> = changed.collect();
+        changed.append(&mut self.affected);
         for item in self.slices.diff(slices) {
             let ((_, name), old, new) = old_and_new(item);
             // A slice can move from one Service to another.
@@ -105,7 +142,8 @@ impl ServiceIndex {
         let slice = |name: &String| self.slices.get(&(key.0.clone(), name.clone()));
         let slices = self.slice_names.get(key).into_iter().flatten().filter_map(slice);
         let service = self.services.get(key)?;
-        Some(ServiceEndpoints { service, slices: slices.map(AsRef::as_ref).collect() })
+        let slices = slices.map(AsRef::as_ref).collect();
+        Some(ServiceEndpoints { service, slices, unreachable: &self.unreachable })
     }
 }
 
@@ -134,6 +172,7 @@ fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 pub struct ServiceEndpoints<'a> {
     pub service: &'a Service,
     pub slices: Vec<&'a EndpointSlice>,
+    unreachable: &'a UnreachableNodes,
 }
 
 impl ServiceEndpoints<'_> {
@@ -190,9 +229,16 @@ impl ServiceEndpoints<'_> {
         self.slices.iter().filter_map(move |slice| slice.metadata.annotations.as_ref()?.get(name))
     }
 
+    /// The endpoint's node, if the endpoint is a pod behind a cut overlay.
+    pub(crate) fn unreachable_node(&self, endpoint: &Endpoint) -> Option<&UnreachableNode> {
+        let node = self.unreachable.get(endpoint.node_name.as_ref()?)?;
+        addresses(endpoint).any(|address| node.pods.contains(&last_bits(address))).then_some(node)
+    }
+
     /// Where new connections to the port with that name and protocol go, among this family's
     /// endpoints on `node` or else among all: to the ready ones, or without any to those that
-    /// terminate but still serve. Sorted, and without duplicates.
+    /// terminate but still serve. Unreachable ones count only if they are the last. Sorted, and
+    /// without duplicates.
     pub fn backends(
         &self,
         family: IpFamily,
@@ -203,15 +249,22 @@ impl ServiceEndpoints<'_> {
         // A headless Service has no service rules, but may be the backend of an Ingress.
         let is_headless = self.cluster_ips().next().is_none();
         let slices = || self.slices.iter().filter(|slice| slice.address_type == family.name());
+        // Unlike a TCP connection, a UDP flow that still works would lose its skipped backend.
+        let skips =
+            |node: &UnreachableNode| !node.has_direct_route || protocol == PortProtocol::Tcp;
         let targets = |is_included: fn(&Endpoint) -> bool| {
-            let mut targets = BTreeSet::new();
+            let (mut targets, mut skipped) = (BTreeSet::new(), BTreeSet::new());
             for slice in slices().filter(|s| is_headless || is_proxied(&s.metadata)) {
                 let Some(number) = slice_port(slice, port, protocol) else { continue };
                 let all = slice.endpoints.iter().flatten().filter(|e| is_included(e));
                 let near = all.filter(|e| node.is_none() || e.node_name.as_deref() == node);
-                targets.extend(near.flat_map(addresses).map(|ip| SocketAddr::new(ip, number)));
+                for endpoint in near {
+                    let is_skipped = self.unreachable_node(endpoint).is_some_and(skips);
+                    let group = if is_skipped { &mut skipped } else { &mut targets };
+                    group.extend(addresses(endpoint).map(|ip| SocketAddr::new(ip, number)));
+                }
             }
-            targets
+            if targets.is_empty() { skipped } else { targets }
         };
         let ready = targets(is_ready);
         Vec::from_iter(if ready.is_empty() { targets(is_last_resort) } else { ready })

@@ -213,6 +213,12 @@ pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
 pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
 /// `true` on a node whose version can encrypt its traffic.
 pub const ANNOTATION_SERVES_TUNNEL: &str = "pontoon.io/serves-tunnel";
+/// On a node: its [offer](crate::paths::PathOffer) and its [report](crate::paths::PathReport).
+pub const ANNOTATION_PATH_OFFER: &str = "pontoon.io/path-offer";
+pub const ANNOTATION_PATH_REPORT: &str = "pontoon.io/path-report";
+/// On a node: the labels that it has set itself, so that those that it no longer reports can be
+/// removed.
+pub const ANNOTATION_OWN_LABELS: &str = "pontoon.io/own-labels";
 /// On a node: the images that it has found to be only for other platforms, separated by spaces.
 pub const ANNOTATION_FOREIGN_IMAGES: &str = "pontoon.io/foreign-images";
 

@@ -82,6 +82,10 @@ pub const STORE_QUOTA: Setting = Setting {
     range: (1 << 20, 1 << 40),
 };
 
+/// Whether packets between pods skip VXLAN where their nodes share a link that carries them.
+pub const DIRECT_ROUTES: Setting =
+    flag("direct-routes", "route pods without VXLAN between nodes on one link", "true");
+
 /// Whether the traffic of pods and replicated volumes goes through the [tunnel](crate::tunnel).
 pub const ENCRYPTION: Setting =
     flag("encryption", "encrypt traffic between nodes with WireGuard", "false");
@@ -94,6 +98,9 @@ pub const ENCRYPTION_KEY_LIFETIME: Setting = Setting {
     default: "720h",
     range: (10, 3_650 * DAY),
 };
+
+/// Whether two nodes without NAT may use a relay in the tunnel, which can read their traffic.
+pub const RELAYS: Setting = flag("relays", "relay between nodes whose tunnel is cut", "true");
 
 /// Whether the cluster keeps a Service `kube-dns`.
 pub const KUBE_DNS: Setting =
@@ -137,6 +144,11 @@ pub const IPV6_PREFIX: Setting =
 /// Whether nodes relay IPv6 clients to the published ports of Services that have only IPv4.
 pub const IPV6_RELAY: Setting =
     flag("ipv6-relay", "open the ports of IPv4 Services on IPv6, too", "false");
+
+/// Whether a node's Services and proxy skip the pods of nodes that it cannot reach, and whether a
+/// node that reaches no other is tainted.
+pub const SKIP_UNREACHABLE_NODES: Setting =
+    flag("skip-unreachable-nodes", "avoid nodes whose pods are cut off", "true");
 
 /// Whether Services of the type LoadBalancer get addresses.
 pub const LOAD_BALANCER: Setting =
@@ -233,9 +245,10 @@ pub const VOLUME_GUARD: Setting =
     flag("volume-guard", "keep Swarm services from starting with empty volumes", "true");
 
 /// All settings.
-pub const ALL: [Setting; 41] = [
+pub const ALL: [Setting; 44] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
+    DIRECT_ROUTES,
     ENCRYPTION,
     ENCRYPTION_KEY_LIFETIME,
     EXTERNAL_IP_RANGES,
@@ -268,8 +281,10 @@ pub const ALL: [Setting; 41] = [
     OIDC_USERNAME_PREFIX,
     PRE_DEPLOY_COPIES,
     REGISTRY,
+    RELAYS,
     REPLICA_REBUILD_DELAY,
     REPLICA_VERIFY_INTERVAL,
+    SKIP_UNREACHABLE_NODES,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
     STACK_GRANTS,
@@ -524,7 +539,7 @@ mod tests {
     #[test]
     fn values_are_parsed_and_checked() {
         let first =
-            [1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
+            [1, 1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
         let from_oidc_on =
             [0, 0, 6, 5, 0, 0, 13, 3, 5, 1, 0, 600, 604_800, 43_200, 5, 1, 2 << 30, 1];
         let defaults = [&first[..], &[1 << 30, 1_209_600], &from_oidc_on].concat();

@@ -1,6 +1,8 @@
 //! The tunnel: WireGuard between the nodes. What its members know of each other, and what they
 //! report.
 
+pub mod trial;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -108,6 +110,10 @@ pub struct TunnelLink {
     pub last_handshake_seconds: Option<u64>,
     /// Where the direct path leads.
     pub endpoint: Option<SocketAddr>,
+    /// Whether packets of the other node have lately arrived on the direct path, if only
+    /// handshakes; `None` if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hears_peer: Option<bool>,
 }
 
 impl fmt::Display for TunnelLink {

@@ -40,6 +40,9 @@ const RECOVERY: i64 = 120;
 const CRASH_WINDOW: i64 = 600;
 /// The least time between two updates of an incident's cause.
 const REFRESH: i64 = 60;
+/// How long the cause of bad paths must differ. The report of one end may come late, and tell the
+/// direction. But while paths heal, their ends disagree for a moment.
+const REFRESH_OF_PATHS: i64 = 5;
 /// The most open incidents of a namespace, and of all. Failed jobs and pods stay until somebody
 /// deletes them, so they get only half. Nodes and `kube-system` count only for themselves.
 const NAMESPACE_OPEN_MAX: usize = 200;
@@ -156,7 +159,7 @@ impl Tracker {
             (
                 !key.0.is_node(),
                 key.1 != Topic::Deployment,
-                matches!(problem.origin, Origin::Apps(_)),
+                matches!(problem.origin, Origin::Apps(_) | Origin::Paths(_)),
             )
         });
         self.open_within_limits(new.into_iter().map(|(key, _)| key), now);
@@ -209,10 +212,14 @@ impl Tracker {
             return self.open(key, Pending { first, last: second, worst: problem.clone() }, now);
         }
 
+        if problem.is_of_paths() && problem.cause == known.cause {
+            open.refreshed = second;
+        }
+        let refresh = if problem.is_of_paths() { REFRESH_OF_PATHS } else { REFRESH };
         if problem.cause != known.cause
             && !is_other
             && problem.severity >= known.severity
-            && (second - open.refreshed).abs() >= REFRESH
+            && (second - open.refreshed).abs() >= refresh
         {
             open.refreshed = second;
             let Problem { severity, since, changes, .. } = known.clone();
@@ -273,7 +280,7 @@ impl Tracker {
             return;
         }
 
-        let is_lone_site = matches!(pending.worst.origin, Origin::Apps(_))
+        let is_lone_site = matches!(pending.worst.origin, Origin::Apps(_) | Origin::Paths(_))
             && self.parent_of(key, pending).is_none();
         // A node that is about to get its incident may explain this one.
         let is_young =
@@ -299,12 +306,33 @@ impl Tracker {
         };
         let repeats = self.incidents.values().rfind(is_repeated).map_or(0, |it| it.repeats + 1);
 
+        if problem.is_of_paths() {
+            self.supersede_paths(&problem);
+        }
+
         let (id, opened) = (self.next_id, now);
         let incident = Incident { id, problem, opened, parent, repeats, ..Incident::default() };
         self.incidents.insert(id, Arc::new(incident));
         self.open.insert(key.clone(), Open::new(id, now.as_second()));
         self.changed.insert(id);
         self.next_id += 1;
+    }
+
+    /// Ends the incidents whose paths now belong to this problem, as when a cut has spread from one
+    /// node to all. Their all-clear would be false.
+    fn supersede_paths(&mut self, new: &Problem) {
+        let is_taken_over = |old: &Problem| {
+            let shared = old.nodes.iter().filter(|node| new.nodes.contains(node)).count();
+            old.is_of_paths() && old.severity <= new.severity && shared >= 2
+        };
+        let superseded = self.open.iter().filter_map(|(key, open)| {
+            let gone_since = open.gone_since?;
+            is_taken_over(&self.incidents.get(&open.id)?.problem).then(|| (key.clone(), gone_since))
+        });
+
+        for (key, at) in Vec::from_iter(superseded) {
+            self.end(&key, Outcome::Superseded, at);
+        }
     }
 
     /// `own` is the number of open incidents in the subject's namespace.
@@ -345,6 +373,9 @@ impl Tracker {
                 self.lost_nodes().find(|it| it.problem.subject.name == *name).map(|it| it.id)
             }
             Origin::Apps(apps) => apps.iter().find_map(of_app),
+            Origin::Paths(subject) => {
+                self.open.get(&(subject.clone(), Topic::Paths)).map(|open| open.id)
+            }
             Origin::Proxy => of_nodes(&self.open, Topic::Ingress).next().map(|open| open.id),
             Origin::Deployment(stack) => {
                 self.open.get(&(stack.clone(), Topic::Deployment)).map(|open| open.id)

@@ -1,6 +1,7 @@
 //! The settings of the node's networking.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -42,6 +43,8 @@ pub struct NetworkConfig {
     /// The tunnel's interface name, 1 to 15 bytes, and its UDP port.
     pub tunnel: String,
     pub tunnel_port: u16,
+    /// The TCP ports at which nodes connect to each other.
+    pub cluster_tcp_ports: Vec<RangeInclusive<u16>>,
     /// The name of the main nftables table, and the prefix of the other tables' names.
     pub table: String,
     /// The node's resolver configuration, for names outside of the cluster.
@@ -87,6 +90,7 @@ impl NetworkConfig {
             vxlan_port: 4789,
             tunnel: "pontoon-wg".to_owned(),
             tunnel_port: pontoon_model::tunnel::DEFAULT_PORT,
+            cluster_tcp_ports: Vec::new(),
             table: "pontoon".to_owned(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             upstream_resolv_conf: PathBuf::from("/run/systemd/resolve/resolv.conf"),

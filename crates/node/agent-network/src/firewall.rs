@@ -2,12 +2,16 @@
 //! that accept pods' packets are added. Otherwise the node reports which chain drops the packets,
 //! and the command that allows them.
 
+mod peer;
+
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
+use pontoon_model::paths::PathOffer;
 use pontoon_network::bridges::HostBridge;
 use pontoon_network::{
     BlockedTraffic, DockerUser, Firewall, FirewallWatch, Network, NetworkError, OverlayPeer,
@@ -22,17 +26,22 @@ use crate::config::NetworkConfig;
 use crate::firewalld;
 use crate::network::NodeNetwork;
 use crate::pod_network::PodNetworkError;
-use crate::topology::peers;
+use crate::topology::{peers, pod_range};
+pub use peer::firewall_finding;
 
 /// The nftables table of firewalld, by which it is recognized.
 const FIREWALLD: &str = "inet firewalld";
 /// How often the firewall is checked without a notification: `iptables-legacy` sends none.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The same while it drops a peer that is not probed.
+const OLD_PEER_INTERVAL: Duration = Duration::from_secs(3);
 /// The shortest interval between two checks, for hosts whose rules change all the time.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before a failed check is repeated. While a firewall is reloaded, it may drop
 /// everything, or change while it is read.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
+/// For how many peers the firewall is checked before the node counts as closed to all.
+const SAMPLE_MAX: usize = 16;
 
 /// Keeps the host's firewall open for pods, or reports what it drops. It runs in its own task,
 /// because firewalld takes seconds to respond while it reloads, and updates of services cannot wait
@@ -54,28 +63,63 @@ impl FirewallKeeper {
         let mut was_open = false;
         loop {
             let checked_at = Instant::now();
-            let peer = self.first_peer();
-            let mut result = self.network.open_firewall(peer).await;
+            let sample =
+                sample_of(peers(&self.assignments.borrow(), &self.network.config().node_name));
+            let mut result = self.check(&sample).await;
             if may_be_temporary(&result, was_open) {
                 sleep(RECHECK_DELAY).await;
-                result = self.network.open_firewall(peer).await;
+                result = self.check(&sample).await;
             }
             was_open = result.as_ref().is_ok_and(Vec::is_empty);
-            report(&self.problems, result);
+            let dropped = if was_open { self.dropped_old_peer().await } else { None };
+            // A peer that has just joined is probed a moment later.
+            let interval = if dropped.is_some() { OLD_PEER_INTERVAL } else { CHECK_INTERVAL };
+            report(&self.problems, result, dropped);
             tokio::select! {
-                () = sleep(CHECK_INTERVAL) => {}
-                () = self.changed(peer) => sleep_until(checked_at + MIN_INTERVAL).await,
+                () = sleep(interval) => {}
+                () = self.changed(&sample) => sleep_until(checked_at + MIN_INTERVAL).await,
             }
         }
     }
 
-    /// Waits until the firewall may have changed, or must be checked for another peer than
-    /// `checked_peer`.
-    async fn changed(&mut self, checked_peer: Option<OverlayPeer>) {
+    /// The chains that drop pods' packets, whichever peer is tried. If only some peers are dropped,
+    /// the node stays ready: the probes of those paths fail, and their report names the chain.
+    async fn check(&self, sample: &[OverlayPeer]) -> Result<Vec<String>, PodNetworkError> {
+        let blocked = self.network.open_firewall(sample.first().copied()).await?;
+        if blocked.is_empty() {
+            return Ok(blocked);
+        }
+
+        for peer in sample.iter().skip(1) {
+            if self.network.open_firewall(Some(*peer)).await?.is_empty() {
+                return Ok(Vec::new());
+            }
+        }
+        Ok(blocked)
+    }
+
+    /// Names a dropped peer that is too old to be probed, so that no report of a path would.
+    async fn dropped_old_peer(&self) -> Option<String> {
+        let assignments = self.assignments.borrow().clone();
+        let old = assignments.nodes.values().filter(|node| PathOffer::of(node).is_none());
+        let ranges: BTreeSet<_> = old.filter_map(|node| pod_range(node)).collect();
+        let mut peers = peers(&assignments, &self.network.config().node_name);
+        peers.retain(|peer| ranges.contains(&peer.subnet));
+
+        for peer in sample_of(peers) {
+            let blocked = self.network.open_firewall(Some(peer)).await.ok()?;
+            if !blocked.is_empty() {
+                return Some(format!("for the node at {}, {}", peer.underlay, blocked.join("; ")));
+            }
+        }
+        None
+    }
+
+    /// Waits until the firewall may have changed, or must be checked for other peers.
+    async fn changed(&mut self, checked: &[OverlayPeer]) {
         let Self { network, assignments, .. } = self;
         let name = &network.config().node_name;
-        let has_other_peer =
-            |newest: &Arc<Assignments>| peers(newest, name).first().copied() != checked_peer;
+        let has_other_peer = |newest: &Arc<Assignments>| sample_of(peers(newest, name)) != checked;
         let peer_changed = async {
             if assignments.wait_for(has_other_peer).await.is_err() {
                 // The agent is shutting down, which ends this task, too.
@@ -87,11 +131,12 @@ impl FirewallKeeper {
             () = peer_changed => {}
         }
     }
+}
 
-    /// One of the other nodes. The firewall is checked for packets from and to it.
-    fn first_peer(&self) -> Option<OverlayPeer> {
-        peers(&self.assignments.borrow(), &self.network.config().node_name).first().copied()
-    }
+/// Some of the peers, from all over the list.
+fn sample_of(peers: Vec<OverlayPeer>) -> Vec<OverlayPeer> {
+    let step = peers.len().div_ceil(SAMPLE_MAX).max(1);
+    peers.into_iter().step_by(step).collect()
 }
 
 /// Whether the result of a check may be temporary: the firewall could not be read, or began to drop
@@ -104,12 +149,16 @@ fn may_be_temporary(result: &Result<Vec<String>, PodNetworkError>, was_open: boo
 }
 
 /// Updates the node's problems with the result of a check: a sentence for each chain that drops
-/// packets, or why the firewall could not be read.
-fn report(problems: &Problems, result: Result<Vec<String>, PodNetworkError>) {
+/// packets, or why the firewall could not be read. A single `dropped` peer leaves the node ready.
+fn report(
+    problems: &Problems,
+    result: Result<Vec<String>, PodNetworkError>,
+    dropped: Option<String>,
+) {
     let check_error = result.as_ref().err().map(|error| {
         format!("cannot check whether the host's firewall drops packets of pods: {error}")
     });
-    problems.set(ProblemKind::FirewallCheck, check_error);
+    problems.set(ProblemKind::FirewallCheck, check_error.or(dropped));
     if let Ok(blocked) = result {
         problems.set(ProblemKind::Firewall, (!blocked.is_empty()).then(|| blocked.join("; ")));
     }
@@ -273,7 +322,7 @@ mod tests {
         let open = || Ok(Vec::new());
         let problems = Problems::default();
         let report_and_list = |result| {
-            report(&problems, result);
+            report(&problems, result, None);
             problems.all().into_keys().collect::<Vec<_>>()
         };
         assert_eq!(report_and_list(failed()), [ProblemKind::FirewallCheck]);

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::cures::unreachable_nodes;
 use crate::network::{NodeNetwork, ProxyPortSet};
 use ports::{PortProblems, ProxyPorts};
 use table::TableSource;
@@ -80,11 +81,13 @@ impl ProxyKeeper {
         let _series = self.traffic.register();
         let mut source = TableSource::default();
         let (mut backoff, mut failed_at) = (BACKOFF.start_at(1), Instant::now());
+        let mut choices = self.network.path_choices.subscribe();
         let keep = async {
             loop {
                 let assignments = self.assignments.borrow_and_update().clone();
                 let published = self.published.borrow_and_update().clone();
-                let table = source.update(&assignments, &config);
+                let unreachable = unreachable_nodes(&assignments, &choices.borrow_and_update());
+                let table = source.update(&assignments, unreachable, &config);
                 let synced = proxies.sync(&self.network, &assignments, table, &published).await;
                 let held: ProxyPortSet = Some(proxies.ports.listeners.keys().copied().collect());
                 let is_new = |old: &mut ProxyPortSet| std::mem::replace(old, held.clone()) != held;
@@ -97,6 +100,7 @@ impl ProxyKeeper {
                         tokio::select! {
                             changed = self.assignments.changed() => if changed.is_err() { return } else { continue },
                             Ok(()) = self.published.changed() => continue,
+                            Ok(()) = choices.changed() => continue,
                             () = tokio::time::sleep(PORT_INTERVAL), if must_check_ports => continue,
                             () = tokio::time::sleep_until(count_at), if proxies.has_counts() => continue,
                             () = tokio::time::sleep_until(check_at), if proxies.current.is_some() => continue,

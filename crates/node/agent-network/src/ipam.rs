@@ -12,6 +12,9 @@ const PREFIX_MIN: u8 = 16;
 /// The prefix length of the smallest supported range, which has room for five pods.
 const PREFIX_MAX: u8 = 29;
 
+/// The owner of the probe endpoint's address, which is the highest that is free.
+pub(crate) const PROBE_OWNER: &str = "probe";
+
 /// Why a pod got no address.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum IpamError {
@@ -79,7 +82,11 @@ impl Ipam {
         if let Some(address) = self.address(owner) {
             return Ok(address);
         }
-        let Some(number) = self.former_number(owner).or_else(|| self.next_free()) else {
+        let number = match owner {
+            PROBE_OWNER => (0..self.size()).rfind(|number| !self.is_used(*number)),
+            _ => self.former_number(owner).or_else(|| self.next_free()),
+        };
+        let Some(number) = number else {
             return Err(IpamError::Exhausted(self.owners.len(), self.range));
         };
         self.former.remove(&number);

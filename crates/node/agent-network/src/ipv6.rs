@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use ipnet::Ipv4Net;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_ip_family::Ipv6Prefix;
-use pontoon_network::{ForwardGuard, Ipv6Links, Network, NetworkError, OverlayPeer};
+use pontoon_network::{ForwardGuard, Ipv6Links, Network, NetworkError, OverlayPeer, PeerPaths};
 
 use crate::config::NetworkConfig;
 
@@ -114,11 +114,10 @@ impl Ipv6Network {
         Ok(addresses.min_by_key(|address| (address.is_unique_local(), *address)))
     }
 
-    pub(crate) async fn set_peers(&self, peers: &[OverlayPeer]) {
+    pub(crate) async fn set_peers(&self, peers: &[OverlayPeer], paths: &PeerPaths) {
         if let Some(NodeIpv6 { prefix, .. }) = self.ready() {
-            self.note(
-                self.network.set_ipv6_peers(&self.config.vxlan, prefix, peers.to_vec()).await,
-            );
+            let (peers, paths) = (peers.to_vec(), paths.clone());
+            self.note(self.network.set_ipv6_peers(&self.config.vxlan, prefix, peers, paths).await);
         }
     }
 

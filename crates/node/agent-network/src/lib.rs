@@ -7,6 +7,8 @@
 
 mod bridges;
 mod config;
+mod cures;
+mod direct_routes;
 mod docker_networks;
 mod egress;
 mod external_access;
@@ -22,6 +24,7 @@ mod network;
 mod networking;
 mod networks;
 mod open_requests;
+mod paths;
 mod pod_network;
 mod policies;
 mod pool_holder;
@@ -30,12 +33,15 @@ mod published_ports;
 mod rehearsal;
 pub mod relay;
 pub mod resolv_conf;
+mod routing;
 mod service_ports;
 mod services;
+mod stored_border;
 mod topology;
 mod tunnel;
 
 pub use config::NetworkConfig;
+pub use firewall::firewall_finding;
 pub use host_ports::{PodPort, PodPorts, all_host_ports, host_ports};
 pub use ipam::IpamError;
 pub use ipv6::NodeIpv6;
@@ -45,6 +51,8 @@ pub use membership::{
 };
 pub use networking::{NetworkRun, Networking, NetworkingError};
 pub use open_requests::OpenRequests;
+pub use paths::{HostAddresses, PathMonitor};
 pub use pod_network::{PodMembership, PodNetwork, PodNetworkError, PortConflict};
 pub use pontoon_tunnel::TunnelState;
 pub use rehearsal::RehearsalState;
+pub use tunnel::TunnelTrial;

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use fnv::FnvHasher;
 use futures::future::BoxFuture;
@@ -13,20 +14,22 @@ use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::Assignments;
 use pontoon_model::tunnel;
 use pontoon_network::{
-    Attached, Attachment, Bridge, ForwardGuard, ForwardingSettings, HostForwarding, Network,
-    NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PodNamespaces, PortGuard,
-    TransportProtocol, Vxlan, wireguard,
+    Attached, Attachment, Bridge, DirectRoutes, ForwardGuard, ForwardingSettings, HostForwarding,
+    IPV6_MTU_MIN, MssClamp, NarrowPaths, Network, NetworkError, NetworkWatch, OverlayGuard,
+    OverlayPeer, PeerPaths, PodNamespace, PodNamespaces, PortGuard, TransportProtocol, Vxlan,
+    wireguard,
 };
+use pontoon_paths::Choices;
 use tokio::sync::{Notify, watch};
 use tracing::{debug, info, warn};
 
 use crate::config::NetworkConfig;
 use crate::firewall::HostFirewall;
 use crate::host_ports::PodPort;
-use crate::ipam::Ipam;
+use crate::ipam::{Ipam, PROBE_OWNER};
 use crate::ipv6::{Ipv6Network, NodeIpv6};
 use crate::pod_network::{PodNetwork, PodNetworkError};
-use crate::ports;
+use crate::{ports, stored_border};
 
 /// The MTU for pods if the underlay's is unknown.
 const DEFAULT_MTU: u32 = 1500 - Vxlan::OVERHEAD;
@@ -38,11 +41,13 @@ const NO_SOURCE_FILTER: &str = "pods can use each other's addresses, because the
 pub(crate) struct NodeNetwork {
     network: Network,
     pub(crate) ipv6: Ipv6Network,
+    pub(crate) mss_clamp: MssClamp,
     overlay_guard: OverlayGuard,
-    forward_guard: ForwardGuard,
+    pub(crate) forward_guard: ForwardGuard,
+    pub(crate) direct_routes: DirectRoutes,
     /// `None` if the kernel has no bridge filter, or pods may send from any address.
     port_filter: tokio::sync::Mutex<Option<PortFilter>>,
-    firewall: HostFirewall,
+    pub(crate) firewall: HostFirewall,
     watch: NetworkWatch,
     config: NetworkConfig,
     state: Mutex<PodAddresses>,
@@ -51,6 +56,10 @@ pub(crate) struct NodeNetwork {
     /// Notified at each resync, for the table of the NetworkPolicies.
     pub(crate) resynced: Notify,
     pub(crate) proxy_ports: watch::Sender<ProxyPortSet>,
+    /// What the probes have found to be best for each peer.
+    pub(crate) path_choices: watch::Sender<Arc<Choices>>,
+    /// The peers to which probes can take a direct route; `None` until that is known.
+    pub(crate) direct_candidates: watch::Sender<Option<BTreeSet<String>>>,
 }
 
 /// The ports at which the proxy listens; `None` until the daemon has looked for it.
@@ -76,10 +85,17 @@ struct Underlay {
     is_encrypted: bool,
     /// The MTU of an overlay outside of the tunnel.
     plain_mtu: u32,
+    is_dual_stack: bool,
 }
 
 impl Underlay {
+    /// The MTU of the pods' devices.
     fn pod_mtu(self) -> u32 {
+        if self.is_dual_stack { self.overlay_mtu().max(IPV6_MTU_MIN) } else { self.overlay_mtu() }
+    }
+
+    /// The largest packet of a pod that leaves the node in one piece.
+    fn overlay_mtu(self) -> u32 {
         if self.is_encrypted { wireguard::overlay_mtu(self.plain_mtu) } else { self.plain_mtu }
     }
 }
@@ -90,7 +106,7 @@ struct PodAddresses {
     /// Set once the bridge exists.
     ipam: Option<Ipam>,
     underlay: Underlay,
-    /// Those of the connected pods, for a change of the MTU.
+    /// Those of the connected pods, to restore their links.
     namespaces: PodNamespaces,
     /// Addresses of recovered pods by uid, while the pod range is unknown.
     recovered: BTreeMap<String, Ipv4Addr>,
@@ -106,25 +122,32 @@ impl NodeNetwork {
     pub(crate) fn new(network: Network, config: NetworkConfig) -> Result<Self, NetworkError> {
         let table = |name: &str| format!("{}-{name}", config.table);
         let devices = vec![config.bridge.clone(), config.vxlan.clone()];
+        let ranges =
+            vec![config.cluster_cidr.into(), config.service_cidr.into(), tunnel::RANGE.into()];
         let open_at =
             config.listen_address.map_or_else(Vec::new, |one| vec![one.into(), tunnel::RANGE]);
         Ok(Self {
             ipv6: Ipv6Network::new(network.clone(), config.clone()),
             network,
+            mss_clamp: MssClamp::new(&table("mss"))?,
             overlay_guard: OverlayGuard::new(
                 &table("overlay"),
                 config.vxlan_port,
                 config.vxlan_id,
             )?
             .only_at(open_at),
-            forward_guard: ForwardGuard::new(&table("forward"), forwarding(&config))?,
+            forward_guard: ForwardGuard::new(&table("forward"), forwarding(&config))?
+                .with_direct(stored_border::load(&config)),
+            direct_routes: DirectRoutes::new()?,
             port_filter: tokio::sync::Mutex::new(Some(PortFilter {
                 guard: PortGuard::new(&table("ports"))?,
                 written: None,
             })),
             firewall: HostFirewall::new(config.clone())?,
-            watch: NetworkWatch::new(&config.table, devices)?,
+            watch: NetworkWatch::new(&config.table, devices)?.with_ranges(ranges),
             proxy_ports: watch::Sender::default(),
+            path_choices: watch::Sender::default(),
+            direct_candidates: watch::Sender::default(),
             config,
             state: Mutex::default(),
             up: watch::Sender::new(false),
@@ -164,7 +187,8 @@ impl NodeNetwork {
     /// The pods' uids and addresses.
     pub(crate) fn addresses(&self) -> Vec<(String, Ipv4Addr)> {
         let state = self.lock();
-        state.ipam.as_ref().map_or(&state.recovered, Ipam::owners).clone().into_iter().collect()
+        let owners = state.ipam.as_ref().map_or(&state.recovered, Ipam::owners).clone();
+        owners.into_iter().filter(|(owner, _)| owner != PROBE_OWNER).collect()
     }
 
     pub(crate) fn config(&self) -> &NetworkConfig {
@@ -205,7 +229,8 @@ impl NodeNetwork {
 
         let last_mtu = existing.map_or(DEFAULT_MTU, |old| old.plain_mtu);
         let plain_mtu = self.plain_mtu().await.unwrap_or(last_mtu);
-        let underlay = Underlay { address, is_encrypted, plain_mtu };
+        let underlay =
+            Underlay { address, is_encrypted, plain_mtu, is_dual_stack: prefix.is_some() };
         self.ensure_devices(range, underlay).await?;
         let gateway = Ipv4Net::new_assert(Ipam::new(range)?.gateway(), range.prefix_len());
         self.ipv6.ensure(prefix, gateway, &self.forward_guard).await;
@@ -220,7 +245,7 @@ impl NodeNetwork {
             info!(%range, mtu = underlay.pod_mtu(), "the node's network is up");
             self.up.send_replace(true);
         }
-        self.network.set_pods_mtu(pods, underlay.pod_mtu()).await?;
+        self.network.restore_pods(pods, gateway.addr(), underlay.pod_mtu()).await?;
         self.sync_port_filter().await.map(|()| is_changed)
     }
 
@@ -324,6 +349,18 @@ impl NodeNetwork {
     /// The node's pod range; `None` until it has one.
     pub(crate) fn range(&self) -> Option<Ipv4Net> {
         self.lock().ipam.as_ref().map(Ipam::range)
+    }
+
+    /// The MTU of the pods' devices; `None` until the node has its pod range.
+    pub(crate) fn pod_mtu(&self) -> Option<u32> {
+        let state = self.lock();
+        state.ipam.as_ref().map(|_| state.underlay.pod_mtu())
+    }
+
+    /// What the overlay carries, if the devices have more for the sake of IPv6.
+    pub(crate) fn mtu_limit(&self) -> Option<u32> {
+        let underlay = self.lock().underlay;
+        Some(underlay.overlay_mtu()).filter(|mtu| *mtu < underlay.pod_mtu())
     }
 
     /// The MTU of the link with the default route or, without IPv4, of those with IPv6.
@@ -441,21 +478,17 @@ impl NodeNetwork {
     }
 
     /// Configures the overlay's peers.
-    pub(crate) async fn set_peers(&self, peers: Vec<OverlayPeer>) -> Result<(), PodNetworkError> {
-        let change = self.network.set_peers(&self.config.vxlan, peers.clone()).await?;
-        self.ipv6.set_peers(&peers).await;
+    pub(crate) async fn set_peers(
+        &self,
+        peers: Vec<OverlayPeer>,
+        paths: &PeerPaths,
+    ) -> Result<(), PodNetworkError> {
+        let change =
+            self.network.set_peers(&self.config.vxlan, peers.clone(), paths.clone()).await?;
+        self.ipv6.set_peers(&peers, paths).await;
         if change != pontoon_network::PeerChange::default() {
             info!(added = change.added, removed = change.removed, "the overlay's peers changed");
         }
-        Ok(())
-    }
-
-    /// Sets the nodes through which pods respond to external clients whose addresses are kept.
-    pub(crate) async fn set_return_paths(
-        &self,
-        peers: &[OverlayPeer],
-    ) -> Result<(), PodNetworkError> {
-        self.network.set_return_paths(&self.config.vxlan, peers).await?;
         Ok(())
     }
 
@@ -463,6 +496,10 @@ impl NodeNetwork {
     pub(crate) async fn remove(&self) -> Result<(), PodNetworkError> {
         self.network.hold_addresses(BTreeSet::new(), std::time::Duration::ZERO).await?;
         self.network.cleanup().await?;
+        self.direct_routes.set(Vec::new(), true).await?;
+        stored_border::save(&self.config, None).await;
+        self.network.defend_ranges(Vec::new()).await?;
+        self.mss_clamp.set(NarrowPaths::default()).await?;
         self.overlay_guard.remove().await?;
         self.stop_forwarding().await?;
         if let Some(port_filter) = self.port_filter.lock().await.as_ref() {
@@ -518,13 +555,14 @@ impl PodNetwork for NodeNetwork {
                 let gateway = state.ipam.as_ref().map(Ipam::gateway);
                 (gateway.ok_or(PodNetworkError::NoRange)?, state.underlay.pod_mtu())
             };
-            self.recover(netns.clone(), uid, ip);
+            let ipv6 = self.ipv6.ready().map(|node| node.prefix.address(ip));
+            self.recover(netns.clone(), uid, ip, ipv6);
             let attachment = Attachment {
                 netns,
                 host_ifname: interface_name(uid),
                 ifname: "eth0".to_owned(),
                 address: Ipv4Net::from(ip),
-                ipv6: self.ipv6.ready().map(|node| node.prefix.address(ip)),
+                ipv6,
                 gateway,
                 mtu,
                 bridge: self.config.bridge.clone(),
@@ -536,8 +574,9 @@ impl PodNetwork for NodeNetwork {
         })
     }
 
-    fn recover(&self, netns: PathBuf, uid: &str, ip: Ipv4Addr) {
-        self.lock().namespaces.insert(uid.to_owned(), (netns, ip));
+    fn recover(&self, netns: PathBuf, uid: &str, ip: Ipv4Addr, ipv6: Option<Ipv6Addr>) {
+        let pod = PodNamespace { path: netns, address: ip, ipv6 };
+        self.lock().namespaces.insert(uid.to_owned(), pod);
     }
 
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {
@@ -577,7 +616,7 @@ fn forwarding(config: &NetworkConfig) -> ForwardingSettings {
 }
 
 /// The name of the host's end of a pod's veth pair: the kernel allows 15 bytes, and a uid has 36.
-fn interface_name(uid: &str) -> String {
+pub(crate) fn interface_name(uid: &str) -> String {
     // Only the uids of pods on this node must differ.
     let mut hasher = FnvHasher::default();
     hasher.write(uid.as_bytes());

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::bridges::NodeBridges;
 use crate::config::NetworkConfig;
+use crate::direct_routes;
 use crate::docker_networks::DockerNetworks;
 use crate::firewall::FirewallKeeper;
 use crate::host_ports::PodPorts;
@@ -26,11 +27,12 @@ use crate::ingress::{IngressTraffic, ProxyKeeper};
 use crate::local_networking::Bridge;
 use crate::network::NodeNetwork;
 use crate::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
+use crate::paths::{PathKeeper, PathMonitor};
 use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
 use crate::policies::{PolicyEnforcer, stored};
 use crate::rehearsal::{RehearsalKeeper, RehearsalState};
 use crate::services::{ServiceUpdater, empty_zone};
-use crate::tunnel::{self, TunnelKeeper};
+use crate::tunnel::{self, TunnelKeeper, TunnelTrial};
 
 /// Why the node's networking cannot be created.
 #[derive(Debug, Error)]
@@ -53,7 +55,9 @@ pub struct Networking {
     ipv6_rules: ServiceRules,
     policy_guard: PolicyGuard,
     rehearsal: RehearsalKeeper,
+    paths: PathMonitor,
     tunnel: Arc<Tunnel>,
+    trial: Arc<TunnelTrial>,
     traffic: IngressTraffic,
     problems: Arc<Problems>,
     report_queue: Arc<ReportQueue>,
@@ -77,8 +81,10 @@ impl Networking {
         let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
         let segments = KernelSegments::new(network.config()).map_err(Networks)?;
         let bridges = NodeBridges::new(network.clone()).map_err(Networks)?;
+        let trial = Arc::new(TunnelTrial::new(network.clone(), tunnel.state()));
 
         Ok(Self {
+            paths: PathMonitor::resume(&network, tunnel.state()),
             network,
             segments: Arc::new(segments),
             bridges: Arc::new(bridges),
@@ -87,6 +93,7 @@ impl Networking {
             policy_guard,
             rehearsal,
             tunnel: Arc::new(tunnel),
+            trial,
             traffic: IngressTraffic::default(),
             problems,
             report_queue,
@@ -128,7 +135,18 @@ impl Networking {
         };
         let (membership, traffic) = (Arc::new(membership), self.traffic.clone());
         let tunnel = self.tunnel.clone();
-        NetworkRun { services, policies, membership, bridges, tunnel, traffic, pod_ports }
+        let (trial, paths) = (self.trial.clone(), self.paths.clone());
+        NetworkRun {
+            paths,
+            services,
+            policies,
+            trial,
+            membership,
+            bridges,
+            tunnel,
+            traffic,
+            pod_ports,
+        }
     }
 
     /// Applies the rules of a rehearsal. Call it before pods see the assignments, and every few
@@ -145,6 +163,16 @@ impl Networking {
     /// The state of the tunnel. Notifies of changes.
     pub fn tunnel(&self) -> watch::Receiver<TunnelState> {
         self.tunnel.state()
+    }
+
+    /// The node's part in trials of the tunnel.
+    pub fn tunnel_trial(&self) -> &TunnelTrial {
+        &self.trial
+    }
+
+    /// The paths to the other nodes.
+    pub fn paths(&self) -> PathMonitor {
+        self.paths.clone()
     }
 
     /// With dual stack, the node's own IPv6 address.
@@ -226,6 +254,8 @@ impl Networking {
             note_failure("the bridge networks", removed.err().map(|e| e.to_string()));
         }
 
+        let removed = self.paths.remove(&self.network).await;
+        note_failure("the probe endpoint", removed.err().map(|error| error.to_string()));
         let removed = self.network.remove().await;
         note_failure("the node's network devices", removed.err().map(|e| e.to_string()));
     }
@@ -234,11 +264,13 @@ impl Networking {
 /// One run of the networking, before its tasks start. In between, the agent announces the pods of
 /// an earlier daemon: the tasks remove from the kernel what no pod needs.
 pub struct NetworkRun {
+    paths: PathMonitor,
     services: ServiceUpdater,
     policies: Arc<PolicyEnforcer>,
     membership: Arc<DockerNetworks>,
     bridges: Arc<NodeBridges>,
     tunnel: Arc<Tunnel>,
+    trial: Arc<TunnelTrial>,
     traffic: IngressTraffic,
     pod_ports: watch::Sender<PodPorts>,
 }
@@ -262,7 +294,7 @@ impl NetworkRun {
     /// Starts the tasks, which run until `shutdown`. When this returns, the node's problems say
     /// whether it can connect pods.
     pub fn spawn(self, tasks: &mut JoinSet<()>, shutdown: &CancellationToken) {
-        let Self { services, policies, bridges, tunnel, traffic, .. } = self;
+        let Self { paths, services, policies, trial, bridges, tunnel, traffic, .. } = self;
         let ServiceUpdater { network, assignments, problems, .. } = &services;
         tasks.spawn(bridges.run(problems.clone(), shutdown.clone()).boxed());
 
@@ -276,6 +308,7 @@ impl NetworkRun {
         let overlays = NetworkKeeper {
             networks: services.networks.clone(),
             pod_network: policies.clone(),
+            choices: network.path_choices.subscribe(),
             network_up: network.up(),
             problems: problems.clone(),
         };
@@ -291,9 +324,23 @@ impl NetworkRun {
             };
             tasks.spawn(proxy.run(shutdown.clone()).boxed());
 
+            let routing =
+                direct_routes::run(network.clone(), assignments.clone(), shutdown.clone());
+            tasks.spawn(routing.boxed());
+
+            let paths = PathKeeper {
+                network: network.clone(),
+                assignments: assignments.clone(),
+                monitor: paths,
+                problems: problems.clone(),
+            };
+            tasks.spawn(paths.run(shutdown.clone()).boxed());
+
             let tunnel = TunnelKeeper {
                 config: services.config.clone(),
                 tunnel,
+                trial,
+                choices: network.path_choices.subscribe(),
                 networks: services.networks.clone(),
                 assignments: assignments.clone(),
                 problems: problems.clone(),

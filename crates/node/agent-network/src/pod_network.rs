@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV6};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV6};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ pub trait PodNetwork: Send + Sync + 'static {
         ip: Ipv4Addr,
     ) -> BoxFuture<'a, Result<(), PodNetworkError>>;
     /// Takes over a pod that an earlier daemon has connected.
-    fn recover(&self, _netns: PathBuf, _uid: &str, _ip: Ipv4Addr) {}
+    fn recover(&self, _netns: PathBuf, _uid: &str, _ip: Ipv4Addr, _ipv6: Option<Ipv6Addr>) {}
     /// Disconnects the pod and releases its address.
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()>;
 }

@@ -3,7 +3,7 @@
 pub(crate) mod stored;
 mod table;
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -275,8 +275,8 @@ impl PodNetwork for PolicyEnforcer {
         })
     }
 
-    fn recover(&self, netns: PathBuf, uid: &str, ip: Ipv4Addr) {
-        self.network.recover(netns, uid, ip);
+    fn recover(&self, netns: PathBuf, uid: &str, ip: Ipv4Addr, ipv6: Option<Ipv6Addr>) {
+        self.network.recover(netns, uid, ip, ipv6);
     }
 
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {

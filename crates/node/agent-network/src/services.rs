@@ -4,6 +4,7 @@
 
 pub(crate) mod dns;
 mod ipv6;
+mod overlay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -25,14 +26,17 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_model::node_state::internal_address;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_network::{
-    HostPortForward, OverlayPeer, ServiceRules, ServiceTable, TransportProtocol,
+    HostPortForward, HostRoute, NarrowPaths, OverlayPeer, PeerPaths, ServiceRules, ServiceTable,
+    TransportProtocol,
 };
+use pontoon_paths::Choices;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::config::NetworkConfig;
+use crate::cures::unreachable_nodes;
 use crate::external_access::AccessScope;
 use crate::host_ports::{PodPort, PodPorts};
 use crate::network::{NodeNetwork, ProxyPortSet};
@@ -40,8 +44,9 @@ use crate::networks::NodeNetworks;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::pool_holder::{self, HeldAddresses};
 use crate::published_ports::{PortOwners, PublishedPorts, port_holders};
+use crate::routing;
 use crate::service_ports::ServicePorts;
-use crate::topology::{own_range, peers, peers_at, pod_range};
+use crate::topology::{own_range, peers, pod_range};
 use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
 use ipv6::AppliedIpv6;
 
@@ -82,6 +87,7 @@ struct AppliedState {
     /// The assignments from which the DNS zone and the service ports were computed.
     computed_from: Option<Arc<Assignments>>,
     proxy_ports: ProxyPortSet,
+    choices: Arc<Choices>,
     services: ServiceIndex,
     service_ports: ServicePorts,
     ipv6: AppliedIpv6,
@@ -100,8 +106,13 @@ struct AppliedState {
     published_ports: PublishedPorts,
     /// The overlay's peers; `None` if this daemon has not configured them yet.
     peers: Option<Vec<OverlayPeer>>,
+    paths: PeerPaths,
+    /// The paths on which the MSS is clamped; `None` if that is unknown.
+    narrow: Option<NarrowPaths>,
     /// The peers to which pods can respond for clients of these; `None` if that is unknown.
     return_paths: Option<Vec<OverlayPeer>>,
+    /// The host's own routes in the cluster's ranges.
+    route_conflicts: Vec<HostRoute>,
     /// The address ranges of the lost nodes, to whose pods connections are reset.
     unreachable: BTreeSet<Ipv4Net>,
     zone: watch::Sender<Arc<ClusterZone>>,
@@ -144,7 +155,9 @@ impl ServiceUpdater {
         let mut resync = true;
         let (mut last_resync, mut next_resync) = (Instant::now(), Instant::now());
         let mut proxy_ports = self.network.proxy_ports.subscribe();
+        let mut choices = self.network.path_choices.subscribe();
         loop {
+            applied.set_choices(choices.borrow_and_update().clone());
             applied.set_proxy_ports(proxy_ports.borrow_and_update().clone());
             let assignments = self.assignments.borrow_and_update().clone();
             let pod_ports = self.pod_ports.borrow_and_update().clone();
@@ -179,6 +192,7 @@ impl ServiceUpdater {
                 changed = self.assignments.changed() => if changed.is_err() { return },
                 changed = self.pod_ports.changed() => if changed.is_err() { return },
                 Ok(()) = proxy_ports.changed() => {}
+                Ok(()) = choices.changed() => {}
                 () = tokio::time::sleep(retry), if failed => {}
                 // Brings the next resync forward.
                 () = self.network.changed(), if next_resync > earliest_resync => {
@@ -261,11 +275,14 @@ impl ServiceUpdater {
         }
         let Some(gateway) = self.network.gateway() else { return Ok(()) };
         self.ensure_dns(gateway, applied, shutdown).await;
-        if must_set_peers {
-            self.network.set_peers(peers.clone()).await?;
-            applied.peers = Some(peers);
+        self.sync_overlay(assignments, must_set_peers.then_some(peers), applied, resync).await?;
+        if must_set_peers || resync {
+            let conflicts = self.network.defend_ranges(assignments).await;
+            self.problems.set(ProblemKind::Routes, routing::problem(&conflicts));
+            if let Ok(conflicts) = conflicts {
+                applied.route_conflicts = conflicts;
+            }
         }
-        self.set_return_paths(assignments, applied, resync).await;
         if !keeps_table {
             let table = self.service_table(pod_ports, applied, resync).await?;
             self.sync_table(Arc::new(table), applied, resync).await?;
@@ -291,35 +308,6 @@ impl ServiceUpdater {
             applied.unreachable = unreachable;
         }
         Ok(())
-    }
-
-    /// Lets pods respond through the node to which an external client has connected, if any Service
-    /// keeps the addresses of such clients. All other Services work without return paths.
-    async fn set_return_paths(
-        &self,
-        assignments: &Assignments,
-        applied: &mut AppliedState,
-        resync: bool,
-    ) {
-        let Some(peers) = &applied.peers else { return };
-        let is_needed = applied.service_ports.keeps_client_addresses();
-        let mut peers = if is_needed { peers.clone() } else { Vec::new() };
-        if !peers.is_empty() && assignments.is_encrypted() {
-            // Nodes also connect from their addresses outside of the tunnel.
-            peers.extend(peers_at(assignments, &self.config.node_name, false));
-        }
-        if applied.return_paths.as_ref() == Some(&peers) && !(resync && is_needed) {
-            return;
-        }
-        let result = self.network.set_return_paths(&peers).await;
-        applied.return_paths = result.is_ok().then_some(peers);
-        let problem = result.err().map(|error| {
-            format!(
-                "services that keep their clients' addresses cannot be reached through other \
-                 nodes, retrying: {error}"
-            )
-        });
-        self.problems.set(ProblemKind::ReturnPaths, problem);
     }
 
     /// Writes the service table if it has changed. With `resync`, also restores a table that
@@ -386,9 +374,10 @@ impl ServiceUpdater {
                 services.extend(dns_redirects(*address));
             }
         }
+        let refused = routing::refused_range(self.config.service_cidr, &applied.route_conflicts);
         Ok(ServiceTable {
             cluster_cidr: self.config.cluster_cidr.into(),
-            service_cidr: Some(self.config.service_cidr.into()),
+            service_cidr: Some(refused),
             services,
             host_ports: applied.host_ports.clone(),
             kept_ports,
@@ -428,6 +417,7 @@ impl AppliedState {
         Self {
             computed_from: None,
             proxy_ports: None,
+            choices: Arc::default(),
             services: ServiceIndex::default(),
             service_ports: ServicePorts::new(node_name, IpFamily::V4),
             ipv6: AppliedIpv6::new(node_name),
@@ -438,7 +428,10 @@ impl AppliedState {
             kept_ports: None,
             published_ports: PublishedPorts::default(),
             peers: None,
+            paths: PeerPaths::new(),
+            narrow: None,
             return_paths: None,
+            route_conflicts: Vec::new(),
             unreachable: BTreeSet::new(),
             zone,
             dns: None,
@@ -465,6 +458,13 @@ impl AppliedState {
         }
     }
 
+    /// Takes note of the choices for the paths. If they are new, an update is due.
+    fn set_choices(&mut self, choices: Arc<Choices>) {
+        if !Arc::ptr_eq(&self.choices, &choices) {
+            (self.choices, self.applied_from) = (choices, None);
+        }
+    }
+
     /// Whether the assignments and host ports differ from the applied ones in a way that affects
     /// DNS or the network. Most changes are pod status updates, which do not affect them.
     fn must_change_for(&self, assignments: &Assignments, pod_ports: &PodPorts) -> bool {
@@ -481,6 +481,7 @@ impl AppliedState {
 
     /// Updates the DNS zone and the service ports with what has changed in the assignments.
     fn update_zone_and_ports(&mut self, config: &NetworkConfig, assignments: &Arc<Assignments>) {
+        self.services.set_unreachable(unreachable_nodes(assignments, &self.choices));
         let mut changed = self.services.update(&assignments.services, &assignments.slices);
         let has_same_scope = self.computed_from.as_ref().is_some_and(|old| {
             old.settings() == assignments.settings() && same_nodes(old, assignments)

@@ -1,17 +1,24 @@
 //! Decides whether the node needs the tunnel, and runs it.
 
+mod offers;
+mod trial;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::SignedDuration;
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
-use pontoon_model::settings::ENCRYPTION_KEY_LIFETIME;
+use pontoon_model::settings::{ENCRYPTION_KEY_LIFETIME, RELAYS};
 use pontoon_model::tunnel::is_tunnel_address;
-use pontoon_tunnel::{Tunnel, TunnelConfig, Wanted};
+use pontoon_paths::Choices;
+use pontoon_tunnel::{PathHints, Tunnel, TunnelConfig, Wanted};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::NetworkConfig;
 use crate::networks::{NetworkPods, NodeNetworks};
+use offers::Offers;
+pub use trial::TunnelTrial;
 
 pub(crate) fn config(config: &NetworkConfig) -> TunnelConfig {
     TunnelConfig {
@@ -29,6 +36,8 @@ pub(crate) fn config(config: &NetworkConfig) -> TunnelConfig {
 pub(crate) struct TunnelKeeper {
     pub config: NetworkConfig,
     pub tunnel: Arc<Tunnel>,
+    pub trial: Arc<TunnelTrial>,
+    pub choices: watch::Receiver<Arc<Choices>>,
     pub networks: Arc<NodeNetworks>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     pub problems: Arc<Problems>,
@@ -36,37 +45,76 @@ pub(crate) struct TunnelKeeper {
 
 impl TunnelKeeper {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let Self { config, tunnel, networks, mut assignments, problems } = self;
+        let Self { config, tunnel, trial, mut choices, networks, mut assignments, problems } = self;
         let (sender, receiver) = watch::channel(Wanted::Unknown);
         let (mut pods, mut state) = (networks.pods(), tunnel.state());
+        let (mut tried, mut offers) = (trial.peers(), Offers::default());
+        let expire_trials = trial.run(assignments.clone());
 
         let decide = async {
             loop {
                 let newest = assignments.borrow_and_update().clone();
-                let new = wanted(&config, &newest, &pods.borrow_and_update());
+                if newest.is_encrypted() {
+                    trial.end();
+                }
+
+                let peers = tried.borrow_and_update().clone();
+                let hints =
+                    hints(&config, &newest, &mut offers, &choices.borrow_and_update(), peers);
+                let new = wanted(&config, &newest, &pods.borrow_and_update(), hints);
                 sender.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
                 drop(newest);
                 tokio::select! {
                     changed = assignments.changed() => if changed.is_err() { return },
                     _ = pods.changed() => {}
+                    Ok(()) = choices.changed() => {}
+                    Ok(()) = tried.changed() => {}
                 }
             }
         };
         let report = async {
             while state.changed().await.is_ok() {
-                problems.set(ProblemKind::Tunnel, state.borrow_and_update().problem.clone());
+                let state = state.borrow_and_update();
+                problems
+                    .set(ProblemKind::Tunnel, state.problem.clone().filter(|_| !state.is_trial));
             }
         };
         tokio::select! {
             () = tunnel.run(receiver) => {}
             () = decide => {}
             () = report => {}
+            () = expire_trials => {}
             () = shutdown.cancelled() => {}
         }
     }
 }
 
-fn wanted(config: &NetworkConfig, assignments: &Assignments, pods: &NetworkPods) -> Wanted {
+/// The probes of the pods' path speak for the tunnel only if they go through it. The peers of a
+/// trial count as cut, so that the tunnel looks for a way to each.
+fn hints(
+    config: &NetworkConfig,
+    assignments: &Assignments,
+    offers: &mut Offers,
+    choices: &Choices,
+    tried: BTreeSet<String>,
+) -> PathHints {
+    let (cut, allows_relays) = if assignments.is_encrypted() {
+        let cut = choices.iter().filter(|(_, choice)| choice.is_unreachable);
+        (cut.map(|(node, _)| node.clone()).collect(), RELAYS.is_on(assignments.settings()))
+    } else if tried.is_empty() {
+        return PathHints::default();
+    } else {
+        (tried, false)
+    };
+    PathHints { cut, allows_relays, ..offers.hints(assignments, config.cluster_cidr) }
+}
+
+fn wanted(
+    config: &NetworkConfig,
+    assignments: &Assignments,
+    pods: &NetworkPods,
+    hints: PathHints,
+) -> Wanted {
     if !assignments.is_known() {
         return Wanted::Unknown;
     }
@@ -75,7 +123,8 @@ fn wanted(config: &NetworkConfig, assignments: &Assignments, pods: &NetworkPods)
     let is_needed = is_encrypted
         || is_tunnel_address(config.node_address.into())
         || pods.values().flat_map(|pod| &pod.attachments).any(|network| network.encrypted);
-    if !is_needed {
+    let is_trial = !is_needed && !hints.cut.is_empty();
+    if !is_needed && !is_trial {
         // Assignments from disk may be older than the kernel's state.
         return if assignments.complete { Wanted::Off } else { Wanted::Unknown };
     }
@@ -86,5 +135,7 @@ fn wanted(config: &NetworkConfig, assignments: &Assignments, pods: &NetworkPods)
         peers: Arc::clone(&assignments.tunnel),
         key_lifetime: SignedDuration::from_secs(key_lifetime),
         pods: is_encrypted.then(|| (config.cluster_cidr, devices())),
+        hints,
+        is_trial,
     }
 }

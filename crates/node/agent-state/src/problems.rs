@@ -29,10 +29,16 @@ pub enum ProblemKind {
     Bridges,
     /// Services that preserve the client source IP are unreachable through other nodes.
     ReturnPaths,
+    /// The host has routes of its own in the cluster's ranges.
+    Routes,
+    /// A narrow path to another node is cured only in part.
+    NarrowPath,
     /// The host's firewall drops pods' packets.
     Firewall,
-    /// The firewall cannot be checked.
+    /// The firewall cannot be checked, or drops only a peer that is not probed.
     FirewallCheck,
+    /// The paths to other nodes cannot be probed.
+    Probes,
     /// Pods cannot look up names.
     Dns,
     /// Status reports do not reach the managers.
@@ -78,7 +84,10 @@ impl ProblemKind {
     /// Whether the node works in spite of it.
     pub fn is_warning(self) -> bool {
         self.is_protection()
-            || matches!(self, Self::DrbdModule | Self::Replication)
+            || matches!(
+                self,
+                Self::DrbdModule | Self::Replication | Self::Routes | Self::NarrowPath
+            )
             || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(
                 self,

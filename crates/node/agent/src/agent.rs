@@ -582,6 +582,18 @@ impl Agent {
         self.inner.networking.tunnel()
     }
 
+    /// The node's part in trials of the tunnel.
+    #[must_use]
+    pub fn tunnel_trial(&self) -> &pontoon_agent_network::TunnelTrial {
+        self.inner.networking.tunnel_trial()
+    }
+
+    /// What the probes of the paths to the other nodes have found.
+    #[must_use]
+    pub fn paths(&self) -> pontoon_agent_network::PathMonitor {
+        self.inner.networking.paths()
+    }
+
     /// The last hour of the requests that this node has served for a host of its route table.
     pub(crate) fn host_steps(&self, host: &str) -> pontoon_metrics::hosts::HostSteps {
         self.inner.networking.host_steps(host)

@@ -86,7 +86,8 @@ impl AgentConfig {
     ) -> Self {
         let (node_name, data_dir, run_dir): (String, PathBuf, PathBuf) =
             (node_name.into(), data_dir.into(), run_dir.into());
-        let network = NetworkConfig::new(&node_name, node_address, &data_dir, &run_dir);
+        let mut network = NetworkConfig::new(&node_name, node_address, &data_dir, &run_dir);
+        network.cluster_tcp_ports.push(pontoon_drbd::PORTS.start..=pontoon_drbd::PORTS.end - 1);
         Self {
             node_name,
             node_address,

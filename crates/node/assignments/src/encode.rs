@@ -11,6 +11,7 @@ use pontoon_apiserver::{
 use pontoon_cache::CachedObject;
 use pontoon_codec::Codec;
 use pontoon_model::names::ANNOTATION_LAST_APPLIED;
+use pontoon_model::node_paths::current_offer;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -108,7 +109,12 @@ fn assigned_json(
 /// The JSON of [`other_node`], without the fields that its type requires but that have no content.
 /// They would be half of it, and each node gets all others.
 fn other_node_json(node: &Node) -> Option<Arc<RawValue>> {
-    let mut json = other_node(node).to_json_value();
+    let mut other = other_node(node);
+    if current_offer(node).is_none() {
+        other.metadata.annotations = None;
+    }
+
+    let mut json = other.to_json_value();
     if let Some(Value::Object(info)) = json.pointer_mut("/status/nodeInfo") {
         info.retain(|_, text| text != "");
     }
@@ -159,6 +165,23 @@ mod tests {
             let sent: Value = serde_json::from_slice(&line).unwrap();
             assert_eq!(sent["put"]["object"]["metadata"]["name"], "a");
         }
+    }
+
+    #[test]
+    fn other_nodes_get_a_current_offer_and_no_report() {
+        let sent = |own_labels: &str| {
+            let annotations = json!({
+                "pontoon.io/own-labels": own_labels,
+                "pontoon.io/path-offer": "offer",
+                "pontoon.io/path-report": "report",
+            });
+            let node = serde_json::from_value(json!({"metadata": {"annotations": annotations}}));
+            let sent = other_node_json(&node.unwrap()).unwrap();
+            serde_json::from_str::<Value>(sent.get()).unwrap()["metadata"]["annotations"].take()
+        };
+
+        assert_eq!(sent("zone,+paths"), json!({"pontoon.io/path-offer": "offer"}));
+        assert_eq!(sent("zone"), Value::Null, "an older manager has left the offer behind");
     }
 
     #[test]

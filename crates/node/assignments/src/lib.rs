@@ -29,6 +29,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
 use pontoon_discovery::policy::PolicyChange;
+use pontoon_model::names::ANNOTATION_PATH_OFFER;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::tunnel::TunnelPeers;
@@ -140,9 +141,9 @@ impl AssignedKind {
     }
 }
 
-/// What a node needs of another one's Node object: its name and uid, addresses and pod ranges, and
-/// the boot ID of its last report. Of a lost node it also needs the conditions, which say so. The
-/// whole objects would be most of what a large cluster sends to a node.
+/// What a node needs of another one's Node object: its name and uid, addresses and pod ranges, its
+/// offer of paths, and the boot ID of its last report. Of a lost node it also needs the conditions,
+/// which say so. The whole objects would be most of what a large cluster sends to a node.
 fn other_node(node: &Node) -> Node {
     let spec = node.spec.as_ref().map(|spec| NodeSpec {
         pod_cidr: spec.pod_cidr.clone(),
@@ -161,6 +162,8 @@ fn other_node(node: &Node) -> Node {
         ..NodeStatus::default()
     });
     let (name, uid) = (node.metadata.name.clone(), node.metadata.uid.clone());
-    let metadata = ObjectMeta { name, uid, ..ObjectMeta::default() };
+    let offer = node.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_PATH_OFFER));
+    let annotations = offer.map(|offer| [(ANNOTATION_PATH_OFFER.to_owned(), offer.clone())].into());
+    let metadata = ObjectMeta { name, uid, annotations, ..ObjectMeta::default() };
     Node { metadata, spec, status }
 }

@@ -20,6 +20,7 @@ pub struct DoctorOptions {
     pub data_dir: PathBuf,
     /// The ports that the node would use.
     pub ports: Ports,
+    pub tunnel_port: u16,
     /// Those of a new cluster. A manager's answer replaces them.
     pub cluster_ports: ClusterPorts,
     /// Whether the server is a node already, whose daemon has the ports.

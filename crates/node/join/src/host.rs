@@ -37,6 +37,13 @@ pub async fn check_own(config: &DaemonConfig, address: IpAddr) -> Result<Option<
     }
 }
 
+/// Whether connections to the address stay on this machine. Unlike [`check_local`], it counts a
+/// deprecated IPv6 address, which stays for hours after a new prefix.
+pub async fn has_address(address: IpAddr) -> bool {
+    let Ok(network) = host_network() else { return false };
+    network.has_address(address).await.unwrap_or(false)
+}
+
 /// This machine's addresses in the family of this one, with their devices. Of IPv6, the global ones
 /// come first.
 ///

@@ -7,11 +7,13 @@
 //!    tunnel, and writes its record.
 //! 3. The response has the node's certificate, the gossip key and the addresses of all managers.
 //!
-//! Before a join, `doctor` checks whether a server can be a node.
+//! Between the first two steps, a [`trial`] checks the network. `doctor` checks whether a server can
+//! be a node.
 
 pub mod doctor;
 pub mod host;
 pub mod resolve;
+pub mod trial;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -43,6 +45,9 @@ use pontoon_store::FIRST_PROTOCOL;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+use crate::trial::addresses::check_ranges;
+use crate::trial::{NetworkCheck, Outcome, Trial};
 
 const ENCRYPT_FIRST: &str =
     "run `pontoon settings set encryption=true` on a manager, and join again";
@@ -117,17 +122,17 @@ pub struct Joiner<'a> {
     pub address: Option<IpAddr>,
     pub token: &'a str,
     pub manager: SocketAddr,
+    pub check: NetworkCheck,
 }
 
 impl Joiner<'_> {
     /// Joins the cluster. This node saves only its certificate request; the manager saves the
-    /// node's record when it admits it.
+    /// node's record when it admits it. Returns the membership, and warnings about the network.
     ///
     /// # Errors
     /// What is wrong, and what to do.
-    pub async fn join(&self) -> Result<Membership, RpcError> {
-        let name = &self.config.node_name;
-        check_name(name)?;
+    pub async fn join(&self) -> Result<(Membership, Vec<String>), RpcError> {
+        check_name(&self.config.node_name)?;
         let token: JoinToken =
             self.token.parse().map_err(|e| RpcError::bad_request(format!("join: {e}")))?;
         let ca_pem = fetch_ca(self.manager, &token).await?;
@@ -135,6 +140,36 @@ impl Joiner<'_> {
             Some(address) => address,
             None => stable(local_address_towards(self.manager)?).await?,
         };
+        if self.check == NetworkCheck::Nothing {
+            return Ok((self.enter(token, &ca_pem, address).await?, Vec::new()));
+        }
+
+        let (manager, &DaemonConfig { listen, tunnel_port, .. }) = (self.manager, self.config);
+        let trial = Trial { manager, ca_pem: &ca_pem, token: &token, address, listen, tunnel_port };
+        let plan = match trial.plan().await {
+            Ok(plan) => plan,
+            Err(error) => {
+                let membership = self.enter(token, &ca_pem, address).await?;
+                return check_admitted(membership, Outcome::untried(&error.message)).await;
+            }
+        };
+        let mut outcome = check_ranges(plan.cluster_cidr, plan.service_cidr).await?;
+        if self.check == NetworkCheck::All {
+            outcome.merge(trial.run(&plan).await?);
+        }
+
+        let warnings = outcome.verdict()?;
+        Ok((self.enter(token, &ca_pem, address).await?, warnings))
+    }
+
+    /// Asks the manager to admit this node.
+    async fn enter(
+        &self,
+        token: JoinToken,
+        ca_pem: &str,
+        address: IpAddr,
+    ) -> Result<Membership, RpcError> {
+        let name = &self.config.node_name;
         let needs_internal = match self.address {
             Some(address) => {
                 host::check_own(self.config, address).await?.is_none() || address.is_ipv6()
@@ -157,7 +192,7 @@ impl Joiner<'_> {
         let local = if needs_internal { address::unspecified(address) } else { address };
         let node_api = SocketAddr::new(local, self.config.ports.node_api);
         let secret = digest(&request.request_pem);
-        let call = call(self.manager, Some(&ca_pem), Method::POST, "/v1/join", &body);
+        let call = call(self.manager, Some(ca_pem), Method::POST, "/v1/join", &body);
         let response: JoinResponse = address::serve_proof_during(node_api, &secret, call).await?;
         let protocol = response.protocol;
         let membership = Membership {
@@ -185,6 +220,7 @@ impl Joiner<'_> {
             service_cidr: response.service_cidr,
             leaving: false,
             ca_bundle_revision: 0,
+            manager_name: None,
         };
         if let Err(error) =
             self.check_ports(&membership, protocol).and(check_internal(&membership, needs_internal))
@@ -219,6 +255,18 @@ impl Joiner<'_> {
             RpcError::unavailable(format!("join: write {}: {e}", attempt.display()))
         })?;
         Ok(request)
+    }
+}
+
+/// Checks the ranges of a cluster that has named them only in its admission.
+async fn check_admitted(
+    membership: Membership,
+    mut outcome: Outcome,
+) -> Result<(Membership, Vec<String>), RpcError> {
+    let ranges = check_ranges(membership.cluster_cidr, membership.service_cidr).await;
+    match ranges.map(|ranges| outcome.merge(ranges)).and_then(|()| outcome.verdict()) {
+        Ok(warnings) => Ok((membership, warnings)),
+        Err(refusal) => membership.deregister_node().await.and(Err(refusal)),
     }
 }
 

@@ -45,6 +45,12 @@ pub async fn manager(text: &str) -> Result<SocketAddr, RpcError> {
     })
 }
 
+/// The argument of [`manager`], if it is a name rather than an address.
+#[must_use]
+pub fn name(text: &str) -> Option<String> {
+    parse_address(text, MANAGER_PORT).is_none().then(|| text.to_owned())
+}
+
 /// The first address that accepts a connection. If none does, or there is only one, the first.
 async fn first_reachable(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     if addresses.len() > 1 {

@@ -59,5 +59,13 @@ pub struct MachineLink {
     pub bridge: String,
 }
 
-/// The path of each pod's network namespace and the pod's address, by the tag of its attachment.
-pub type PodNamespaces = std::collections::BTreeMap<String, (PathBuf, Ipv4Addr)>;
+/// The network namespace of an attached pod, and the addresses that the pod was given.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodNamespace {
+    pub path: PathBuf,
+    pub address: Ipv4Addr,
+    pub ipv6: Option<Ipv6Addr>,
+}
+
+/// Those of all pods, by the tags of their attachments.
+pub type PodNamespaces = std::collections::BTreeMap<String, PodNamespace>;

@@ -2,11 +2,13 @@
 //! override a `drop` in another program's base chain, so the rules of those chains are evaluated
 //! for the packets that pods need.
 
+mod direct;
 mod evaluate;
 pub(crate) mod expression;
 mod extension;
 mod legacy;
 mod packet;
+mod peer;
 mod remedy;
 mod table;
 
@@ -18,6 +20,7 @@ use evaluate::{PacketEvaluator, Ruleset};
 use expression::{Expression, FirewallVerdict};
 use legacy::LegacyTable;
 use packet::{DeviceIndexes, Packet};
+pub use peer::{Opener, PortRulings, PortTraffic, Ruling};
 use remedy::{ChainLocation, Tool, TrafficKind};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,6 +35,7 @@ const INTERNET_HOST: Ipv4Addr = Ipv4Addr::new(1, 1, 1, 1);
 /// The port of simulated clients.
 const CLIENT_PORT: u16 = 40_000;
 const INTERNET: &str = "traffic from pods to the internet";
+const ACROSS_NODES: &str = "traffic between pods on different nodes";
 const DNS: &str = "DNS queries of pods";
 
 /// The traffic that the pods of a node need.
@@ -238,8 +242,7 @@ fn check_chain(
     let mut blocked: BTreeMap<TrafficKind, BlockedTraffic> = BTreeMap::new();
     let mut isolates_pods = false;
     for (kind, what, packet) in packets(needs, indexes) {
-        let packets_hook =
-            if packet.output.is_none() { libc::NF_INET_LOCAL_IN } else { libc::NF_INET_FORWARD };
+        let (packets_hook, _) = packet.hook();
         if packets_hook != hook {
             continue;
         }
@@ -311,7 +314,7 @@ fn packets(
     }
     if let Some((peer, peer_pod)) = needs.peer {
         let overlay = needs.overlay.as_str();
-        let what = "traffic between pods on different nodes";
+        let what = ACROSS_NODES;
         simulated.push((
             TrafficKind::Forward,
             what,

@@ -9,6 +9,7 @@ mod attachment;
 pub mod bridges;
 mod connections;
 mod conntrack;
+mod direct;
 mod error;
 mod firewall;
 mod links;
@@ -20,18 +21,25 @@ mod netlink;
 mod netns;
 mod network;
 mod nft;
+mod peer_path;
+mod port_tap;
+mod probe_endpoint;
 mod rtnl;
 pub mod segments;
 mod source_address;
 mod sysctl;
+pub mod tun_offloads;
 mod types;
 mod watch;
 pub mod wireguard;
 
-pub use attachment::{Attached, Attachment, MachineLink, PodNamespaces};
+pub use attachment::{Attached, Attachment, MachineLink, PodNamespace, PodNamespaces};
 pub use connections::{InboundConnection, inbound_connections};
+pub use direct::{DIRECT_PROBE_TOS, DirectObstacle, DirectPeer, DirectRoutes, OuterLink, PeerMac};
 pub use error::NetworkError;
-pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
+pub use firewall::{
+    BlockedTraffic, Firewall, Opener, PortRulings, PortTraffic, RequiredTraffic, Ruling,
+};
 pub use links::is_link_down;
 pub use listeners::{Listener, PROXY_UID, tcp_listeners};
 pub use metrics::write_metrics;
@@ -39,16 +47,20 @@ pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;
 pub use network::Network;
 pub use nft::{
-    DockerUser, Enclosure, ExternalAccess, ForwardGuard, ForwardingSettings, HostPortForward,
-    Masquerade, OverlayGuard, Partitions, PortGuard, ReplicationGuard, ServicePortKey,
-    ServiceRules, ServiceTable, SyncResult, TransportProtocol, TunnelGuard, TunnelRules,
-    VirtualService,
+    DirectBorder, DockerUser, Enclosure, ExternalAccess, ForwardGuard, ForwardingSettings,
+    HostPortForward, Masquerade, OverlayGuard, Partitions, PortGuard, ReplicationGuard,
+    ServicePortKey, ServiceRules, ServiceTable, SyncResult, TransportProtocol, TunnelGuard,
+    TunnelRules, VirtualService,
 };
+pub use nft::{MssClamp, NarrowPaths};
 pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
+pub use peer_path::{IPV6_MTU_MIN, PeerPath, PeerPaths};
+pub use port_tap::PortTap;
+pub use probe_endpoint::ProbeEndpoint;
 pub use source_address::bind_source;
 pub use types::{
-    Bridge, HostAddress, HostForwarding, Ipv6Links, Link, LinkKind, OverlayPeer, PeerChange, Route,
-    Vxlan,
+    Bridge, ClusterRange, HostAddress, HostForwarding, HostRoute, Ipv6Links, Link, LinkKind,
+    OverlayPeer, PeerChange, Route, Vxlan,
 };
 pub use watch::{FirewallWatch, NetworkWatch};
 

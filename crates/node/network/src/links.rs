@@ -4,6 +4,7 @@ mod attach;
 mod bridge;
 mod forwarding;
 mod host_bridge;
+mod host_routes;
 mod inventory;
 mod ipv6;
 mod overlay;
@@ -23,7 +24,6 @@ use std::collections::BTreeMap;
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use host_bridge::set_default_route;
-pub(crate) use return_paths::RETURN_PATHS;
 
 /// Prefix of our links' aliases; the owner's name follows.
 const ALIAS_PREFIX: &str = "pontoon:";
@@ -92,7 +92,7 @@ impl Links {
     pub(crate) fn ensure_route(&self, destination: Ipv4Net, name: &str) -> Result<()> {
         let mut socket = self.socket();
         let index = link::index(&mut socket, name)?;
-        crate::rtnl::route::add(&mut socket, destination, index, None)
+        host_routes::route_range(&mut socket, destination.into(), index)
     }
 
     pub(crate) fn detach(&self, name: &str) -> Result<bool> {

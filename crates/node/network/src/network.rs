@@ -2,14 +2,14 @@
 
 use crate::links::Links;
 use crate::{
-    Attached, Attachment, Bridge, HostAddress, HostForwarding, Ipv6Links, Link, Listener,
-    MachineLink, NetworkError, OverlayPeer, PeerChange, PodNamespaces, Result, Route,
-    TransportProtocol, Vxlan, listeners, wireguard,
+    Attached, Attachment, Bridge, ClusterRange, HostAddress, HostForwarding, HostRoute, Ipv6Links,
+    Link, Listener, MachineLink, NetworkError, OverlayPeer, PeerChange, PeerPaths, PodNamespaces,
+    Result, Route, TransportProtocol, Vxlan, listeners, wireguard,
 };
 use ipnet::{Ipv4Net, Ipv6Net};
 use pontoon_ip_family::{Ipv6Prefix, Stack};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,12 +66,29 @@ impl Network {
     }
 
     /// Sets the overlay's peers, which are all other nodes. Correct entries are not touched.
-    pub async fn set_peers(&self, vxlan: &str, peers: Vec<OverlayPeer>) -> Result<PeerChange> {
+    pub async fn set_peers(
+        &self,
+        vxlan: &str,
+        peers: Vec<OverlayPeer>,
+        paths: PeerPaths,
+    ) -> Result<PeerChange> {
         let vxlan = vxlan.to_owned();
         self.run("set the overlay's peers", move |links| {
-            links.set_peers(&vxlan, Stack::Ipv4, &peers)
+            links.set_peers(&vxlan, Stack::Ipv4, &peers, &paths)
         })
         .await
+    }
+
+    /// The same for some of the peers. All others stay as they are.
+    pub async fn update_peers(
+        &self,
+        vxlan: &str,
+        peers: Vec<OverlayPeer>,
+        paths: PeerPaths,
+    ) -> Result<()> {
+        let vxlan = vxlan.to_owned();
+        let update = move |links: &Links| links.update_peers(&vxlan, &peers, &paths);
+        self.run("update the overlay's peers", update).await
     }
 
     /// Enables IPv6 on the bridge and the VXLAN device, and its forwarding on the host.
@@ -86,9 +103,10 @@ impl Network {
         vxlan: &str,
         prefix: Ipv6Prefix,
         peers: Vec<OverlayPeer>,
+        paths: PeerPaths,
     ) -> Result<()> {
         let vxlan = vxlan.to_owned();
-        let set = move |links: &Links| links.set_peers(&vxlan, Stack::Ipv6(prefix), &peers);
+        let set = move |links: &Links| links.set_peers(&vxlan, Stack::Ipv6(prefix), &peers, &paths);
         self.run("set the overlay's peers for IPv6", set).await.map(drop)
     }
 
@@ -123,9 +141,17 @@ impl Network {
     /// through that peer (see [`crate::VirtualService::keep_client_address`]). This node needs a
     /// route to the client, such as a default route. Call it after [`Network::set_peers`], and
     /// again once the VXLAN device has been replaced. A peer may appear once for each address.
-    pub async fn set_return_paths(&self, vxlan: &str, peers: &[OverlayPeer]) -> Result<()> {
+    pub async fn set_return_paths(
+        &self,
+        vxlan: &str,
+        peers: &[OverlayPeer],
+        paths: PeerPaths,
+    ) -> Result<()> {
         let (vxlan, peers) = (vxlan.to_owned(), peers.to_vec());
-        self.run("set the return paths", move |links| links.set_return_paths(&vxlan, &peers)).await
+        self.run("set the return paths", move |links| {
+            links.set_return_paths(&vxlan, &peers, &paths)
+        })
+        .await
     }
 
     /// Creates a WireGuard device, unless there is a link of that name. Returns whether the link is
@@ -165,15 +191,28 @@ impl Network {
             .await
     }
 
+    /// Whether the host encrypts any packets of IPv4 with IPsec.
+    pub async fn has_ipsec(&self) -> Result<bool> {
+        let list = |links: &Links| links.run_inside(crate::rtnl::ipsec::protected_ranges)?;
+        Ok(!self.run("list the IPsec policies", list).await?.is_empty())
+    }
+
     /// Whether there is a link of that name.
     pub async fn has_link(&self, name: &str) -> Result<bool> {
         let name = name.to_owned();
         self.run("look for a link", move |links| links.has_link(&name)).await
     }
 
-    /// Gives running pods another MTU, at both ends of their veth pairs.
-    pub async fn set_pods_mtu(&self, pods: PodNamespaces, mtu: u32) -> Result<()> {
-        self.run("change the MTU of pods", move |links| links.set_pods_mtu(&pods, mtu)).await
+    /// Gives running pods this MTU at both ends of their veth pairs, and the IPv6 addresses that
+    /// they have lost.
+    pub async fn restore_pods(
+        &self,
+        pods: PodNamespaces,
+        gateway: Ipv4Addr,
+        mtu: u32,
+    ) -> Result<()> {
+        self.run("restore the links of pods", move |links| links.restore_pods(&pods, gateway, mtu))
+            .await
     }
 
     /// Where something other than a node has enabled IPv4 forwarding.
@@ -202,10 +241,26 @@ impl Network {
 
     /// Adds a route through a link, without a gateway. The service range needs one through the
     /// bridge: DNAT changes the destination, but without a route `connect` fails before any rule is
-    /// evaluated.
+    /// evaluated. A foreign route is never replaced.
     pub async fn ensure_route(&self, destination: Ipv4Net, link: &str) -> Result<()> {
         let link = link.to_owned();
         self.run("add a route", move |links| links.ensure_route(destination, &link)).await
+    }
+
+    /// Sets the routing rules that lead these ranges, and no others, past the foreign tables that
+    /// cover them. Returns the foreign routes that conflict with the ranges.
+    pub async fn defend_ranges(&self, ranges: Vec<ClusterRange>) -> Result<Vec<HostRoute>> {
+        self.run("set the routing rules", move |links| links.defend_ranges(&ranges)).await
+    }
+
+    /// The route of packets from an address of the host; `None` if they are dropped.
+    pub async fn route_to(&self, from: Ipv4Addr, to: Ipv4Addr) -> Result<Option<HostRoute>> {
+        self.run("look up a route", move |links| links.route_to(from, to)).await
+    }
+
+    /// Whether the host has the address, even as a deprecated one.
+    pub async fn has_address(&self, address: IpAddr) -> Result<bool> {
+        self.run("list addresses", move |links| links.has_address(address)).await
     }
 
     /// Attaches a pod's namespace, and configures loopback, address and default route there. An old

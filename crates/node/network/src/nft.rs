@@ -4,6 +4,8 @@
 mod balance;
 mod batch;
 mod bridges;
+mod clamp;
+mod direct;
 mod docker;
 mod element;
 mod embedded_dns;
@@ -35,6 +37,9 @@ pub(crate) fn is_marker_chain(chain: &str) -> bool {
 }
 
 pub(crate) use bridges::BridgeRules;
+pub use clamp::{MssClamp, NarrowPaths};
+pub(crate) use direct::DIRECT_MARK;
+pub use direct::DirectBorder;
 pub use docker::DockerUser;
 pub(crate) use embedded_dns::redirect_dns;
 pub use enclosure::Enclosure;

@@ -1,7 +1,9 @@
 //! rtnetlink: links, addresses, routes, routing rules and neighbours, in the socket's namespace.
 
 pub(crate) mod address;
+pub(crate) mod ipsec;
 pub(crate) mod link;
+pub(crate) mod lookup;
 pub(crate) mod neighbour;
 pub(crate) mod route;
 pub(crate) mod rule;

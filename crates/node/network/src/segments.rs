@@ -5,12 +5,14 @@
 //! Segments share only the VXLAN port with the host and each other. So networks are isolated, and
 //! their subnets may overlap with each other and with the servers' own network.
 
-mod mounts;
+pub(crate) mod mounts;
 mod state;
 
 pub use crate::nft::{PodGuard, PodGuardRules};
 
-use crate::{Netns, NetworkError, Result, ServiceRules, ServiceTable, SyncResult, network};
+use crate::{
+    Netns, NetworkError, PeerPaths, Result, ServiceRules, ServiceTable, SyncResult, network,
+};
 use ipnet::Ipv4Net;
 use state::SegmentTable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +39,7 @@ pub struct SegmentSpec {
     pub local: Ipv4Addr,
     /// UDP port, the same on all nodes (4789).
     pub port: u16,
+    pub paths: PeerPaths,
 }
 
 /// The connection of a pod to a segment.

@@ -1,6 +1,6 @@
 //! The links, addresses and routes of a node, desired and actual.
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::Ipv6Prefix;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -126,4 +126,34 @@ pub enum HostForwarding {
     All,
     /// For packets that arrive by these links, by interface index.
     Links(BTreeSet<u32>),
+}
+
+/// A range of the cluster's addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterRange {
+    pub whole: IpNet,
+    /// The subnets that are in use, which do not overlap.
+    pub parts: BTreeSet<IpNet>,
+}
+
+impl ClusterRange {
+    /// The parts that `outer` contains.
+    pub(crate) fn parts_in(&self, outer: IpNet) -> impl Iterator<Item = &IpNet> {
+        self.parts.range(outer..).take_while(move |part| outer.contains(*part))
+    }
+
+    /// The part that contains `inner`.
+    pub(crate) fn part_around(&self, inner: IpNet) -> Option<IpNet> {
+        self.parts.range(..=inner).next_back().copied().filter(|part| part.contains(&inner))
+    }
+}
+
+/// A route of the host, for its user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostRoute {
+    pub destination: IpNet,
+    /// The name of its interface, if it has exactly one.
+    pub link: Option<String>,
+    /// In the words of `ip route`.
+    pub text: String,
 }

@@ -1,14 +1,16 @@
 //! Watches netlink notifications for changes by other programs: deleted links, addresses, routes or
-//! tables of ours, and changes of the host's firewall.
+//! tables of ours, routes in our ranges, routing rules, and changes of the host's firewall.
 #![expect(unsafe_code, reason = "the runtime wants a promise that a descriptor stays open")]
 
-use crate::links::RETURN_PATHS;
 use crate::netlink::{NetlinkResponse, attributes, ne_u32, nfta, responses, text};
 use crate::nft::is_marker_chain;
-use crate::rtnl::rule;
+use crate::rtnl::route::{self, RouteEntry};
+use crate::rtnl::rule::{self, OWN_PRIORITIES, RoutedPackets, RoutingAction, RoutingRule};
 use crate::{NetworkError, Result};
+use ipnet::IpNet;
 use libc::{
-    IFLA_IFNAME, RTA_OIF, RTM_DELADDR, RTM_DELLINK, RTM_DELROUTE, RTM_DELRULE, RTM_NEWLINK,
+    IFLA_IFNAME, RTM_DELADDR, RTM_DELLINK, RTM_DELROUTE, RTM_DELRULE, RTM_NEWLINK, RTM_NEWROUTE,
+    RTM_NEWRULE,
 };
 use rustix::io::Errno;
 use rustix::net::netlink::{self, SocketAddrNetlink};
@@ -22,6 +24,7 @@ use tokio::io::unix::AsyncFd;
 /// `forwarding`.
 const LINKS: u32 = (libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV4_ROUTE) as u32
     | 1 << (libc::RTNLGRP_IPV4_RULE - 1)
+    | 1 << (libc::RTNLGRP_IPV6_RULE - 1)
     | 1 << (libc::RTNLGRP_IPV4_NETCONF - 1);
 const NFTABLES: u32 = 1 << (libc::NFNLGRP_NFTABLES - 1);
 /// Larger than any notification packet of the kernel.
@@ -31,9 +34,8 @@ const RECEIVE_BUFFER: usize = 4 << 20;
 /// The most packets read without a pause, so that a flood of notifications does not starve other
 /// tasks.
 const MAX_PACKETS: usize = 1000;
-/// Sizes of `ifinfomsg`, `rtmsg`, `netconfmsg` and `nfgenmsg`.
+/// Sizes of `ifinfomsg`, `netconfmsg` and `nfgenmsg`.
 const LINK_INFO: usize = 16;
-const ROUTE_INFO: usize = 12;
 const NETCONF_INFO: usize = 4;
 const NFTABLES_INFO: usize = 4;
 const UP: u32 = libc::IFF_UP as u32;
@@ -52,6 +54,7 @@ pub struct NetworkWatch {
     nftables: Notifications,
     devices: Vec<String>,
     table: String,
+    ranges: Vec<IpNet>,
 }
 
 impl NetworkWatch {
@@ -63,7 +66,14 @@ impl NetworkWatch {
             nftables: Notifications::subscribe(Some(netlink::NETFILTER), NFTABLES)?,
             devices,
             table: table.to_owned(),
+            ranges: Vec::new(),
         })
+    }
+
+    /// Also watches for foreign routes that compete with these IPv4 ranges.
+    #[must_use]
+    pub fn with_ranges(self, ranges: Vec<IpNet>) -> Self {
+        Self { ranges, ..self }
     }
 
     /// Waits until a device of ours, one of its addresses or routes, or a table of ours may be
@@ -93,14 +103,10 @@ impl NetworkWatch {
         match notification.kind {
             // `rtmsg` and `ifaddrmsg`: the index follows family, prefix length, flags and scope.
             RTM_DELADDR => self.has_index(notification.payload.get(4..).map_or(0, ne_u32)),
-            RTM_DELROUTE => {
-                let device = attributes_after(ROUTE_INFO).find(|a| a.kind == RTA_OIF);
-                device.is_some_and(|a| self.has_index(ne_u32(a.value)))
-            }
-            RTM_DELRULE => {
-                let priority = attributes_after(rule::INFO).find(|a| a.kind == rule::PRIORITY);
-                priority.is_some_and(|a| ne_u32(a.value) == RETURN_PATHS)
-            }
+            RTM_NEWROUTE | RTM_DELROUTE => RouteEntry::parse(notification.payload)
+                .is_some_and(|route| self.is_relevant_route(notification.kind, &route)),
+            RTM_NEWRULE | RTM_DELRULE => rule::parse(notification.payload)
+                .is_some_and(|rule| is_relevant_rule(notification.kind, rule)),
             // Ignored for a link that is up: a bridge sends one whenever a port is added or
             // removed.
             RTM_NEWLINK if notification.payload.get(8..).map_or(0, ne_u32) & UP != 0 => false,
@@ -120,6 +126,20 @@ impl NetworkWatch {
         }
     }
 
+    fn is_relevant_route(&self, kind: u16, route: &RouteEntry) -> bool {
+        let competes = |range: &IpNet| match route.table {
+            route::MAIN => range.contains(&route.destination),
+            // Of the routes that go with a link, only these are announced.
+            route::LOCAL => kind == RTM_DELROUTE && range.contains(&route.destination),
+            table => !route::is_own_table(table) && route.overlaps(*range),
+        };
+        let is_competing = self.ranges.iter().any(competes);
+        match kind {
+            RTM_DELROUTE => is_competing || self.has_index(route.link),
+            _ => is_competing && !self.has_index(route.link),
+        }
+    }
+
     /// Whether the device with this index is ours. A deleted device has sent its own notification.
     fn has_index(&self, index: u32) -> bool {
         let name = netdevice::index_to_name(&self.links.0, index);
@@ -136,6 +156,14 @@ impl NetworkWatch {
                 _ => false,
             }
     }
+}
+
+/// Whether a rule of ours was deleted, or the rule may lead our ranges to a foreign table.
+fn is_relevant_rule(kind: u16, rule: RoutingRule) -> bool {
+    let place = if let RoutingAction::GoTo(target) = rule.action { target } else { rule.priority };
+    let is_for_marks = matches!(rule.packets, RoutedPackets::Marked { .. });
+    (kind == RTM_DELRULE && OWN_PRIORITIES.contains(&place))
+        || (!is_for_marks && rule.action.table().is_some())
 }
 
 /// Watches for changes of other programs' tables, chains and rules. It watches the namespace in

@@ -33,6 +33,7 @@ const PEER_FLAGS: u16 = 3;
 const PEER_ENDPOINT: u16 = 4;
 const PEER_KEEPALIVE: u16 = 5;
 const PEER_HANDSHAKE: u16 = 6;
+const PEER_RECEIVED_BYTES: u16 = 7;
 const PEER_ADDRESSES: u16 = 9;
 const ADDRESS_FAMILY: u16 = 1;
 const ADDRESS: u16 = 2;
@@ -68,6 +69,9 @@ pub struct Peer {
     pub addresses: BTreeSet<Ipv4Addr>,
     /// The time since the last handshake. An [`Update`] ignores it.
     pub handshake_age: Option<Duration>,
+    /// The bytes of its packets since it was added, with handshakes. An [`Update`] ignores it.
+    #[serde(default)]
+    pub received_bytes: u64,
 }
 
 /// What a device has.
@@ -207,6 +211,7 @@ fn add_peers(peers: &mut Vec<Peer>, list: &[u8], now: SystemTime) {
                 endpoint: find(fields, PEER_ENDPOINT).and_then(decode_endpoint),
                 addresses: addresses.collect(),
                 handshake_age: find(fields, PEER_HANDSHAKE).and_then(|time| age(time, now)),
+                received_bytes: find(fields, PEER_RECEIVED_BYTES).map_or(0, ne_u64),
             }),
         }
     }
@@ -242,6 +247,10 @@ fn find(all: &[u8], kind: u16) -> Option<&[u8]> {
 
 fn ne_u16(value: &[u8]) -> u16 {
     value.first_chunk().map_or(0, |bytes| u16::from_ne_bytes(*bytes))
+}
+
+fn ne_u64(value: &[u8]) -> u64 {
+    value.first_chunk().map_or(0, |bytes| u64::from_ne_bytes(*bytes))
 }
 
 #[cfg(test)]

@@ -5,14 +5,15 @@
 //! `vx0`. Its pod `pod1-2` has the address 10.244.1.2. The others are numbered in the same way.
 
 use crate::{
-    Attached, Attachment, Bridge, ForwardGuard, ForwardingSettings, MachineLink, Netns, Network,
-    OverlayPeer, PortGuard, ServicePortKey, ServiceRules, ServiceTable, TransportProtocol,
-    VirtualService, Vxlan,
+    Attached, Attachment, Bridge, DirectBorder, DirectPeer, DirectRoutes, ForwardGuard,
+    ForwardingSettings, MachineLink, Netns, Network, OverlayPeer, PeerPaths, PortGuard,
+    ServicePortKey, ServiceRules, ServiceTable, TransportProtocol, VirtualService, Vxlan,
 };
 use ipnet::Ipv4Net;
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_test_support::{find_program, is_root};
 use rustix::net::RecvFlags;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read, Write};
@@ -30,6 +31,14 @@ pub(crate) const PORT: u16 = 8080;
 pub(crate) const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 /// The name of each node's services table, and the prefix of its other nftables tables.
 pub(crate) const TABLE: &str = "pontoon-test";
+
+/// The number of the pod that stands for a node's probe endpoint.
+pub(crate) const PROBE: u8 = 254;
+
+thread_local! {
+    /// Whether the nodes of this test have direct routes to each other.
+    pub(crate) static ROUTES_DIRECTLY: Cell<bool> = const { Cell::new(false) };
+}
 
 pub(crate) fn cluster_cidr() -> Ipv4Net {
     "10.244.0.0/16".parse().unwrap()
@@ -55,6 +64,8 @@ pub(crate) struct WorldNode {
     pub(crate) network: Network,
     pub(crate) service_rules: ServiceRules,
     pub(crate) port_guard: PortGuard,
+    pub(crate) direct_routes: DirectRoutes,
+    border: Option<DirectBorder>,
     pub(crate) underlay: Ipv4Addr,
     pub(crate) subnet: Ipv4Net,
     /// With dual stack.
@@ -80,16 +91,40 @@ impl NetworkWorld {
             world.nodes.push(node);
         }
         world.connect().await;
+        if ROUTES_DIRECTLY.get() {
+            world.connect_directly().await;
+        }
         world
     }
 
+    async fn connect_directly(&mut self) {
+        let macs = self.nodes.iter().map(|node| (node.subnet, crate::mac::of(node.underlay)));
+        let macs: BTreeMap<_, _> = macs.collect();
+        for node in &mut self.nodes {
+            // A namespace inherits the host's settings.
+            shell(&node.netns, "echo 2 > /proc/sys/net/ipv4/conf/eth0/rp_filter");
+            let links = node.network.links().await.unwrap();
+            let link = links.iter().find(|link| link.name == "eth0").unwrap().index;
+            let (bridge, mut peers) = ("br0".to_owned(), macs.clone());
+            peers.remove(&node.subnet);
+            node.border = Some(DirectBorder { bridge, range: node.subnet, link, peers });
+            node.restrict_forwarding(default_forwarding()).await;
+        }
+
+        for node in &self.nodes {
+            let peers = self.nodes.iter().filter(|peer| peer.underlay != node.underlay);
+            let peers = peers.map(|peer| node.direct_peer(peer)).collect();
+            assert!(node.direct_routes.set(peers, false).await.unwrap());
+        }
+    }
+
     /// Makes all nodes peers of each other.
-    async fn connect(&self) {
+    pub(crate) async fn connect(&self) {
         for node in &self.nodes {
             let peers = self.nodes.iter().filter(|peer| peer.underlay != node.underlay);
             let peers =
                 peers.map(|p| OverlayPeer { underlay: p.underlay, subnet: p.subnet }).collect();
-            node.network.set_peers("vx0", peers).await.unwrap();
+            node.network.set_peers("vx0", peers, PeerPaths::new()).await.unwrap();
         }
     }
 
@@ -139,15 +174,33 @@ impl WorldNode {
         };
         network.ensure_vxlan(vxlan).await.unwrap();
         network.ensure_route(service_cidr(), "br0").await.unwrap();
-        let node = Self { netns, network, service_rules, port_guard, underlay, subnet, ipv6: None };
+        let direct_routes = netns.run(|| DirectRoutes::new().unwrap()).unwrap();
+        let node = Self {
+            netns,
+            network,
+            service_rules,
+            port_guard,
+            direct_routes,
+            border: None,
+            underlay,
+            subnet,
+            ipv6: None,
+        };
         node.restrict_forwarding(default_forwarding()).await;
         node
+    }
+
+    /// The direct route to another node.
+    pub(crate) fn direct_peer(&self, other: &Self) -> DirectPeer {
+        let (link, probe) = (self.border.as_ref().unwrap().link, other.address(PROBE));
+        let (address, subnet) = (other.underlay, other.subnet);
+        DirectPeer { link, address, subnet, probe, is_chosen: true, mtu: None }
     }
 
     /// Creates the table that restricts what the node forwards.
     pub(crate) async fn restrict_forwarding(&self, forwarding: ForwardingSettings) -> ForwardGuard {
         let create = || ForwardGuard::new(&format!("{TABLE}-forward"), forwarding).unwrap();
-        let guard = self.netns.run(create).unwrap();
+        let guard = self.netns.run(create).unwrap().with_direct(self.border.clone());
         guard.ensure(self.network.host_forwarding().await.unwrap()).await.unwrap();
         guard
     }

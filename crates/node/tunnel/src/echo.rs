@@ -47,18 +47,21 @@ impl EchoSocket {
         self.transmit(to, Echo { kind: REQUEST, id: self.id, micros });
     }
 
-    /// The sender and the round trip of the next reply. Cancel safe.
-    pub(crate) async fn receive(&self) -> io::Result<(Ipv4Addr, Duration)> {
+    /// The sender of the next message and, if that is a reply, its round trip. Cancel safe.
+    pub(crate) async fn receive(&self) -> io::Result<(Ipv4Addr, Option<Duration>)> {
         let mut packet = [0; PACKET_BYTES_MAX];
         loop {
             let length = self.socket.recv(&mut packet).await?;
             let Some((from, echo)) = Echo::parse(&packet[..length]) else { continue };
             if echo.kind == REPLY && echo.id == self.id {
                 let sent = Duration::from_micros(echo.micros);
-                return Ok((from, self.opened.elapsed().saturating_sub(sent)));
+                return Ok((from, Some(self.opened.elapsed().saturating_sub(sent))));
             }
-            if echo.kind == REQUEST && self.must_answer {
-                self.transmit(from, Echo { kind: REPLY, ..echo });
+            if echo.kind == REQUEST {
+                if self.must_answer {
+                    self.transmit(from, Echo { kind: REPLY, ..echo });
+                }
+                return Ok((from, None));
             }
         }
     }

@@ -13,19 +13,22 @@ use pontoon_model::tunnel::{self, TunnelOffer, TunnelPeers, TunnelStatus};
 use pontoon_network::wireguard::Update;
 use pontoon_network::{Network, NetworkError, TunnelGuard, TunnelRules};
 use tokio::sync::watch;
+use tokio::time::{sleep_until, timeout_at};
 use tracing::{info, warn};
 
 use crate::TunnelError;
 use crate::device::TunnelDevice;
 use crate::echo::EchoSocket;
 use crate::keys::{KeyPair, Keys};
-use crate::mesh::{Mesh, SLOW_PROBES};
+use crate::mesh::{Mesh, PathHints, SLOW_PROBES};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(10));
 /// How often the filter and the link are compared with the kernel.
 const CHECK_INTERVAL: Duration = SLOW_PROBES;
 /// After this time without a record, the node has a problem.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long news of a path waits for more, so that one plan serves all.
+const NEWS_DELAY: Duration = Duration::from_millis(50);
 /// The MTU of the link below the tunnel, if that is unknown.
 const DEFAULT_MTU: u32 = 1500;
 
@@ -54,6 +57,9 @@ pub enum Wanted {
         key_lifetime: SignedDuration,
         /// See [`TunnelRules::pods`].
         pods: Option<(Ipv4Net, Vec<String>)>,
+        hints: PathHints,
+        /// Whether the tunnel is only being tried, so that nothing depends on it.
+        is_trial: bool,
     },
 }
 
@@ -65,6 +71,8 @@ pub struct TunnelState {
     /// `None` without a device.
     pub status: Option<TunnelStatus>,
     pub problem: Option<String>,
+    /// Whether that problem is only of a trial.
+    pub is_trial: bool,
 }
 
 /// This node's end of the tunnel.
@@ -108,10 +116,11 @@ impl Tunnel {
         let (mut running, mut backoff) = (None, BACKOFF.start());
         loop {
             let now_wanted = wanted.borrow_and_update().clone();
+            let is_trial = matches!(now_wanted, Wanted::On { is_trial: true, .. });
             let result = self.reconcile(&mut running, now_wanted).await;
             let problem =
                 result.as_ref().err().map(|error| format!("cannot set up the tunnel: {error}"));
-            self.state.send_modify(|state| state.problem = problem);
+            self.state.send_modify(|state| (state.problem, state.is_trial) = (problem, is_trial));
 
             let next = match result {
                 Ok(next) => {
@@ -162,13 +171,15 @@ impl Tunnel {
         slot: &mut Option<Running>,
         wanted: Wanted,
     ) -> Result<Option<Instant>, TunnelError> {
-        let (peers, key_lifetime, pods) = match wanted {
+        let (peers, key_lifetime, pods, hints) = match wanted {
             Wanted::Unknown => return Ok(None),
             Wanted::Off => {
                 *slot = None;
                 return self.turn_off().await.map(|()| None);
             }
-            Wanted::On { peers, key_lifetime, pods } => (peers, key_lifetime, pods),
+            Wanted::On { peers, key_lifetime, pods, hints, .. } => {
+                (peers, key_lifetime, pods, hints)
+            }
         };
 
         let has_all_nodes = pods.is_some();
@@ -190,9 +201,10 @@ impl Tunnel {
             running.next_check = Some(Instant::now() + CHECK_INTERVAL);
         }
         match peers.get(&self.config.node_name) {
-            Some(own) => {
-                self.follow_mesh(running, own.address, &peers, has_all_nodes).await.map(Some)
-            }
+            Some(own) => self
+                .follow_mesh(running, own.address, &peers, &hints, has_all_nodes)
+                .await
+                .map(Some),
             None if running.since.elapsed() > RECORD_TIMEOUT => Err(TunnelError::NotRecorded),
             None => Ok(running.next_check),
         }
@@ -259,6 +271,7 @@ impl Tunnel {
         running: &mut Running,
         address: Ipv4Addr,
         peers: &Arc<TunnelPeers>,
+        hints: &PathHints,
         has_all_nodes: bool,
     ) -> Result<Instant, TunnelError> {
         let Running { keys, device, echo, mesh, .. } = running;
@@ -266,7 +279,7 @@ impl Tunnel {
         let (present, now) = (device.read().await?, Instant::now());
         let is_new = (present.public_key, present.port) != (Some(public.0), port);
 
-        let plan = mesh.plan(now, peers, &present.peers, is_new);
+        let plan = mesh.plan(now, peers, hints, &present.peers, is_new);
         let update = Update { identity: is_new.then_some((private, port)), ..plan.update };
         if update != Update::default() {
             device.update(update).await?;
@@ -277,8 +290,11 @@ impl Tunnel {
         plan.probes.into_iter().for_each(|address| echo.send(address));
 
         let (is_in_kernel, mut links) = (device.is_in_kernel, mesh.links(now, &present.peers));
-        links.retain(|_, link| has_all_nodes || link.round_trip_ms.is_some());
+        links.retain(|node, link| {
+            has_all_nodes || hints.cut.contains(node) || link.round_trip_ms.is_some()
+        });
         let status = TunnelStatus { address, public_key: public, port, is_in_kernel, links };
+        log_relays(self.state.borrow().status.as_ref(), &status);
         self.state.send_modify(|state| state.status = Some(status));
         Ok(plan.next)
     }
@@ -292,18 +308,35 @@ impl Tunnel {
     }
 }
 
-/// Records probe replies in the mesh until the deadline. Never returns without a deadline.
+/// A relay can read and change what it forwards, so its use is logged before it is known to work.
+fn log_relays(old: Option<&TunnelStatus>, new: &TunnelStatus) {
+    for (node, link) in &new.links {
+        let old = old.and_then(|old| old.links.get(node)).filter(|old| old.relay.is_some());
+        let is_answered = link.round_trip_ms.is_some();
+        match (old, &link.relay) {
+            (None, Some(relay)) => info!(node, relay, "the tunnel tries a relay"),
+            (Some(old), Some(relay)) if is_answered && old.round_trip_ms.is_none() => {
+                info!(node, relay, "the tunnel uses a relay");
+            }
+            (Some(_), None) => info!(node, "the tunnel has left its relay"),
+            _ => {}
+        }
+    }
+}
+
+/// Records echoes in the mesh until the deadline, or soon after news. Never returns without a
+/// deadline.
 async fn listen(running: Option<&mut Running>, until: Option<Instant>) {
-    let Some(until) = until else { return std::future::pending().await };
-    let answers = async {
-        if let Some(Running { echo, mesh, .. }) = running {
-            while let Ok((from, round_trip)) = echo.receive().await {
-                mesh.answered(Instant::now(), from, round_trip);
+    let Some(mut until) = until else { return std::future::pending().await };
+    if let Some(Running { echo, mesh, .. }) = running {
+        while let Ok(Ok((from, round_trip))) = timeout_at(until.into(), echo.receive()).await {
+            let now = Instant::now();
+            if mesh.hear(now, from, round_trip) {
+                until = until.min(now + NEWS_DELAY);
             }
         }
-        std::future::pending::<()>().await;
-    };
-    drop(tokio::time::timeout_at(until.into(), answers).await);
+    }
+    sleep_until(until.into()).await;
 }
 
 async fn blocking<T: Send + 'static>(

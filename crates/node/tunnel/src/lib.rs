@@ -1,6 +1,7 @@
 //! WireGuard between the nodes. The [`Tunnel`] keeps this node's key and device, and chooses the
 //! path to each other node. It knows nodes, but neither pods nor Services.
 
+mod batch;
 mod control;
 mod device;
 mod echo;
@@ -9,10 +10,12 @@ mod keys;
 mod mesh;
 mod process;
 mod tun;
+mod udp;
 
 use std::io;
 
 pub use keeper::{Tunnel, TunnelConfig, TunnelState, Wanted};
+pub use mesh::PathHints;
 use pontoon_network::NetworkError;
 pub use process::run_if_tunnel;
 

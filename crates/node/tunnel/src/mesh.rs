@@ -4,7 +4,11 @@
 //! pair must choose the same path. They don't negotiate. Each probes the paths, and both draw the
 //! same conclusions, because an answer needs both directions.
 
+mod hints;
 mod path;
+mod reception;
+mod search;
+mod way_back;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,6 +18,8 @@ use std::time::{Duration, Instant};
 use pontoon_model::tunnel::{TunnelLink, TunnelPeer, TunnelPeers, probe_address};
 use pontoon_network::wireguard::{Peer, Update};
 
+use hints::Hint;
+pub use hints::PathHints;
 use path::Path;
 
 /// The interval of the probes that choose a path. They also keep a NAT's mapping, and announce a
@@ -21,6 +27,8 @@ use path::Path;
 const FAST_PROBES: Duration = Duration::from_millis(500);
 /// The interval of those that only measure.
 pub(crate) const SLOW_PROBES: Duration = Duration::from_secs(5);
+/// How many paths get such a probe in each interval. They take turns.
+const SLOW_PROBES_MAX: usize = 32;
 /// How many relays a pair can choose from.
 const RELAYS_MAX: usize = 3;
 
@@ -39,7 +47,12 @@ pub(crate) struct Mesh {
     paths: BTreeMap<Ipv4Addr, Path>,
     /// When the last plan wanted the next one.
     expected: Option<Instant>,
+    /// When the next slow probes are due, and the index of the first path that gets one.
+    turn: Option<(Instant, usize)>,
 }
+
+/// Another node, and the hints for the path to it.
+type Other<'a> = (&'a TunnelPeer, Hint<'a>);
 
 /// The peers of the device, by each of their addresses.
 type Routes<'a> = BTreeMap<Ipv4Addr, &'a Peer>;
@@ -52,17 +65,30 @@ impl Mesh {
             peers: Arc::default(),
             paths: BTreeMap::new(),
             expected: None,
+            turn: None,
         }
     }
 
-    /// Takes note of the answer to a probe.
-    pub(crate) fn answered(&mut self, now: Instant, from: Ipv4Addr, round_trip: Duration) {
+    /// Takes note of another node's probe or, with a round trip, of the answer to one of this
+    /// node's. Returns whether that is news, for which the next plan should not wait.
+    pub(crate) fn hear(
+        &mut self,
+        now: Instant,
+        from: Ipv4Addr,
+        round_trip: Option<Duration>,
+    ) -> bool {
         let address = from & !probe_address(Ipv4Addr::UNSPECIFIED);
-        if let Some(path) = self.paths.get_mut(&from) {
-            path.relayed_answer(now, round_trip);
-        } else if let Some(path) = self.paths.get_mut(&address) {
-            path.direct_answer(now, round_trip);
+        let Some(path) = self.paths.get_mut(&address) else { return false };
+        let state = |path: &Path| (path.round_trip(now).is_some(), path.can_leave_relay(now));
+
+        let before = state(path);
+        match (round_trip, from == address) {
+            (Some(round_trip), true) => path.relayed_answer(now, round_trip),
+            (Some(round_trip), false) => path.direct_answer(now, round_trip),
+            (None, false) => path.direct_request(now),
+            (None, true) => {}
         }
+        state(path) != before
     }
 
     /// `device` has the present peers. With `has_new_key`, their sessions are of no use any more.
@@ -70,6 +96,7 @@ impl Mesh {
         &mut self,
         now: Instant,
         peers: &Arc<TunnelPeers>,
+        hints: &PathHints,
         device: &[Peer],
         has_new_key: bool,
     ) -> Plan {
@@ -77,7 +104,13 @@ impl Mesh {
         let mut plan =
             Plan { update: Update::default(), probes: Vec::new(), next: now + SLOW_PROBES };
         let Some(own) = peers.get(&self.name) else { return plan };
-        let others: Vec<&TunnelPeer> = peers.values().filter(|peer| *peer != own).collect();
+        let others = peers.iter().filter(|(name, _)| **name != self.name);
+        let others: Vec<Other<'_>> = others
+            .map(|(name, peer)| match own.is_behind_nat || peer.is_behind_nat {
+                true => (peer, Hint::default()),
+                false => (peer, hints.between(&self.name, name)),
+            })
+            .collect();
         let routes = routes(device);
 
         // Probes that this process was too slow to send are not lost.
@@ -87,20 +120,23 @@ impl Mesh {
         }
         self.follow_members(now, own, &others, &routes);
         self.choose_relays(now, own, &others);
+        plan.next = self.take_turn(now);
 
-        let keys: BTreeSet<_> = others.iter().map(|peer| peer.offer.public_key.0).collect();
+        let keys: BTreeSet<_> = others.iter().map(|(peer, _)| peer.offer.public_key.0).collect();
         let present = device.iter().map(|peer| peer.public_key);
         plan.update.removed = present.filter(|key| !keys.contains(key)).collect();
 
         let mut addresses = self.addresses();
-        for peer in others {
+        for (peer, hint) in others {
             let Some(path) = self.paths.get_mut(&peer.address) else { continue };
             let present = routes.get(&probe_address(peer.address)).copied();
+            let attempt = present.and_then(|present| path.attempt(now, peer, hint, present));
             let wanted = Peer {
                 public_key: peer.offer.public_key.0,
-                endpoint: path.new_endpoint(now, peer, candidate(own, peer), present),
+                endpoint: attempt
+                    .or_else(|| path.new_endpoint(now, peer, candidate(own, peer), present)),
                 addresses: addresses.remove(&peer.address).unwrap_or_default(),
-                handshake_age: None,
+                ..Peer::default()
             };
 
             let kept = present.filter(|present| present.public_key == wanted.public_key);
@@ -108,7 +144,9 @@ impl Mesh {
                 path.begin_handshake(now);
             }
             let restarts = kept.is_some_and(|kept| {
-                has_new_key || path.restarts_handshake(now, kept, initiates(own, peer))
+                has_new_key
+                    || attempt.is_some()
+                    || path.restarts_handshake(now, kept, initiates(own, peer))
             });
             plan.update.removed.extend(restarts.then_some(wanted.public_key));
 
@@ -118,6 +156,7 @@ impl Mesh {
                 None => {
                     let endpoint = wanted.endpoint.or(present.and_then(|old| old.endpoint));
                     plan.update.peers.push(Peer { endpoint, ..wanted });
+                    path.forget_session(now);
                 }
             }
 
@@ -125,32 +164,48 @@ impl Mesh {
                 plan.probes.push(probe_address(peer.address));
                 plan.probes.extend(path.relay().map(|_| peer.address));
             }
-            plan.next = plan.next.min(path.next_probe());
+            plan.next = path.next_probe().map_or(plan.next, |due| due.min(plan.next));
         }
         self.expected = Some(plan.next);
         plan
     }
 
-    /// Adds and removes paths, and sets how often each is probed.
+    /// Makes the next slow probes due if it is time. Returns when to do that again.
+    fn take_turn(&mut self, now: Instant) -> Instant {
+        let (due, first) = *self.turn.get_or_insert((now, 0));
+        if now + FAST_PROBES / 2 < due {
+            return due;
+        }
+
+        let paths = self.paths.values_mut().skip(first).take(SLOW_PROBES_MAX);
+        paths.for_each(|path| path.probe_at(now));
+        let next = Some(first + SLOW_PROBES_MAX).filter(|next| *next < self.paths.len());
+        self.turn = Some((now + SLOW_PROBES, next.unwrap_or(0)));
+        now + SLOW_PROBES
+    }
+
+    /// Adds and removes paths, sets how often each is probed, and shows each what the device has.
     fn follow_members(
         &mut self,
         now: Instant,
         own: &TunnelPeer,
-        others: &[&TunnelPeer],
+        others: &[Other<'_>],
         routes: &Routes<'_>,
     ) {
         let members: BTreeMap<_, _> =
-            others.iter().map(|peer| (peer.offer.public_key.0, peer.address)).collect();
+            others.iter().map(|(peer, _)| (peer.offer.public_key.0, peer.address)).collect();
         let addresses: BTreeSet<Ipv4Addr> = members.values().copied().collect();
         self.paths.retain(|address, _| addresses.contains(address));
 
         let has_nat = self.peers.values().any(|peer| peer.is_behind_nat);
         let relays = relays(own, others);
-        for peer in others {
-            let decides = own.is_behind_nat
+        let slow = SLOW_PROBES * others.len().div_ceil(SLOW_PROBES_MAX) as u32;
+        for &(peer, hint) in others {
+            let decides = hint.is_cut
+                || own.is_behind_nat
                 || peer.is_behind_nat
                 || (has_nat && relays.contains(&peer.address));
-            let interval = if decides { FAST_PROBES } else { SLOW_PROBES };
+            let interval = if decides { FAST_PROBES } else { slow };
 
             let path = self.paths.entry(peer.address).or_insert_with(|| {
                 // The other end still uses the path that an earlier daemon has chosen.
@@ -163,20 +218,28 @@ impl Mesh {
                 };
                 Path::new(now, interval, is_direct, relay)
             });
-            path.set_interval(now, interval);
+            path.set_interval(now, if path.relay().is_some() { FAST_PROBES } else { interval });
+
+            if let Some(present) = routes.get(&probe_address(peer.address)) {
+                path.adopt_endpoint(now, peer, hint, present);
+                path.count_received(now, present.received_bytes, hint);
+            }
         }
     }
 
-    fn choose_relays(&mut self, now: Instant, own: &TunnelPeer, others: &[&TunnelPeer]) {
+    fn choose_relays(&mut self, now: Instant, own: &TunnelPeer, others: &[Other<'_>]) {
         let is_up = |relay: &Ipv4Addr| self.paths.get(relay).is_some_and(|path| path.is_up(now));
         let usable: Vec<Ipv4Addr> = relays(own, others).into_iter().filter(is_up).collect();
 
-        for peer in others {
+        for &(peer, hint) in others {
             let Some(path) = self.paths.get_mut(&peer.address) else { continue };
-            if path.is_up(now) || !(own.is_behind_nat || peer.is_behind_nat) {
+            let is_quick_end = own.address < peer.address;
+            if !(own.is_behind_nat || peer.is_behind_nat) {
+                path.heal(now, hint, &usable, is_quick_end);
+            } else if path.is_up(now) {
                 path.go_direct();
             } else {
-                path.choose_relay(now, &usable, own.address < peer.address);
+                path.choose_relay(now, &usable, is_quick_end);
             }
         }
     }
@@ -200,6 +263,8 @@ impl Mesh {
             relay.map(|(name, _)| name.clone())
         };
 
+        // A node behind NAT may hear nothing just because its own packets are lost.
+        let is_behind_nat = self.peers.get(&self.name).is_some_and(|own| own.is_behind_nat);
         let link = |(node, peer): (&String, &TunnelPeer)| {
             let path = self.paths.get(&peer.address)?;
             let handshake = routes.get(&peer.address).and_then(|hop| hop.handshake_age);
@@ -208,6 +273,7 @@ impl Mesh {
                 round_trip_ms: path.round_trip(now).map(|time| time.as_micros() as f64 / 1e3),
                 last_handshake_seconds: handshake.map(|age| age.as_secs()),
                 endpoint: routes.get(&probe_address(peer.address)).and_then(|own| own.endpoint),
+                hears_peer: path.hears_peer(now).filter(|hears| *hears || !is_behind_nat),
             };
             Some((node.clone(), link))
         };
@@ -222,8 +288,8 @@ fn routes(device: &[Peer]) -> Routes<'_> {
 
 /// The nodes that may relay for this one, in an order that all nodes agree on. Managers come first,
 /// because every node reaches them.
-fn relays(own: &TunnelPeer, others: &[&TunnelPeer]) -> Vec<Ipv4Addr> {
-    let all = others.iter().copied().chain([own]).filter(|peer| !peer.is_behind_nat);
+fn relays(own: &TunnelPeer, others: &[Other<'_>]) -> Vec<Ipv4Addr> {
+    let all = others.iter().map(|(peer, _)| *peer).chain([own]).filter(|peer| !peer.is_behind_nat);
     let ranked: BTreeSet<_> = all.map(|peer| (!peer.is_manager, peer.address)).collect();
     let addresses = ranked.into_iter().map(|(_, address)| address);
     addresses.filter(|address| *address != own.address).take(RELAYS_MAX).collect()

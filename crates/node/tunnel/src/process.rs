@@ -4,19 +4,17 @@
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::time::Duration;
 
 use gotatun::device::{Device, DeviceBuilder, Peer as LibraryPeer};
-use gotatun::udp::socket::UdpSocketFactory;
 use pontoon_network::wireguard::{DeviceState, KEEPALIVE_SECONDS, Peer, Update};
 use rustix::process::{DumpableBehavior, Gid, Uid};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tun_rs::AsyncDevice;
 
 use crate::control::{Order, Reply};
-use crate::tun::Tun;
+use crate::tun::{Tun, TunReader, TunWriter};
+use crate::udp::UdpPort;
 
 /// The `argv[0]` by which [`run_if_tunnel`] recognizes the process, and its name in `ps`.
 pub(crate) const NAME: &str = "pontoon-tunnel";
@@ -24,15 +22,10 @@ pub(crate) const NAME: &str = "pontoon-tunnel";
 const USER: u32 = 65_522;
 /// When memory runs out, the kernel kills containers first.
 const OOM_SCORE: &str = "-900";
-/// The library has a pipeline of a few tasks for each direction.
-const THREADS_MAX: usize = 4;
-/// The kernel lowers this to `net.core.rmem_max` and `wmem_max`.
-const SOCKET_BUFFER_BYTES: usize = 4 << 20;
-const QUEUED_PACKETS: u32 = 2_000;
 /// The time that the daemon has for an exchange, and the pause after a failed `accept`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-type UserDevice = Device<(UdpSocketFactory, Tun, Tun)>;
+type UserDevice = Device<(UdpPort, TunWriter, TunReader)>;
 
 /// If this process was started as the tunnel, serves and never returns. Call it first in `main`,
 /// before any thread is started.
@@ -56,18 +49,16 @@ fn fail(error: &io::Error) -> ! {
 fn run(binary: &str, link: &str) -> io::Result<std::convert::Infallible> {
     let control = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     control.set_nonblocking(true)?;
-    let tun = tun_rs::DeviceBuilder::new().name(link).tx_queue_len(QUEUED_PACKETS).build_sync();
+    let tun = Tun::open(link);
     let tun = tun.map_err(|error| io::Error::other(format!("open /dev/net/tun: {error}")))?;
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let port = UdpPort::open()?;
     confine()?;
 
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.worker_threads(threads).enable_all().build()?.block_on(async {
-        let builder = DeviceBuilder::new()
-            .with_default_udp()
-            .udp_recv_buffer_size(SOCKET_BUFFER_BYTES)
-            .udp_send_buffer_size(SOCKET_BUFFER_BYTES)
-            .with_ip(Tun(Arc::new(AsyncDevice::new(tun)?)));
+    // The library passes each packet through several tasks. On one thread they take turns, so each
+    // finds a batch of packets, which the offloads need.
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let (writer, reader) = tun.split()?;
+        let builder = DeviceBuilder::new().with_udp(port).with_ip_pair(writer, reader);
         let mut device = builder.build().await.map_err(io::Error::other)?;
 
         let control = UnixListener::from_std(control)?;
@@ -136,6 +127,7 @@ async fn read(device: &UserDevice) -> DeviceState {
             endpoint: one.peer.endpoint,
             addresses: addresses.collect(),
             handshake_age: one.stats.last_handshake,
+            received_bytes: one.stats.rx_bytes as u64,
         }
     });
     DeviceState { public_key: key.map(|key| key.to_bytes()), port, peers: peers.collect() }

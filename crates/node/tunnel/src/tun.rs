@@ -1,39 +1,51 @@
-//! A tun device as the inner side of `gotatun`.
+//! A tun device with offloads as the inner side of `gotatun`. Each read or write carries a *frame*:
+//! a header and up to 64 KiB of a flow, which pass the kernel's routes and filters as one packet.
+
+mod headers;
+#[cfg(test)]
+mod kernel_tests;
+mod merge;
+mod reader;
+mod segment;
+mod split;
+#[cfg(test)]
+mod tests;
+mod writer;
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use gotatun::packet::{Ip, Packet, PacketBufPool};
-use gotatun::tun::{IpRecv, IpSend, MtuWatcher};
-use tun_rs::AsyncDevice;
+use pontoon_network::tun_offloads;
+pub(crate) use reader::TunReader;
+use segment::Offload;
+use tun_rs::{AsyncDevice, DeviceBuilder, SyncDevice};
+pub(crate) use writer::TunWriter;
 
-/// Packets are padded to a multiple of 16 bytes, but not beyond this size. Without padding, none
-/// outgrows the device's MTU, whatever that is.
-const PADDING_LIMIT: u16 = 0;
+const QUEUED_PACKETS: u32 = 2_000;
 
-#[derive(Clone)]
-pub(crate) struct Tun(pub(crate) Arc<AsyncDevice>);
-
-impl IpSend for Tun {
-    async fn send(&mut self, packet: Packet<Ip>) -> io::Result<()> {
-        // An error would end the device. The kernel refuses packets while the link is down.
-        drop(self.0.send(&packet.into_bytes()).await);
-        Ok(())
-    }
+pub(crate) struct Tun {
+    device: SyncDevice,
+    /// The last kind of offload that the kernel has.
+    limit: Offload,
 }
 
-impl IpRecv for Tun {
-    async fn recv<'a>(
-        &'a mut self,
-        pool: &mut PacketBufPool,
-    ) -> io::Result<impl Iterator<Item = Packet<Ip>> + Send + 'a> {
-        let mut packet = pool.get();
-        let length = self.0.recv(&mut packet).await?;
-        packet.truncate(length);
-        Ok(packet.try_into_ip().into_iter())
+impl Tun {
+    /// Creates the link, which needs privileges.
+    pub(crate) fn open(link: &str) -> io::Result<Self> {
+        let builder = DeviceBuilder::new().name(link).tx_queue_len(QUEUED_PACKETS).offload(true);
+        let device = builder.build_sync()?;
+
+        let limit = match tun_offloads::enable_for_vxlan(device.as_fd())? {
+            true => Offload::TcpInVxlan,
+            false => Offload::for_kernel(&rustix::system::uname().release().to_string_lossy()),
+        };
+        Ok(Self { device, limit })
     }
 
-    fn mtu(&self) -> MtuWatcher {
-        MtuWatcher::new(PADDING_LIMIT)
+    /// Hands the device to the calling thread's runtime.
+    pub(crate) fn split(self) -> io::Result<(TunWriter, TunReader)> {
+        let device = Arc::new(AsyncDevice::new(self.device)?);
+        Ok((TunWriter::spawn(Arc::clone(&device), self.limit), TunReader::new(device)))
     }
 }

@@ -23,6 +23,7 @@ use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use jiff::SignedDuration;
 use pontoon_http::{Body, BoxedStream, full};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -136,7 +137,22 @@ impl NodeDialer {
         path: &str,
         timeout: Duration,
     ) -> Result<A, RpcError> {
-        decode_json(&self.get_bytes(node, path, timeout).await?)
+        decode_json(&self.call(node, Method::GET, path, full(""), timeout).await?)
+    }
+
+    /// The same with a POST request of JSON.
+    ///
+    /// # Errors
+    /// As with [`Self::get`].
+    pub async fn post<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        node: &str,
+        path: &str,
+        request: &Q,
+        timeout: Duration,
+    ) -> Result<A, RpcError> {
+        let body = serde_json::to_vec(request).expect("plain data becomes JSON");
+        decode_json(&self.call(node, Method::POST, path, full(body), timeout).await?)
     }
 
     /// Whether the node has a certificate from a CA that is not trusted here. Then the CA of
@@ -162,10 +178,12 @@ impl NodeDialer {
     }
 
     /// Not generic, so that it is compiled only once.
-    fn get_bytes<'a>(
+    fn call<'a>(
         &'a self,
         node: &'a str,
+        method: Method,
         path: &'a str,
+        body: Body,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Bytes, RpcError>> {
         Box::pin(async move {
@@ -174,7 +192,7 @@ impl NodeDialer {
             let located = Located { node, address };
 
             let exchange = async {
-                let response = located.send(&self.tls, Method::GET, path, full(""), Reader::Prompt);
+                let response = located.send(&self.tls, method, path, body, Reader::Prompt);
                 let response = response.await?;
                 let status = response.status();
                 if !status.is_success() {
@@ -190,7 +208,9 @@ impl NodeDialer {
 
     fn open_http1<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<TlsStream<TcpStream>>> {
         Box::pin(async move {
-            self.tls.connect(self.address_of(node).await?, &node_dns_name(node), ALPN_HTTP1).await
+            let address = self.address_of(node).await?;
+            let stream = self.tls.connect(address, &node_dns_name(node), ALPN_HTTP1).await;
+            stream.map_err(|error| name_port(error, address))
         })
     }
 
@@ -214,6 +234,18 @@ impl NodeDialer {
             not_found
         })
     }
+}
+
+/// Adds the port to an error that a firewall may have caused.
+fn name_port(error: io::Error, address: SocketAddr) -> io::Error {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, TimedOut};
+    if !matches!(error.kind(), TimedOut | HostUnreachable | ConnectionRefused) {
+        return error;
+    }
+
+    let (host, port) = (address.ip(), address.port());
+    let message = format!("{error}; is the node running, and is port {port}/tcp open at {host}?");
+    io::Error::new(error.kind(), message)
 }
 
 /// A node whose address was found.

@@ -71,6 +71,10 @@ pub struct Membership {
     pub gossip_key: GossipKey,
     /// The last known managers, which a starting node contacts.
     pub managers: Vec<ManagerAddress>,
+    /// The host name, and perhaps port, by which the node has joined. A worker looks it up again
+    /// when none of `managers` answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manager_name: Option<String>,
     pub cluster_cidr: ipnet::Ipv4Net,
     pub service_cidr: ipnet::Ipv4Net,
     /// Whether the node has left the cluster, and only the cleanup of this machine remains.
@@ -209,6 +213,7 @@ pub fn sole_manager_membership(
         },
         gossip_key: cluster.gossip_keys.current.clone(),
         managers: vec![me],
+        manager_name: None,
         cluster_cidr: cluster.cluster_cidr,
         service_cidr: cluster.service_cidr,
         leaving: false,

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::TcpMaxSeg;
 pub use pontoon_dial::tls::provider;
 use pontoon_dial::tls::{Trust, is_unknown_ca};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -17,7 +19,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
@@ -35,6 +37,10 @@ pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a client's handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest TCP segment between daemons, in both directions. It fits links of 1200 bytes. A node
+/// must join and report across a path that silently loses large packets, before any probe has
+/// measured that path. On Ethernet, the further headers cost 2 %.
+const SEGMENT_BYTES_MAX: u32 = 1140;
 
 /// Why TLS could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -371,13 +377,19 @@ fn dial(
     Box::pin(async move {
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connect = async {
-            let stream = TcpStream::connect(address).await?;
+            let stream = connect_tcp(address).await?;
             stream.set_nodelay(true)?;
             set_keepalive(&stream)?;
             TlsConnector::from(Arc::new(config)).connect(name, stream).await
         };
         tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
     })
+}
+
+async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    setsockopt(&socket, TcpMaxSeg, &SEGMENT_BYTES_MAX)?;
+    socket.connect(address).await
 }
 
 /// Parses the trusted CAs (PEM).

@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::collections::HashSet;
 use std::mem::discriminant;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_diagnosis::cause::{
@@ -113,6 +114,7 @@ fn of_nodes() -> impl Iterator<Item = NodeCause> {
         NodeCause::Silent,
         NodeCause::WasLost,
         NodeCause::Ailing(Ailment::DiskPressure, text()),
+        NodeCause::Paths(Arc::default()),
     ])
 }
 
@@ -163,6 +165,7 @@ fn of_hosts() -> impl Iterator<Item = HostCause> {
         HostCause::Written(ProblemKind::RouteClosed, text()),
         HostCause::NoEndpoint { backend: text(), mistake: None },
         HostCause::ServerErrors { percent: 1, closed: None },
+        HostCause::CutOff { percent: 1, node: None },
         HostCause::NoCertificate { secret: text() },
         HostCause::Expired { end: Timestamp::UNIX_EPOCH, problem: text() },
         HostCause::Expires { end: Timestamp::UNIX_EPOCH, problem: text() },

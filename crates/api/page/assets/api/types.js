@@ -316,6 +316,13 @@
 
 /** GET /ui/disks, by node. @typedef {Record<string, {capacity: number, used: number}>} Disks */
 
+/**
+ * GET /ui/paths?node=NAME: the worst paths by their other ends, and the number of all.
+ * @typedef {{paths: Record<string, PathStatus>, total: number, error?: string}} NodePaths
+ * @typedef {{state: 'up' | 'down' | 'unmeasured', route: 'direct' | 'vxlan' | 'wireguard', relay: string | null,
+ *   roundTripMs: number | null, mtu: number | null, isNarrow: boolean}} PathStatus
+ */
+
 /** POST /ui/invitations with `{"user": NAME}`: a link that signs in once. @typedef {{url: string, expires: string}} Invitation */
 
 export {};

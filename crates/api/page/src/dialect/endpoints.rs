@@ -9,6 +9,7 @@ use crate::Endpoint;
 use crate::disks::Disks;
 use crate::live::Live;
 use crate::objects::Converter;
+use crate::paths::PathsOfNode;
 use crate::stacks::StackForms;
 use crate::tunnel::TunnelLinks;
 
@@ -24,6 +25,7 @@ pub(super) fn all(
         commands.clone(),
         Arc::new(Converter::new(manager.objects.clone())),
         Arc::new(Disks::new(manager.view.clone(), manager.dialer.clone())),
+        Arc::new(PathsOfNode(manager.dialer.clone())),
         Arc::new(StackForms::new(manager.view.clone())),
         Arc::new(TunnelLinks {
             node: context.membership.node.clone(),

@@ -5,6 +5,7 @@ mod causes;
 mod changes;
 mod custom;
 mod objects;
+mod paths;
 mod permissions;
 mod properties;
 mod streams;

@@ -15,6 +15,7 @@ use pontoon_docker_swarm::{
 use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_engine::{EngineHost, OwnPodRequest};
 use pontoon_join::host;
+use pontoon_join::trial::NetworkCheck;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_rbac::{Identity, MASTERS};
 
@@ -70,9 +71,10 @@ impl SwarmHost for DockerNode {
             let lifecycle = self.lifecycle.clone();
             let change = async move {
                 let mut result = Err(RpcError::bad_request("name a manager"));
+                let check = NetworkCheck::unless(false);
                 for manager in &join.managers {
                     result = lifecycle
-                        .join(Some(join.token.as_str()), manager, advertise, manager_port)
+                        .join(Some(join.token.as_str()), manager, advertise, manager_port, check)
                         .await
                         .map(drop);
                     // The next manager would repeat a refusal, but may be up while this one is not.

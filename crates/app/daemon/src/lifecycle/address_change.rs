@@ -1,12 +1,11 @@
 //! Moves a node to another address of its machine: restarts the member there. Pods keep running.
 
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
-use pontoon_cluster::address::{check_family, is_node_at};
+use pontoon_cluster::address::check_family;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::tls::Tls;
 use pontoon_join::host;
 
 use super::{FailedMembership, Lifecycle, remove_if_exists};
@@ -93,25 +92,5 @@ impl Lifecycle {
         let moved = Membership { advertise: address, ..membership };
         moved.save(&self.config.membership_file()).map_err(|e| RpcError::internal(&e))?;
         Ok(moved)
-    }
-
-    /// Fails if this disk is a copy of another node's: two nodes with one identity would undo each
-    /// other's writes. It is a copy if this machine does not have the address in the membership,
-    /// but a node with the same identity responds there.
-    async fn check_not_cloned(&self, membership: &Membership) -> Result<(), RpcError> {
-        let (node, saved_address) = (&membership.node, membership.advertise);
-        // An address of the tunnel exists only once the member runs.
-        if membership.record().is_behind_nat() || host::check_local(saved_address).await.is_ok() {
-            return Ok(());
-        }
-        let tls = Tls::new(membership.credentials.clone()).map_err(|e| RpcError::internal(&e))?;
-        let node_api = SocketAddr::new(saved_address, self.config.ports.node_api);
-        if !is_node_at(&tls, node, node_api).await {
-            return Ok(());
-        }
-        Err(RpcError::conflict(format!(
-            "{node} runs at {saved_address}, and this machine has a copy of its disk; start the daemon with another --node-name, and \
-             join with --force as a new node"
-        )))
     }
 }

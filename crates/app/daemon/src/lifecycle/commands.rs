@@ -36,6 +36,9 @@ pub(super) async fn run(lifecycle: Arc<Lifecycle>, mut inbox: mpsc::Receiver<Mem
                 };
                 if let Err(error) = lifecycle.run_to_completion(change).await {
                     tracing::warn!(%address, error = error.message, "failed to switch to another address");
+                    if let Some(member) = lifecycle.member().await {
+                        member.note_failed_move(address, &error);
+                    }
                     // Starts the member again if it was stopped for the change. If it still runs at
                     // its old address, this returns at once.
                     retry(lifecycle.clone()).await;
@@ -45,6 +48,12 @@ pub(super) async fn run(lifecycle: Arc<Lifecycle>, mut inbox: mpsc::Receiver<Mem
                 tokio::select! {
                     () = handle_removal(&lifecycle, node_id) => {}
                     () = lifecycle.stop.cancelled() => return,
+                }
+            }
+            Some(MemberCommand::GiveWay(node_id)) => {
+                let change = lifecycle.clone().give_way(node_id);
+                if let Err(error) = lifecycle.run_to_completion(change).await {
+                    tracing::error!(error = error.message, "this node has stopped");
                 }
             }
             Some(MemberCommand::Leave) => leave_for_client(&lifecycle).await,

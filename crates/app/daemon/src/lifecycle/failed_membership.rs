@@ -110,7 +110,9 @@ impl Lifecycle {
         failed_membership: FailedMembership,
         force: bool,
     ) -> Result<(), RpcError> {
+        // A copy would remove the original.
         if !failed_membership.membership.leaving
+            && !self.is_clone(&failed_membership.membership).await
             && let Err(refusal) = failed_membership.membership.deregister_node().await
             && !force
         {

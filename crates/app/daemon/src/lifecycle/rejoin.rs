@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use pontoon_backup::former_state;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_join::trial::NetworkCheck;
 use pontoon_join::{Joiner, host};
 
 use super::{FailedMembership, Lifecycle, remove_if_exists};
@@ -15,7 +16,7 @@ use super::{FailedMembership, Lifecycle, remove_if_exists};
 impl Lifecycle {
     /// Asks the cluster of `manager` to admit this node, and only then ends its present membership.
     /// [`Lifecycle::join`] repeats the same request. Returns where the former state is now, if the
-    /// node had one.
+    /// node had one, and the warnings about the network.
     ///
     /// # Errors
     /// When the node is not admitted. It keeps its membership then.
@@ -24,7 +25,8 @@ impl Lifecycle {
         token: &str,
         manager: &str,
         advertise: Option<IpAddr>,
-    ) -> Result<Option<PathBuf>, RpcError> {
+        check: NetworkCheck,
+    ) -> Result<(Option<PathBuf>, Vec<String>), RpcError> {
         let mut slot = self.member.write().await;
         let config = &self.config;
         let address = config.address_to_advertise(advertise).map_err(RpcError::bad_request)?;
@@ -33,19 +35,21 @@ impl Lifecycle {
         }
         let manager = pontoon_join::resolve::manager(manager).await?;
         let former = self.membership_of(slot.as_ref());
+        let check = if former.is_some() { check.min(NetworkCheck::Ranges) } else { check };
         let running = slot.take();
         // The manager may check this node's address at the port of its node API.
         if let Some(member) = &running {
             member.stop().await;
         }
-        if let Err(refusal) = (Joiner { config, address, token, manager }).join().await {
-            if let Some(member) = running
-                && let Err(error) = self.restart_or_retry(&mut slot, member.membership()).await
-            {
-                tracing::error!(error = error.message, "failed to restart the member");
-            }
-            return Err(refusal);
+        let admitted = Joiner { config, address, token, manager, check }.join().await;
+        if admitted.is_err()
+            && let Some(member) = running
+            && let Err(error) = self.restart_or_retry(&mut slot, member.membership()).await
+        {
+            tracing::error!(error = error.message, "failed to restart the member");
         }
+        let (_, warnings) = admitted?;
+
         if let Some(former) = former {
             let problem =
                 "it is giving up its membership: repeat `pontoon join --force`".to_owned();
@@ -62,6 +66,6 @@ impl Lifecycle {
         for file in [config.names_file(), config.kubeconfig(), config.secrets_keys_file()] {
             remove_if_exists(&file, |path| fs::remove_file(path))?;
         }
-        Ok(moved)
+        Ok((moved, warnings))
     }
 }

@@ -5,6 +5,7 @@ use pontoon_admin::{Manager, Member, RunningMember};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_diagnosis::node::Conditions;
+use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
 
@@ -48,6 +49,14 @@ impl RunningMember for ClusterMember {
 
     fn tunnel(&self) -> Option<TunnelStatus> {
         self.agent().tunnel().borrow().status.clone()
+    }
+
+    fn paths(&self) -> PathStatuses {
+        self.agent().paths().statuses()
+    }
+
+    fn path_report(&self) -> Option<PathReport> {
+        self.agent().paths().report().borrow().clone()
     }
 
     fn refresh_kubeconfig(&self) -> BoxFuture<'_, Membership> {

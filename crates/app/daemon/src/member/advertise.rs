@@ -58,6 +58,7 @@ pub(super) async fn run(member: ClusterMember) {
                         member.set_problem(None);
                     }
                     failed_checks = 0;
+                    *member.inner.problems.failed_move.lock() = None;
                     device.into_iter().for_each(|device| member.set_device(device));
                     let is_recent = |at: Instant| at.elapsed() < ANNOUNCE_INTERVAL;
                     if !announced_at.is_some_and(is_recent) {
@@ -272,6 +273,13 @@ impl ClusterMember {
         members.borrow().iter().filter(is_other_manager).map(|member| member.address).collect()
     }
 
+    /// Makes it a problem, for as long as the machine lacks the advertised address.
+    pub(crate) fn note_failed_move(&self, address: IpAddr, error: &RpcError) {
+        let old = self.membership().advertise;
+        let problem = format!("cannot move from {old} to {address}: {}", error.message);
+        *self.inner.problems.failed_move.lock() = Some(problem);
+    }
+
     /// Saves which network device has this node's address.
     fn set_device(&self, device: String) {
         let mut membership = self.lock_membership();
@@ -289,20 +297,8 @@ impl ClusterMember {
     pub(crate) async fn contact_manager(&self, manager: SocketAddr) -> Result<(), RpcError> {
         let joined_gossip =
             self.inner.gossip.join(&[SocketAddr::new(manager.ip(), GOSSIP_PORT)]).await;
-        // The client needs only the address of the manager.
-        let contacted = ManagerAddress {
-            name: String::new(),
-            node_id: 0,
-            address: manager,
-            gossip_port: GOSSIP_PORT,
-        };
-        let managers =
-            self.inner.client.for_manager(contacted).call(Method::GET, "/v1/managers", &()).await;
-        match (managers, joined_gossip) {
-            (Ok(managers), _) => {
-                self.set_managers(managers);
-                Ok(())
-            }
+        match (self.fetch_managers(manager).await, joined_gossip) {
+            (Ok(()), _) => Ok(()),
             // Gossip has reached it. It may be a manager without a quorum that needs this node.
             (Err(_), Ok(joined_nodes)) if joined_nodes > 0 => Ok(()),
             (Err(error), _) => Err(error),

@@ -91,6 +91,11 @@ impl ClusterMember {
         let inner = &self.inner;
         let mut conditions = of_daemon(Some(&inner.agent));
         conditions.add(Ailment::NotInCluster, self.problem());
+        conditions.add(Ailment::MoveFailed, inner.problems.failed_move.lock().clone());
+        conditions.add(Ailment::Cloned, inner.problems.copy.lock().clone());
+        if conditions.get(Ailment::ReportsFailing).is_some() {
+            conditions.add(Ailment::ReportsFailing, inner.problems.lost_managers.lock().clone());
+        }
         conditions.merge(inner.problems.surveyed.borrow().clone());
         for dialect in inner.dialects.iter() {
             conditions.merge(dialect.conditions());
@@ -98,6 +103,7 @@ impl ClusterMember {
 
         if let Some(manager) = &inner.manager {
             conditions.merge(store_conditions::of(&manager.store, &manager.quorum));
+            conditions.add(Ailment::PortsClosed, inner.problems.closed_ports.lock().clone());
             conditions.add(Ailment::SnapshotsFailing, manager.snapshots.warning());
             manager.conditions.send_replace(conditions.clone());
         }
@@ -138,6 +144,7 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::Bridges
         | Kind::ReturnPaths
         | Kind::FirewallCheck
+        | Kind::Probes
         | Kind::PoolAddresses
         | Kind::Rehearsal
         | Kind::Policies => Ailment::NetworkIncomplete,
@@ -146,6 +153,8 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::AppArmor
         | Kind::KubeletDir
         | Kind::DrbdModule => Ailment::HostLimited,
+        Kind::Routes => Ailment::RouteConflict,
+        Kind::NarrowPath => Ailment::NarrowPath,
         Kind::Replication => Ailment::ReplicationAtRisk,
         Kind::Leftovers => Ailment::CleanupFailing,
         Kind::Ipv6 => Ailment::Ipv6Unavailable,

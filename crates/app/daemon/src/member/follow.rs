@@ -69,9 +69,14 @@ impl AssignmentStream {
         assignments
     }
 
-    /// Receives assignments until the member stops.
-    pub(super) async fn run(mut self) {
+    /// Receives assignments from when `may_begin` is true until the member stops.
+    pub(super) async fn run(mut self, mut may_begin: watch::Receiver<bool>) {
         let stop = self.member.inner.stop.clone();
+        // The sender ends with the member.
+        if may_begin.wait_for(|may_begin| *may_begin).await.is_err() {
+            return;
+        }
+
         let mut backoff = BACKOFF.start();
         while !stop.is_cancelled() {
             let result = tokio::select! {

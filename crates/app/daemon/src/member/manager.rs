@@ -30,9 +30,11 @@ use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ManagerContext};
 use pontoon_index::SharedIndex;
 use pontoon_ip_family::Ipv6Prefix;
+use pontoon_join::trial::manager::TrialHost;
 use pontoon_manager::events::Recorder;
 use pontoon_manager::leader::{self, Leader};
 use pontoon_manager::node_removal::NodeRemoval;
+use pontoon_manager::path_survey::PathSurveyor;
 use pontoon_manager::report::{ReportHandler, ReportLimiter};
 use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::ClusterUsage;
@@ -54,6 +56,7 @@ use super::manager_api::{JOINS_MAX, ManagerService};
 use super::raft_streams::RaftStreams;
 use super::store_threads::StoreThreads;
 use crate::dialects::{self, ANNOTATIONS};
+use crate::instances::InstanceRegistry;
 
 /// The reserve of the log for a full disk, in segments of 16 MiB.
 const RESERVE_SEGMENTS: usize = 4;
@@ -105,7 +108,7 @@ impl Manager {
         known_nodes: watch::Receiver<Arc<KnownNodes>>,
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, RpcError> {
-        let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
+        let DialectContext { membership, tls, gossip, stop, .. } = context;
         let socket = bind_manager_port(config, membership).await?;
         let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);
@@ -172,7 +175,7 @@ impl Manager {
         };
         manager.follow_store(context, senders, contact_sender);
         manager.start_controllers(config, context, gossip_keys, token_keys);
-        tasks.spawn(manager.clone().serve_managers(socket, dialects, known_nodes, stop).boxed());
+        manager.clone().serve_managers(config, context, socket, dialects, known_nodes);
         Ok(manager)
     }
 
@@ -265,11 +268,12 @@ impl Manager {
     /// Serves the manager port.
     fn serve_managers(
         self,
+        config: &DaemonConfig,
+        DialectContext { membership, stop, tasks, .. }: &DialectContext,
         listener: TcpListener,
         dialects: &Dialects,
         known_nodes: watch::Receiver<Arc<KnownNodes>>,
-        stop: &CancellationToken,
-    ) -> impl Future<Output = ()> + use<> {
+    ) {
         let tls = self.access.tls.clone();
         let raft_streams = RaftStreams {
             store: self.store.clone(),
@@ -290,19 +294,23 @@ impl Manager {
             report_limiter: ReportLimiter::default(),
             removal: self.removal,
             usage: self.usage,
+            paths: PathSurveyor::new(self.view.clone(), self.dialer.clone()),
             dialects: dialects.clone(),
             tls: tls.clone(),
             stop: stop.clone(),
             raft_streams,
+            trials: TrialHost::new(self.records, self.dialer, &membership.node, config.tunnel_port),
+            instances: InstanceRegistry::default(),
             joins: Semaphore::new(JOINS_MAX),
         });
         let stop = stop.clone();
-        async move {
+        let server = async move {
             listen::serve_tls(listener, tls, &[ALPN_STORE, ALPN_H2], stop, move |stream, peer| {
                 service.clone().serve(stream, peer)
             })
             .await;
-        }
+        };
+        tasks.spawn(server.boxed());
     }
 
     /// Signs this node's own certificate request, as every manager can: it has the CA's key. Used

@@ -28,12 +28,16 @@ use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::shared;
 use pontoon_http::{Body, in_own_task};
 use pontoon_join::doctor::probe;
+use pontoon_join::trial::manager::{PLAN_PATH, ROUND_PATH, TrialHost};
 use pontoon_join::{Encryption, JoinRequest, admit};
 use pontoon_manager::node_removal::NodeRemoval;
+use pontoon_manager::path_survey::{PathSurveyor, SURVEY_PATH};
 use pontoon_manager::report::{self, ReportLimiter, Reporter, WireReport};
 use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::{self, ClusterUsage};
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::node_paths::current_report;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{NAMESPACES, NETWORKS};
 use pontoon_model::settings::ENCRYPTION;
@@ -44,6 +48,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::instances::{self, InstanceRegistry};
 use crate::member::access::{self, Access};
 use crate::member::raft_streams::RaftStreams;
 use crate::member::scrapers;
@@ -74,11 +79,14 @@ pub(crate) struct ManagerService {
     pub report_limiter: ReportLimiter,
     pub removal: NodeRemoval,
     pub usage: Arc<ClusterUsage>,
+    pub paths: PathSurveyor,
     pub dialects: Dialects,
     pub leader_contact: LeaderContact,
     pub tls: Tls,
     pub stop: CancellationToken,
     pub(super) raft_streams: RaftStreams,
+    pub instances: InstanceRegistry,
+    pub trials: TrialHost,
     /// Limits concurrent requests of callers without a certificate.
     pub joins: Semaphore,
 }
@@ -135,12 +143,9 @@ impl ManagerService {
                 return Ok(pontoon_cluster::clock::serve());
             }
             (&Method::POST, "/v1/join") => return self.join(body, client_address).await,
-            (&Method::POST, probe::PATH) => {
-                let (_permit, request) = self.read_unauthenticated(body).await?;
-                let is_encrypted = self.encryption().await? == Encryption::On;
-                let answer = probe::handle(&self.records, request, client_address, is_encrypted);
-                return Ok(json(&answer.await?));
-            }
+            (&Method::POST, probe::PATH) => return self.probe(body, client_address).await,
+            (&Method::POST, PLAN_PATH) => return self.plan_trial(body, client_address).await,
+            (&Method::POST, ROUND_PATH) => return self.run_trial(body, client_address).await,
             (&Method::POST, "/v1/revive") => return self.renew_expired(body).await,
             _ => {}
         }
@@ -156,6 +161,7 @@ impl ManagerService {
             (&Method::POST, "/v1/report") => self.report(node, peer, &read_body(body).await?).await,
             (&Method::POST, usage::REPORT_PATH) => self.receive_usage(&node, body).await,
             (&Method::POST, scrapers::REVIEW_PATH) => self.review_scraper(&node, body).await,
+            (&Method::GET, SURVEY_PATH) => Ok(json(&self.paths.survey().await)),
             (&Method::GET, shared::PATH) => {
                 self.leader_contact.check()?;
                 let list = shared::stream_list(ImageRecords(self.store.clone()));
@@ -186,6 +192,7 @@ impl ManagerService {
             (&Method::PUT, TUNNEL_PATH) => {
                 Ok(json(&self.records.accept_offer(&node, read_json(body).await?).await?))
             }
+            (&Method::POST, instances::PATH) => self.compare_instances(&node, body).await,
             (&Method::POST, "/v1/member") => self.add_member(&node).await,
             (&Method::DELETE, "/v1/member") => self.remove_member(&node).await,
             (&Method::DELETE, "/v1/node") => self.leave(&node).await,
@@ -214,6 +221,17 @@ impl ManagerService {
         }
         self.reports.apply(Reporter { name: &node.name, role: node.role }, reports).await?;
         Ok(json(&()))
+    }
+
+    /// A node behind NAT finds out whether another machine has its identity.
+    async fn compare_instances(
+        &self,
+        node: &NodeRecord,
+        body: Incoming,
+    ) -> Result<Response<Body>, RpcError> {
+        let response = self.instances.handle(node.node_id, read_json(body).await?);
+        let response = self.stop.run_until_cancelled(response).await;
+        Ok(json(&response.ok_or_else(|| RpcError::unavailable("this manager is stopping"))?))
     }
 
     /// A node reports what it uses.
@@ -285,6 +303,44 @@ impl ManagerService {
             )),
             _ => Ok(()),
         }
+    }
+
+    async fn probe(
+        &self,
+        body: Incoming,
+        from: Option<IpAddr>,
+    ) -> Result<Response<Body>, RpcError> {
+        let (_permit, request) = self.read_unauthenticated(body).await?;
+        let is_encrypted = self.encryption().await? == Encryption::On;
+        Ok(json(&probe::handle(&self.records, request, from, is_encrypted).await?))
+    }
+
+    async fn plan_trial(
+        &self,
+        body: Incoming,
+        from: Option<IpAddr>,
+    ) -> Result<Response<Body>, RpcError> {
+        let (_permit, token) = self.read_unauthenticated(body).await?;
+        let is_encrypted = self.encryption().await? == Encryption::On;
+
+        // A node that is broken already says nothing about the new one.
+        let is_sound = |name: &str| {
+            self.reports
+                .view
+                .read()
+                .node(name)
+                .is_some_and(|node| node.is_ready() && current_report(node).is_none())
+        };
+        Ok(json(&self.trials.plan(&token, from, is_encrypted, is_sound).await?))
+    }
+
+    async fn run_trial(
+        &self,
+        body: Incoming,
+        from: Option<IpAddr>,
+    ) -> Result<Response<Body>, RpcError> {
+        let (permit, request) = self.read_unauthenticated(body).await?;
+        Ok(json(&self.trials.round(request, from, permit).await?))
     }
 
     /// Admits a joining node.

@@ -86,6 +86,9 @@ fn cluster_settings(
     agent.network.service_cidr = membership.service_cidr;
     agent.api_port = membership.ports.node_api;
     agent.network.vxlan_port = membership.cluster_ports.vxlan;
+    let own = membership.ports;
+    let tcp_ports = [own.manager, own.gossip, own.node_api, membership.cluster_ports.kube];
+    agent.network.cluster_tcp_ports.extend(tcp_ports.map(|port| port..=port));
     Ok(agent)
 }
 

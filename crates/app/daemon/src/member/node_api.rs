@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use pontoon_admin::upgrade;
+use pontoon_admin::{RunningMember, upgrade};
 use pontoon_api_docker::forward;
 use pontoon_assignments::reboots;
 use pontoon_backup::offsite::{self, LocalBackups};
@@ -14,16 +14,20 @@ use pontoon_backup::restore_cluster::containers;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits};
-use pontoon_cluster::rpc::{RpcError, json};
+use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, allow_stalled_reader};
 use pontoon_cluster::{clock, readiness};
 use pontoon_distribution::Images;
 use pontoon_http::Body;
+use pontoon_join::trial::member as join_trial;
+use pontoon_manager::path_survey;
+use pontoon_model::node_paths::NodePaths;
+use pontoon_model::tunnel::trial;
 use pontoon_volumes::LocalVolumes;
 use tokio::net::TcpListener;
 
-use super::ClusterMember;
 use super::scrapers::{Scrapers, Subresource};
+use super::{ClusterMember, closed_ports};
 
 /// What the node API serves beside the agent.
 struct Served {
@@ -52,6 +56,11 @@ pub(super) async fn run(member: ClusterMember, images: Images, listener: TcpList
         })
     })
     .await;
+}
+
+async fn serve_join_trial(body: Incoming) -> Response<Body> {
+    let observation = async { join_trial::exchange(read_json(body).await?).await };
+    observation.await.map_or_else(RpcError::into_response, |observation| json(&observation))
 }
 
 async fn handle(
@@ -122,6 +131,10 @@ async fn handle(
             let restored = member.restore_containers(&served.volumes, request.into_body()).await;
             restored.unwrap_or_else(RpcError::into_response)
         }
+        trial::PATH => super::tunnel::serve_trial(member.agent(), request.into_body()).await,
+        path_survey::NODE_PATH => json(&NodePaths::new(member.paths(), member.path_report())),
+        join_trial::PATH => serve_join_trial(request.into_body()).await,
+        closed_ports::PATH => closed_ports::serve(request.into_body()).await,
         readiness::PATH => json(&member.readiness()),
         upgrade::PATH => upgrade::serve(&member.inner.config.data_dir, request).await,
         _ => pontoon_agent::api::handle(&member.inner.agent, request).await,

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, Response};
+use hyper::body::Incoming;
 use pontoon_agent::Agent;
 use pontoon_backoff::Schedule;
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::TunnelView;
+use pontoon_http::Body;
 use pontoon_model::tunnel::TunnelOffer;
+use pontoon_model::tunnel::trial::{PEERS_MAX, TrialRequest};
 
 use super::ClusterMember;
 use super::manager_api::TUNNEL_PATH;
@@ -22,6 +25,17 @@ const SIGHTING_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) fn view(agent: &Agent) -> TunnelView {
     let state = agent.tunnel();
     Arc::new(move || state.borrow().status.clone())
+}
+
+/// Answers a manager that tries the tunnel.
+pub(super) async fn serve_trial(agent: &Agent, body: Incoming) -> Response<Body> {
+    match read_json::<TrialRequest, _>(body).await {
+        Ok(request) if request.peers.len() > PEERS_MAX => {
+            RpcError::bad_request(format!("a node tries at most {PEERS_MAX} peers")).into_response()
+        }
+        Ok(request) => json(&agent.tunnel_trial().handle(request).await),
+        Err(error) => error.into_response(),
+    }
 }
 
 /// Sends each offer until the node's assignments show it.

@@ -262,6 +262,17 @@ pub(crate) struct JoinOptions {
     /// restore; its volumes stay, and its state is set aside
     #[arg(long, requires = "secret")]
     pub force: bool,
+    #[command(flatten)]
+    pub trial: TrialOptions,
+}
+
+/// The trial of the network that precedes a join.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct TrialOptions {
+    /// Join without trying the paths to other nodes, and even if this server has a network in the
+    /// cluster's ranges
+    #[arg(long, env = pontoon_join::trial::SKIP_VARIABLE, hide_env_values = true)]
+    pub skip_network_check: bool,
 }
 
 /// Options of `doctor`.
@@ -275,6 +286,9 @@ pub(crate) struct DoctorOptions {
     pub token_file: Option<PathBuf>,
     #[command(flatten)]
     pub ports: PortOptions,
+    /// UDP port of WireGuard, which --join tries if the cluster's traffic is encrypted
+    #[arg(long, env = "PONTOON_TUNNEL_PORT", hide_env_values = true, default_value_t = pontoon_model::tunnel::DEFAULT_PORT, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
+    pub tunnel_port: u16,
 }
 
 /// Options of `leave`.
@@ -296,6 +310,8 @@ pub(crate) struct UpOptions {
     /// File with the token for --join; - reads standard input
     #[arg(long, value_name = "FILE", requires = "join")]
     pub token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub trial: TrialOptions,
     /// Range of pod addresses in a new cluster; each node gets a /24 of it [default: 10.244.0.0/16]
     #[arg(long, value_name = "CIDR", value_parser = cluster_range)]
     pub cluster_cidr: Option<String>,

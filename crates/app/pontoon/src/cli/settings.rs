@@ -11,12 +11,15 @@ pub(crate) enum SettingsCommand {
     Ls,
     /// Change settings
     #[command(
-        after_help = "Examples:\n  pontoon settings set failover-delay=10s snapshot-retention=10"
+        after_help = "Examples:\n  pontoon settings set failover-delay=10s snapshot-retention=10\n  pontoon settings set encryption=true    tries the tunnel first"
     )]
     Set {
         /// The settings with their new values
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = assignment)]
         settings: Vec<(Setting, String)>,
+        /// Turn encryption on without trying the tunnel first
+        #[arg(long)]
+        force: bool,
     },
     /// Give settings their defaults again
     #[command(after_help = "Examples:\n  pontoon settings unset failover-delay")]

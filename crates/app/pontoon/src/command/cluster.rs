@@ -1,12 +1,15 @@
 //! `init`, `join`, `leave`, `stop-pods`, `join-token`, `members`, `status` and `kubeconfig`.
 
 use std::io::{self, ErrorKind, Write};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 use pontoon_files::write_private;
 use pontoon_http::percent::encode;
+use pontoon_join::host;
+use pontoon_join::trial::addresses::describe_choice;
 use serde_json::{Value, json};
 
 use super::secret;
@@ -49,7 +52,22 @@ pub(super) async fn init(
         worker = text(&cluster["workerToken"]),
         address = text(&cluster["address"]),
     );
-    output::print_result(output, &cluster, &message)
+    output::print_result(output, &cluster, &message)?;
+    if options.advertise_addr.is_none() {
+        note_other_addresses(&cluster).await;
+    }
+    Ok(())
+}
+
+/// Says so if the first manager of this new cluster has taken the default among several addresses.
+pub(super) async fn note_other_addresses(cluster: &Value) {
+    let Ok(Some((default, _))) = host::default_address().await else { return };
+    let advertised = text(&cluster["address"]).parse::<SocketAddr>();
+    if advertised.is_ok_and(|advertised| advertised.ip() == default)
+        && let Some(choice) = describe_choice(default).await
+    {
+        output::note(&choice);
+    }
 }
 
 /// How the managers return that a restore or a forced cluster has removed.
@@ -91,6 +109,7 @@ pub(super) fn join_options(options: &cli::UpOptions) -> anyhow::Result<Option<cl
         manager,
         advertise_addr: None,
         force: false,
+        trial: options.trial,
     }))
 }
 
@@ -110,7 +129,10 @@ pub(super) async fn join(
         "manager": manager,
         "advertiseAddr": options.advertise_addr,
     });
-    // An older daemon refuses the parameter.
+    // An older daemon refuses these parameters.
+    if options.trial.skip_network_check {
+        body["skipNetworkCheck"] = json!(true);
+    }
     if options.force {
         body["force"] = json!(true);
     }

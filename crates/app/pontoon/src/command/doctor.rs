@@ -1,4 +1,6 @@
-//! `pontoon doctor`: checks a server before it joins.
+//! `pontoon doctor`: checks a server before it joins, and the paths between the members.
+
+mod paths;
 
 use std::process::ExitCode;
 
@@ -43,6 +45,7 @@ pub(super) async fn run(
             gossip: ports.gossip_port,
             node_api: ports.node_api_port,
         },
+        tunnel_port: options.tunnel_port,
         cluster_ports: ClusterPorts {
             kube: ports.kube_port.unwrap_or(defaults.kube),
             vxlan: ports.vxlan_port.unwrap_or(defaults.vxlan),
@@ -53,9 +56,16 @@ pub(super) async fn run(
         join,
     };
     let spinner = output::spinner("checking");
-    let findings = doctor::examine(options).await;
+    let mut findings = doctor::examine(options).await;
+    let survey = paths::survey(client, &status).await;
+    findings.extend(paths::findings(&survey));
     drop(spinner);
-    output::print(global.output, &json!(findings), table)?;
+
+    let mut checks = json!(findings);
+    paths::attach(&mut checks, &survey);
+    output::print(global.output, &checks, table)?;
+    paths::print(global.output, &survey)?;
+
     let has_failed = findings.iter().any(|finding| finding.result == Verdict::Failed);
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

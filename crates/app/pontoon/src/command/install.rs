@@ -158,7 +158,11 @@ async fn join_or_create_cluster(
         "serviceCidr": service_cidr.as_deref().unwrap_or(SERVICE_CIDR),
     });
     let cluster = client.post("/pontoon/v1/init", &body).await?;
-    output::print_result(output, &cluster, &next_steps(&cluster))
+    output::print_result(output, &cluster, &next_steps(&cluster))?;
+    if options.daemon.advertise_addr.is_none() && options.daemon.listen_addr.is_none() {
+        cluster::note_other_addresses(&cluster).await;
+    }
+    Ok(())
 }
 
 /// The message after the creation of a cluster.

@@ -1,12 +1,15 @@
 //! `pontoon settings`.
 
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::settings::{ALL, Setting};
+use pontoon_model::settings::{ALL, ENCRYPTION, RELAYS, Setting};
 use serde_json::{Map, Value, json};
 
 use crate::cli::{OutputFormat, SettingsCommand};
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, TextTable, text};
+
+/// The most findings of each kind that a refusal lists.
+const FINDINGS_MAX: usize = 10;
 
 /// Changes settings if asked to, and lists all.
 ///
@@ -18,9 +21,10 @@ pub(super) async fn run(
     command: SettingsCommand,
 ) -> anyhow::Result<()> {
     let path = format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}");
+    let is_forced = matches!(command, SettingsCommand::Set { force: true, .. });
     let changes: Map<String, Value> = match command {
         SettingsCommand::Ls => Map::new(),
-        SettingsCommand::Set { settings } => settings
+        SettingsCommand::Set { settings, .. } => settings
             .into_iter()
             .map(|(setting, value)| (setting.annotation(), json!(value)))
             .collect(),
@@ -28,10 +32,23 @@ pub(super) async fn run(
             settings.iter().map(|setting| (setting.annotation(), Value::Null)).collect()
         }
     };
+    let patch = json!({"metadata": {"annotations": changes}});
+    let was_encrypted = changes.contains_key(&ENCRYPTION.annotation())
+        && is_on(ENCRYPTION, &client.get(&path).await?);
+    if is_on(ENCRYPTION, &patch) && !was_encrypted && !is_forced {
+        // A change that the cluster rejects needs no trial.
+        let changed = client.merge(&format!("{path}?dryRun=All"), &patch).await?;
+        try_tunnel(client, is_on(RELAYS, &changed)).await?;
+    }
+
     let namespace = match changes.is_empty() {
         true => client.get(&path).await?,
-        false => client.merge(&path, &json!({"metadata": {"annotations": changes}})).await?,
+        false => client.merge(&path, &patch).await?,
     };
+    if was_encrypted && !is_on(ENCRYPTION, &namespace) {
+        output::note("Pods now need VXLAN's port, by default 4789/udp, open between the nodes.");
+    }
+
     let describe = |setting: Setting| {
         let Setting { name, help, default, .. } = setting;
         let value = namespace["metadata"]["annotations"][setting.annotation()].as_str();
@@ -45,6 +62,45 @@ pub(super) async fn run(
         }
         table
     })
+}
+
+fn is_on(setting: Setting, namespace: &Value) -> bool {
+    let value = namespace["metadata"]["annotations"][setting.annotation()].as_str();
+    setting.parse(value.unwrap_or(setting.default)) == Ok(1)
+}
+
+/// Fails with the diagnosis if encryption would cut nodes off from each other.
+async fn try_tunnel(client: &DaemonClient, allows_relays: bool) -> anyhow::Result<()> {
+    let spinner = output::spinner("Trying the tunnel between the nodes");
+    let verdict = match client.post("/pontoon/v1/tunnel-trial", &json!({})).await {
+        Err(error) if is_not_found(&error) => {
+            json!({"warnings": ["the tunnel was not tried: this daemon runs an older version"]})
+        }
+        verdict => verdict?,
+    };
+    drop(spinner);
+
+    let sentences = |field: &str| {
+        let all = verdict[field].as_array().map_or(&[][..], Vec::as_slice);
+        let more =
+            (all.len() > FINDINGS_MAX).then(|| format!("and {} more", all.len() - FINDINGS_MAX));
+        Vec::from_iter(all.iter().take(FINDINGS_MAX).map(text).chain(more))
+    };
+    for warning in sentences("warnings") {
+        output::note(&format!("warning: {warning}"));
+    }
+
+    let mut faults = sentences("faults");
+    if allows_relays {
+        faults.extend(sentences("relayed"));
+    }
+    anyhow::ensure!(
+        faults.is_empty(),
+        "the tunnel does not work between all nodes, so no setting was changed:\n  {}\n\
+         Fix that and try again, or add --force to turn encryption on anyway",
+        faults.join("\n  ")
+    );
+    Ok(())
 }
 
 /// PEM does not fit into a table. JSON and YAML have all of it.

@@ -51,6 +51,7 @@ mod outage;
 mod outside;
 mod page_journeys;
 mod partition;
+mod paths;
 mod pod_security;
 mod prometheus;
 mod released;

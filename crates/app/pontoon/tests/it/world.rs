@@ -4,6 +4,7 @@
 //! A local machine (`pontoon machine create`) is a set of namespaces with its own init, daemon and
 //! address. All machines share the file system of the host, so a path is valid on each of them.
 
+mod pod_connection;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use rustix::fd::AsFd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
+pub(crate) use self::pod_connection::PodConnection;
 pub(crate) use self::wait::{WAIT_TIMEOUT, wait_until};
 use crate::harness::require;
 

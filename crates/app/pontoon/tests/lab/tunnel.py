@@ -14,6 +14,11 @@ COUNTER = """table ip plain { chain leaving {
     type filter hook postrouting priority 400
     oifname != "pontoon-wg" meta l4proto { tcp, udp } th dport { 4789, 17800 } counter
 }; }"""
+#: Loses the tunnel's large packets without a word.
+NARROW = """table ip narrow { chain arriving {
+    type filter hook prerouting priority -500
+    udp dport 51877 ip length > 1340 drop
+}; }"""
 
 
 def view(server: Server) -> Any:
@@ -67,6 +72,23 @@ def traffic_enters_the_tunnel(cluster: Cluster, client: Client) -> None:
     check_equal("packets in plain text", plain_packets(writer), before)
 
 
+def a_narrow_path_heals(cluster: Cluster, _: Client) -> None:
+    def has_lowered_routes(server: Server) -> bool:
+        return server.sh("ip route show dev pontoon-vx").count(" mtu ") == 2
+
+    servers, text = cluster.lab.servers, "x" * 50_000
+    for server in servers:
+        server.sh("nft -f -", stdin=NARROW)
+    for server in servers:
+        until(f"{server.name} has lowered its routes", partial(has_lowered_routes, server))
+
+    # The manager forwards this to the writer, and DRBD's blocks are large, too.
+    until("a large query is answered", lambda: cluster.sql(f"SELECT '{text}'") == text)
+    cluster.heal()
+    for server in servers:
+        server.sh("nft destroy table ip narrow")
+
+
 def keys_rotate(cluster: Cluster, _: Client) -> None:
     def is_new(server: Server, old: str) -> bool:
         return bool(view(server)["publicKey"] != old)
@@ -96,6 +118,7 @@ def traffic_leaves_the_tunnel(cluster: Cluster, _: Client) -> None:
 
 STEPS: list[Callable[[Cluster, Client], None]] = [
     traffic_enters_the_tunnel,
+    a_narrow_path_heals,
     keys_rotate,
     the_writer_loses_power,
     traffic_leaves_the_tunnel,

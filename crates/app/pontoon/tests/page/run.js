@@ -42,6 +42,7 @@ const JOURNEYS = [
   [safety.aViewerSeesNoSecret, MAIN],
   [safety.anotherSiteCannotAct, MAIN],
   [safety.anAddressAloneDoesNothing, MAIN],
+  [views.aNodeShowsItsPaths, MAIN],
   [views.axeFindsNothing, MAIN],
   [views.axeFindsNothingInOtherSizes, OTHER],
   [safety.hostileTextStaysText, MAIN],

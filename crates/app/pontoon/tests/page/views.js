@@ -82,6 +82,12 @@ export async function axeFindsNothingInOtherSizes(page) {
 }
 
 /** @param {Page} page */
+export async function aNodeShowsItsPaths(page) {
+  await visit(page, 'nodes?open=Node//b');
+  await page.locator('#detail td[data-title="Round trip"]').getByText(/[\d.]+ ms/).nth(1).waitFor();
+}
+
+/** @param {Page} page */
 export async function nodesShowTheirTunnel(page) {
   const card = page.getByRole('article', { name: 'b', exact: true });
   const direct = /direct, [\d.]+ ms/;

@@ -22,6 +22,11 @@ pub enum HostCause {
         percent: u8,
         closed: Option<String>,
     },
+    /// Server errors, which the bad paths of this node explain, or else those of the cluster.
+    CutOff {
+        percent: u8,
+        node: Option<String>,
+    },
     NoCertificate {
         secret: String,
     },
@@ -67,6 +72,10 @@ impl HostCause {
                 };
                 format!("{percent}% of the requests get a server error (5xx): {why}")
             }
+            Self::CutOff { percent, .. } => format!(
+                "{percent}% of the requests get a server error (5xx): the network between the \
+                 nodes is cut, and some proxies cannot reach the pods"
+            ),
             Self::NoCertificate { secret } => format!("The Secret {secret} has no certificate yet"),
             Self::Expired { end, problem } => {
                 format!("The certificate expired on {}{}", end.strftime("%F"), because(problem))

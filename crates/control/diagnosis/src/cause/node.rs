@@ -1,6 +1,8 @@
 //! The causes of nodes.
 
-use super::Ailment;
+use std::sync::Arc;
+
+use super::{Ailment, PathCause};
 use crate::words::{because, sentence};
 
 /// A text is the message of the node's condition, and may be empty.
@@ -12,6 +14,7 @@ pub enum NodeCause {
     /// It became silent at the time of the finding, and may have returned since.
     WasLost,
     Ailing(Ailment, String),
+    Paths(Arc<PathCause>),
 }
 
 impl NodeCause {
@@ -23,6 +26,7 @@ impl NodeCause {
             Self::Silent => "The node does not respond".to_owned(),
             Self::WasLost => "The node stopped responding".to_owned(),
             Self::Ailing(ailment, why) => format!("{}{}", ailment.meaning(), because(why)),
+            Self::Paths(cause) => cause.sentence(),
         }
     }
 }

@@ -47,6 +47,10 @@ pub enum Topic {
     Audit,
     Api,
     Catalog,
+    /// Whether the pods of different nodes reach each other.
+    Paths,
+    /// Whether they need a third node for that.
+    Relays,
 }
 
 impl Topic {
@@ -58,6 +62,8 @@ impl Cause {
         use HostCause::{Expired, Expires, NoCertificate, NotIssued};
         match self {
             Self::Node(NodeCause::Ailing(ailment, _)) => ailment.topic(),
+            Self::Node(NodeCause::Paths(cause)) if cause.is_relayed() => Topic::Relays,
+            Self::Node(NodeCause::Paths(_)) => Topic::Paths,
             Self::Channel(_, ChannelCause::Refused(_)) => Topic::Recipients,
             Self::Channel(..) => Topic::Notifications,
             Self::Host(
@@ -179,6 +185,7 @@ fn of_node(cause: &NodeCause) -> &'static str {
         NodeCause::NotReported | NodeCause::NotReady(_) => "Not ready",
         NodeCause::Silent | NodeCause::WasLost => "Not responding",
         NodeCause::Ailing(ailment, _) => ailment.verdict(),
+        NodeCause::Paths(cause) => cause.verdict(),
     }
 }
 
@@ -189,6 +196,7 @@ fn of_host(cause: &HostCause) -> &'static str {
         HostCause::Written(..) => "Misconfigured",
         HostCause::NoEndpoint { .. } => "No backend",
         HostCause::ServerErrors { .. } => "Server errors",
+        HostCause::CutOff { .. } => "Pods cut off",
         HostCause::NoCertificate { .. } | HostCause::NotIssued { .. } => "No certificate",
         HostCause::Expired { .. } => "Certificate expired",
         HostCause::Expires { .. } => "Certificate expiring",

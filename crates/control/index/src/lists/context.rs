@@ -9,6 +9,7 @@ use pontoon_diagnosis::warnings::Warnings;
 
 use crate::host_errors::HostErrors;
 use crate::losses::Losses;
+use crate::paths::Paths;
 use crate::relations::Relations;
 use crate::row::Row;
 use crate::source::Reports;
@@ -23,6 +24,7 @@ pub(crate) struct Context<'c> {
     pub host_errors: &'c HostErrors,
     pub reports: &'c Reports,
     pub losses: &'c Losses,
+    pub paths: &'c Paths,
     pub clock: Clock,
 }
 

@@ -17,6 +17,7 @@ use pontoon_model::stack::{Stack, StackName};
 
 use super::context::{Context, Rows};
 use crate::fields::{Certificate, Fields, HostFields, Ref};
+use crate::host_errors::Errors;
 use crate::row::{List, Row, id_of};
 use crate::words::{ITEMS_MAX, items};
 
@@ -38,7 +39,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
             (true, None) => ("HTTP", served()),
             (true, Some(_)) => ("HTTPS", served()),
         };
-        findings.extend(of_requests(context, key, &summary.host).filter(|_| !is_stopped));
+        findings.extend(of_requests(context, key, &summary).filter(|_| !is_stopped));
 
         // The Ingress of a label has a generated name, and so has its Service.
         let title = entry.meta().controller().map(|_| summary.host.clone());
@@ -100,7 +101,17 @@ fn fields(context: &Context, key: &Key, summary: &HostSummary) -> HostFields {
     }
 }
 
-fn of_requests(context: &Context, key: &Key, host: &str) -> Option<Finding> {
-    let errors = context.host_errors.get(&(key.clone(), host.to_owned()))?;
-    Some(host::server_errors(context.cache, key.namespace(), host, errors.percent, errors.since))
+fn of_requests(context: &Context, key: &Key, summary: &HostSummary) -> Option<Finding> {
+    let Context { cache, paths, host_errors, .. } = context;
+    let Errors { percent, since, last } = *host_errors.get(&(key.clone(), summary.host.clone()))?;
+    let finding = host::server_errors(cache, key.namespace(), &summary.host, percent, since);
+    if matches!(finding.cause, Cause::Host(HostCause::ServerErrors { closed: Some(_), .. })) {
+        return Some(finding);
+    }
+
+    if let Some(problem) = paths.cutting_off(cache, summary) {
+        let cause = Cause::Host(HostCause::CutOff { percent, node: problem.node.clone() });
+        return Some(Finding { cause, ..finding });
+    }
+    (!paths.was_cut_off(summary, last)).then_some(finding)
 }

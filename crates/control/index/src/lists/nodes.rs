@@ -32,6 +32,8 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     };
 
     let mut findings = pontoon_diagnosis::node::findings(node, &context.clock);
+    let of_paths = context.paths.findings(Some(&key.name));
+    findings.extend(of_paths.map(|finding| pontoon_diagnosis::paths::of_node(finding, node)));
     // A manager knows its own conditions even if it cannot store them.
     for own in context.reports.of(key) {
         if findings.iter().all(|stored| stored.cause != own.cause) {

@@ -76,7 +76,7 @@ fn events_are_about_the_node_itself_pods_or_services() {
 fn labels_that_a_node_no_longer_reports_are_removed() {
     let existing = json!({"metadata": {"name": "here",
         "labels": {"disk": "ssd", "zone": "a", "node-role.kubernetes.io/worker": "", "team": "x"},
-        "annotations": {OWN_LABELS: "disk,zone"}}});
+        "annotations": {ANNOTATION_OWN_LABELS: "disk,zone"}}});
     let existing = Object::from_value(resource::NODES, existing, 1).unwrap();
     let labels = |zone: &str| {
         let reported = BTreeMap::from([("zone".to_owned(), zone.to_owned())]);

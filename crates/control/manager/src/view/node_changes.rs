@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject};
 use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::node_paths::current_offer;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
 use tokio::sync::{broadcast, mpsc};
@@ -152,8 +153,8 @@ fn node_of(pod: &CachedObject) -> Option<&str> {
 }
 
 /// Whether a Node was created or deleted, or something has changed that other nodes use: its
-/// UID, its addresses, its pod range, its boot ID, or whether it is lost. Most changes are only
-/// heartbeats, and each would go to all nodes.
+/// UID, its addresses, its pod range, its boot ID, its offer of paths, or whether it is lost. Most
+/// changes are only heartbeats, and each would go to all nodes.
 fn concerns_other_nodes(change: &CacheChange) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
     let [old, new] = [old, new].map(|entry| {
@@ -162,7 +163,8 @@ fn concerns_other_nodes(change: &CacheChange) -> bool {
         let boot_id = status.and_then(|status| Some(&status.node_info.as_ref()?.boot_id));
         let endpoint = status.map(|status| (&status.addresses, &status.daemon_endpoints));
         let ranges = spec.map(|spec| (&spec.pod_cidr, &spec.pod_cidrs));
-        Some((&node.metadata.uid, ranges, endpoint, boot_id, node.is_recorded_lost()))
+        let offer = current_offer(node);
+        Some((&node.metadata.uid, ranges, endpoint, boot_id, offer, node.is_recorded_lost()))
     });
     old != new
 }

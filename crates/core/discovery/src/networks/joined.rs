@@ -216,6 +216,7 @@ impl NetworkService {
 struct ReadyMember<'a> {
     address: Ipv4Addr,
     is_local: bool,
+    is_reachable: bool,
     /// The EndpointSlice that has its ports.
     slice: &'a EndpointSlice,
 }
@@ -235,7 +236,10 @@ pub(super) fn network_service(
             pods.insert(uid.clone());
             if let Some(member) = network.member(uid).filter(|_| is_ready(endpoint)) {
                 let is_local = member.node.as_deref() == Some(node_name);
-                ready.push(ReadyMember { address: member.address, is_local, slice });
+                let cut = endpoints.unreachable_node(endpoint);
+                let is_reachable =
+                    cut.is_none_or(|cut| attachment.is_encrypted && !cut.is_encrypted);
+                ready.push(ReadyMember { address: member.address, is_local, is_reachable, slice });
             }
         }
     }
@@ -284,11 +288,12 @@ fn service_port(
             .collect();
         backends.into_iter().collect()
     };
+    let reachable = backends(|member| member.is_reachable);
     NetworkServicePort {
         name: name.unwrap_or_else(|| number.to_string()),
         protocol,
         number,
-        backends: backends(|_| true),
+        backends: if reachable.is_empty() { backends(|_| true) } else { reachable },
         local_backends: backends(|member| member.is_local),
     }
 }

@@ -60,6 +60,8 @@ pub(super) struct ServiceAttachment {
     pub network: ObjectKey,
     /// Its virtual IP there; `None` if it is headless.
     pub address: Option<Ipv4Addr>,
+    /// Whether the network of that virtual IP asks for encryption.
+    pub is_encrypted: bool,
     /// In lower case. The first one is that of the Service itself.
     pub names: Vec<Box<str>>,
 }
@@ -74,7 +76,12 @@ pub(super) fn service_attachments(
     let attachment = |network: ObjectKey, address, aliases: &[String]| {
         let own_names = [name.as_str(), docker_name(name, annotations)];
         let names = own_names.into_iter().chain(aliases.iter().map(String::as_str));
-        ServiceAttachment { network, address, names: names.map(lower_case).collect() }
+        ServiceAttachment {
+            network,
+            address,
+            is_encrypted: false,
+            names: names.map(lower_case).collect(),
+        }
     };
     let cluster_ip = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
     if cluster_ip == Some("None") {
@@ -87,9 +94,10 @@ pub(super) fn service_attachments(
         return requested.collect();
     }
     let attachments = annotations.map(attachments).unwrap_or_default();
-    let attached = attachments
-        .into_iter()
-        .map(|one| attachment((one.namespace, one.network), Some(one.address), &one.aliases));
+    let attached = attachments.into_iter().map(|one| ServiceAttachment {
+        is_encrypted: one.encrypted,
+        ..attachment((one.namespace, one.network), Some(one.address), &one.aliases)
+    });
     attached.collect()
 }
 

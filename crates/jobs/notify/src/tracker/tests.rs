@@ -310,6 +310,41 @@ fn a_proxy_without_its_port_is_one_message_until_the_sites_are_down() {
     assert_eq!(world.run(30, &[node, site]), ["+site"]);
 }
 
+fn cut(node: &str) -> Problem {
+    Problem { topic: Topic::Paths, nodes: vec!["a".into(), "b".into()], ..problem(node) }
+}
+
+#[test]
+fn a_cut_is_one_message_whichever_report_is_the_first() {
+    let mut world = World::new(None);
+    let site = outage("Pods cut off", Origin::Paths(Subject::node("b")));
+    assert_eq!(world.run(10, &[outage("Server errors", Origin::Apps(Vec::new()))]), NOTHING);
+    assert_eq!(world.run(HOLD, &[cut("/a"), site.clone()]), NOTHING);
+    assert_eq!(world.run(600, &[cut("/b"), site]), ["+b"]);
+    assert_eq!(world.run(600, &[]), ["-b"]);
+}
+
+#[test]
+fn the_cause_of_a_cut_follows_only_a_change_that_lasts() {
+    let mut world = World::new(None);
+    let mut cause_after = |seconds: i64, cause: &str| {
+        world.run(seconds, &[Problem { cause: cause.to_owned(), ..cut("/b") }]);
+        world.tracker.incidents[&1].problem.cause.clone()
+    };
+
+    assert_eq!(cause_after(600, "old"), "old");
+    assert_eq!(cause_after(REFRESH_OF_PATHS - 1, "new"), "old");
+    assert_eq!(cause_after(1, "new"), "new");
+}
+
+#[test]
+fn a_cut_that_is_put_down_to_another_node_has_no_all_clear() {
+    let mut world = World::new(None);
+    assert_eq!(world.run(60, &[cut("/a")]), ["+a"]);
+    assert_eq!(world.run(60, &[cut("/b")]), ["+b"]);
+    assert_eq!(world.run(60, &[]), ["-b"]);
+}
+
 #[test]
 fn a_dead_node_hides_no_problem_of_the_cluster() {
     let full = Problem { subject: Subject::cluster(), topic: Topic::Quota, ..Problem::default() };

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use pontoon_agent_state::Assignments;
-use pontoon_discovery::services::{PortProtocol, ServiceIndex};
+use pontoon_discovery::services::{PortProtocol, ServiceIndex, UnreachableNodes};
 use pontoon_ip_family::{IpFamily, Stack};
 use pontoon_model::ip_families;
 use pontoon_model::names::ANNOTATION_ACME_THUMBPRINT;
@@ -34,13 +34,17 @@ impl TableSource {
     pub(super) fn update(
         &mut self,
         assignments: &Arc<Assignments>,
+        unreachable: UnreachableNodes,
         config: &NetworkConfig,
     ) -> &RouteTable {
         if !assignments.has_routes() {
             *self = Self::default();
             return &self.compiler.table;
         }
-        if self.settings_from.as_ref().is_some_and(|old| Arc::ptr_eq(old, assignments)) {
+        let skips_others = self.services.set_unreachable(unreachable);
+        if !skips_others
+            && self.settings_from.as_ref().is_some_and(|old| Arc::ptr_eq(old, assignments))
+        {
             return &self.compiler.table;
         }
         let changed = self.services.update(&assignments.services, &assignments.slices);

@@ -12,12 +12,14 @@ use pontoon_discovery::networks::{JoinedNetworks, NetworkIndex};
 use pontoon_discovery::services::ObjectKey;
 use pontoon_model::networks::NetworkAttachment;
 use pontoon_network::NetworkError;
+use pontoon_paths::Choices;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::segment::{NetworkSegment, SegmentSettings};
 use super::{NetworkPods, NodeNetworks, SegmentStates};
+use crate::cures::{same_paths, unreachable_nodes};
 use crate::pod_network::PodNetwork;
 use crate::services::same_nodes;
 
@@ -31,6 +33,7 @@ const UNUSED_DELAY: Duration = Duration::from_secs(30);
 pub(crate) struct NetworkKeeper {
     pub networks: Arc<NodeNetworks>,
     pub pod_network: Arc<dyn PodNetwork>,
+    pub choices: watch::Receiver<Arc<Choices>>,
     /// Whether the node has its pod range.
     pub network_up: watch::Receiver<bool>,
     pub problems: Arc<Problems>,
@@ -45,6 +48,7 @@ struct KeeperState {
     index: Option<NetworkIndex>,
     /// Those of the last update.
     assignments: Arc<Assignments>,
+    choices: Arc<Choices>,
     /// By the uids of the networks.
     segments: BTreeMap<String, NetworkSegment>,
 }
@@ -58,6 +62,7 @@ impl NetworkKeeper {
         let mut state = KeeperState {
             index: None,
             assignments: Arc::default(),
+            choices: Arc::default(),
             segments: self.existing_segments().await,
         };
         // This cannot fail: the agent owns the sender.
@@ -82,6 +87,7 @@ impl NetworkKeeper {
                 // The agent owns the sender.
                 _ = pods.changed() => continue,
                 changed = assignments.changed(), if is_used => if changed.is_err() { return },
+                Ok(()) = self.choices.changed(), if is_used => {}
                 () = self.networks.must_check.notified(), if is_used => checks = true,
                 () = sleep(retry), if failed => {}
                 () = removal_time(unused_since), if !failed => {}
@@ -122,7 +128,10 @@ impl NetworkKeeper {
     ) -> Option<String> {
         let mut problems = Vec::new();
         let nodes_changed = !same_nodes(&state.assignments, assignments);
-        state.assignments = assignments.clone();
+        let choices = self.choices.borrow().clone();
+        let paths_changed =
+            !Arc::ptr_eq(&state.choices, &choices) && !same_paths(&state.choices, &choices);
+        (state.assignments, state.choices) = (assignments.clone(), choices);
         if (checks || nodes_changed)
             && let Err(error) = self.networks.write_guard(checks).await
         {
@@ -133,7 +142,7 @@ impl NetworkKeeper {
         // Until the assignments are known, keep the segments of an earlier daemon as they are.
         if assignments.is_known() {
             let mut changed = self.update_names(state, &used, assignments);
-            if nodes_changed {
+            if nodes_changed || paths_changed {
                 changed.extend(used.values().map(|one| key_of(one)));
             }
             problems.extend(self.write_segments(state, &used, &changed, checks).await);
@@ -166,6 +175,7 @@ impl NetworkKeeper {
         let new_index = || NetworkIndex::new(&self.networks.config.node_name);
         let index = state.index.get_or_insert_with(new_index);
         let joined: JoinedNetworks = used.values().map(|one| (key_of(one), one.subnet)).collect();
+        index.set_unreachable(unreachable_nodes(assignments, &state.choices));
         let changed = index.update(&assignments.services, &assignments.slices, &joined);
         if !changed.is_empty() {
             self.networks.zones.send_modify(|zones| {
@@ -187,7 +197,7 @@ impl NetworkKeeper {
         changed: &BTreeSet<ObjectKey>,
         checks: bool,
     ) -> Vec<String> {
-        let KeeperState { index, assignments, segments } = state;
+        let KeeperState { index, assignments, choices, segments } = state;
         let (Some(index), Some(mtu)) = (&*index, self.pod_network.mtu()) else {
             return Vec::new();
         };
@@ -205,7 +215,7 @@ impl NetworkKeeper {
             if !checks && !changed.contains(&key) && segment.is_written() {
                 continue;
             }
-            let settings = SegmentSettings::of(attachment, config, assignments, mtu);
+            let settings = SegmentSettings::of(attachment, config, assignments, choices, mtu);
             // Assignments from disk may be older than what an earlier daemon has written.
             let content = index.get(&key).filter(|_| assignments.complete);
             tasks.push(async move {

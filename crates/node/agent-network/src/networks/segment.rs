@@ -9,15 +9,17 @@ use ipnet::Ipv4Net;
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::networks::JoinedNetwork;
 use pontoon_model::networks::NetworkAttachment;
-use pontoon_network::{NetworkError, ServiceTable, wireguard};
+use pontoon_network::{NetworkError, PeerPaths, ServiceTable, wireguard};
+use pontoon_paths::Choices;
 use tokio::time::Instant;
 
 use super::driver::{SegmentDriver, SegmentSpec};
 use super::segment_services::SegmentServices;
 use crate::config::NetworkConfig;
+use crate::cures::segment_paths;
 
 /// The settings of a segment.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub(super) struct SegmentSettings {
     vni: u32,
     subnet: Ipv4Net,
@@ -26,6 +28,7 @@ pub(super) struct SegmentSettings {
     is_encrypted: bool,
     /// See [`NetworkConfig::underlay`].
     local: Option<Ipv4Addr>,
+    paths: PeerPaths,
 }
 
 impl SegmentSettings {
@@ -35,17 +38,20 @@ impl SegmentSettings {
         attachment: &NetworkAttachment,
         config: &NetworkConfig,
         assignments: &Assignments,
+        choices: &Choices,
         plain_mtu: u32,
     ) -> Self {
         let is_encrypted = attachment.encrypted || assignments.is_encrypted();
         let node_mtu = if is_encrypted { wireguard::overlay_mtu(plain_mtu) } else { plain_mtu };
+        let mtu = attachment.mtu.map_or(node_mtu, |mtu| mtu.min(node_mtu));
         Self {
             vni: attachment.vni,
             subnet: attachment.subnet,
             gateway: attachment.gateway,
-            mtu: attachment.mtu.map_or(node_mtu, |mtu| mtu.min(node_mtu)),
+            mtu,
             is_encrypted,
             local: config.underlay(assignments, is_encrypted),
+            paths: segment_paths(assignments, choices, is_encrypted, mtu),
         }
     }
 }
@@ -75,7 +81,7 @@ impl NetworkSegment {
 
     /// Whether the MTU has changed since the last call.
     pub(super) fn has_new_mtu(&mut self) -> bool {
-        self.settings.is_some_and(|new| self.pods_mtu.replace(new.mtu) != Some(new.mtu))
+        self.settings.as_ref().is_some_and(|new| self.pods_mtu.replace(new.mtu) != Some(new.mtu))
     }
 
     /// Creates or repairs the segment if the settings have changed, or if `must_check` is set
@@ -89,7 +95,7 @@ impl NetworkSegment {
         settings: SegmentSettings,
         must_check: bool,
     ) -> Result<(), NetworkError> {
-        if self.settings == Some(settings) && !must_check {
+        if self.settings.as_ref() == Some(&settings) && !must_check {
             return Ok(());
         }
         (self.settings, self.members, self.table) = (None, None, None);
@@ -100,6 +106,7 @@ impl NetworkSegment {
             mtu: settings.mtu,
             local: settings.local.unwrap_or(config.node_address),
             port: config.vxlan_port,
+            paths: settings.paths.clone(),
         };
         driver.ensure(id, spec).await?;
         self.settings = Some(settings);
@@ -114,7 +121,7 @@ impl NetworkSegment {
         network: &JoinedNetwork,
         (assignments, this_node): (&Assignments, &str),
     ) -> Result<(), NetworkError> {
-        let Some(settings) = self.settings else { return Ok(()) };
+        let Some(settings) = &self.settings else { return Ok(()) };
         let remote = |(address, node): (Ipv4Addr, &str)| {
             let is_reachable = settings.local.is_some() && node != this_node;
             let underlay = assignments.underlay(node, settings.is_encrypted);

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use pontoon_agent_state::{ProblemKind, Problems};
 use pontoon_network::{Result, ServiceTable};
+use pontoon_paths::{Choice, Choices};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -55,6 +56,9 @@ impl SegmentDriver for FakeKernel {
                 return Err(NetworkError::NoSuchLink("vxlan".to_owned()));
             }
             self.call(format!("ensure {id} {} {} mtu={}", spec.vni, spec.subnet, spec.mtu));
+            for (node, path) in spec.paths {
+                self.call(format!("path {id} {node} {:?}", path.mtu));
+            }
             self.segments().entry(id.to_owned()).or_default();
             Ok(())
         })
@@ -171,6 +175,7 @@ struct NodeFixture {
     kernel: Arc<FakeKernel>,
     networks: Arc<NodeNetworks>,
     assignments: watch::Sender<Arc<Assignments>>,
+    choices: watch::Sender<Arc<Choices>>,
     problems: Arc<Problems>,
     stop: CancellationToken,
 }
@@ -192,14 +197,16 @@ impl NodeFixture {
             networks.join(uid, Some(member(&[1])));
         }
         let (problems, stop) = (Arc::new(Problems::default()), CancellationToken::new());
+        let choices = watch::Sender::default();
         let keeper = NetworkKeeper {
+            choices: choices.subscribe(),
             networks: networks.clone(),
             pod_network: Arc::new(FakeNetwork),
             network_up: watch::channel(true).1,
             problems: problems.clone(),
         };
         tokio::spawn(keeper.run(stop.clone()));
-        Self { kernel, networks, assignments: sender, problems, stop }
+        Self { kernel, networks, assignments: sender, choices, problems, stop }
     }
 
     async fn connect(&self, uid: &str, pod: NetworkPod) -> Result<(), PodNetworkError> {
@@ -290,6 +297,36 @@ async fn members_follow_their_nodes() {
     node.assignments.send_modify(|all| drop(Arc::make_mut(all).slices.remove(&key)));
     node.kernel.until_called(0, "members w-1").await;
     node.kernel.until_called(0, "services w-1 web=10.0.1.100:").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_follows_the_choices_for_its_paths() {
+    let node = NodeFixture::start(Arc::default(), assignments(), &[]);
+    node.connect("u-1", member(&[1])).await.unwrap();
+    let before = node.kernel.count();
+    let choice = Choice { mtu: Some(1300), is_unreachable: true, ..Choice::default() };
+    node.choices.send_replace(Arc::new([("n2".to_owned(), choice)].into()));
+    node.kernel.until_called(before, "path w-1 192.0.2.2 Some(1300)").await;
+    // The last backend stays.
+    node.kernel.until_called(before, SET_UP[2]).await;
+
+    let near = json!({"addresses": ["10.244.1.5"], "nodeName": "n1", "targetRef": {"uid": "u-1"}});
+    node.assignments.send_modify(|all| {
+        let slice = Arc::make_mut(all).slices.get_mut(&("d".to_owned(), "web-x".to_owned()));
+        let endpoints = Arc::make_mut(slice.unwrap()).endpoints.as_mut().unwrap();
+        endpoints.push(serde_json::from_value(near).unwrap());
+    });
+    node.kernel.until_called(before, "services w-1 web=10.0.1.100: 10.0.1.5:0").await;
+
+    // An encrypted network does not use the plain path that is cut.
+    let place =
+        NetworkAttachment { address: [10, 0, 1, 100].into(), encrypted: true, ..attachment(1, "") };
+    let annotation = ("pontoon.io/network-attachments".to_owned(), json!([place]).to_string());
+    node.assignments.send_modify(|all| {
+        let service = Arc::make_mut(all).services.get_mut(&("d".to_owned(), "web".to_owned()));
+        Arc::make_mut(service.unwrap()).metadata.annotations = Some([annotation].into());
+    });
+    node.kernel.until_called(before, "services w-1 web=10.0.1.100: 10.0.1.5:0 10.0.1.6:0").await;
 }
 
 #[tokio::test(start_paused = true)]

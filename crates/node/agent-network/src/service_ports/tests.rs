@@ -1,7 +1,7 @@
 //! Test cases for the ports of a Service: readiness, policies, headless Services, several ports.
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use pontoon_discovery::services::ObjectMap;
+use pontoon_discovery::services::{ObjectMap, UnreachableNode};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -90,6 +90,35 @@ fn terminating_endpoints_that_serve_are_the_last_resort() {
     check(&[("n1", stopped)], &[], &[]);
     let published = [true, false, true];
     check(&[("n1", published), ("n1", ready)], &[0, 1], &[0, 1]);
+}
+
+#[test]
+fn pods_on_unreachable_nodes_are_skipped_unless_they_are_the_last() {
+    let spec = json!({"clusterIP": "10.96.0.10",
+        "ports": [{"name": "http", "port": 80}, {"name": "dns", "port": 53, "protocol": "UDP"}]});
+    let services = ObjectMap::unit(key(), service(&spec));
+    // The backends once the overlay to `n2` is cut, where the Service has the pod 10.244.2.2.
+    let after_cut = |(address, node): (&str, &str), has_direct_route: bool| {
+        let endpoints = json!([{"addresses": ["10.244.2.2"], "nodeName": "n2"},
+            {"addresses": [address], "nodeName": node}]);
+        let (slices, mut index) =
+            (ObjectMap::unit(key(), slice(&endpoints)), ServiceIndex::default());
+        index.update(&services, &slices);
+
+        let pods = "10.244.2.0/24".parse().unwrap();
+        let node = UnreachableNode { pods, has_direct_route, is_encrypted: false };
+        index.set_unreachable([("n2".to_owned(), node)].into());
+        let changed = index.update(&services, &slices);
+        let mut ports = ServicePorts::new("n1", IpFamily::V4);
+        ports.update(&index, &changed);
+        backends(&ports)
+    };
+
+    let (near, far, host) = (("10.244.1.2", "n1"), ("10.244.2.3", "n2"), ("192.0.2.2", "n2"));
+    assert_eq!(after_cut(near, false), ["10.244.1.2:5353", "10.244.1.2:8080"]);
+    assert_eq!(after_cut(near, true), ["10.244.1.2:5353", "10.244.2.2:5353", "10.244.1.2:8080"]);
+    assert_eq!(after_cut(host, false), ["192.0.2.2:5353", "192.0.2.2:8080"]);
+    assert_eq!(after_cut(far, false).len(), 4);
 }
 
 #[test]

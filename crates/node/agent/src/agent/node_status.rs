@@ -9,9 +9,11 @@ use k8s_openapi::api::core::v1::NodeStatus;
 use pontoon_agent_state::{Assignments, ProblemKind, Report};
 use pontoon_container::apparmor;
 use pontoon_model::names::{
-    ANNOTATION_FOREIGN_IMAGES, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
-    ANNOTATION_SERVES_TUNNEL,
+    ANNOTATION_FOREIGN_IMAGES, ANNOTATION_PATH_OFFER, ANNOTATION_PATH_REPORT,
+    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL,
 };
+use pontoon_model::paths::{PathOffer, PathReport, REPORT_BYTES_MAX};
+use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -45,7 +47,8 @@ impl Agent {
         let mut reported: Option<(NodeStatus, Timestamp)> = None;
         let mut cgroups_checked_at: Option<Instant> = None;
         let mut devices = Amounts::new();
-        let mut foreign_images = Vec::new();
+        let (mut offer, mut bad_paths) = (self.paths().offer(), self.paths().report());
+        let mut found = BTreeMap::new();
         loop {
             let now = Timestamp::now();
             let facts = self.facts();
@@ -68,8 +71,11 @@ impl Agent {
                 let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);
                 age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
             });
-            let before = std::mem::replace(&mut foreign_images, self.inner.images.foreign());
-            if is_due || foreign_images != before || csi.has_changed().unwrap_or(false) {
+            let foreign_images = self.inner.images.foreign();
+            let current =
+                finding_annotations(&foreign_images, latest(&mut offer), latest(&mut bad_paths));
+            let before = std::mem::replace(&mut found, current);
+            if is_due || found != before || csi.has_changed().unwrap_or(false) {
                 self.inner.report_queue.csi().forget_written(&assignments.borrow());
                 for event in condition_events(config, last_status, &status, now) {
                     self.inner.report_queue.put(Report::Event(Box::new(event)));
@@ -77,7 +83,7 @@ impl Agent {
                 let report = Report::NodeStatus {
                     status: Box::new(status.clone()),
                     labels: labels(config),
-                    annotations: annotations(config, &foreign_images),
+                    annotations: annotations(config, found.clone()),
                     csi: Box::new(csi.borrow_and_update().report()),
                 };
                 self.inner.report_queue.put(report);
@@ -87,6 +93,8 @@ impl Agent {
                 () = shutdown.cancelled() => return,
                 changed = problems.changed() => if changed.is_err() { return },
                 _ = csi.changed() => csi.mark_changed(),
+                Ok(()) = offer.changed() => {}
+                Ok(()) = bad_paths.changed() => {}
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }
@@ -114,12 +122,37 @@ impl Agent {
 }
 
 /// The annotations that a node sets on itself.
-fn annotations(config: &AgentConfig, foreign_images: &[String]) -> BTreeMap<String, String> {
+fn annotations(config: &AgentConfig, found: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut annotations = directories::annotations(config);
     for feature in
         [ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL]
     {
         annotations.insert(feature.to_owned(), "true".to_owned());
+    }
+    annotations.extend(found);
+    annotations
+}
+
+fn latest<T: Clone>(receiver: &mut watch::Receiver<T>) -> T {
+    receiver.borrow_and_update().clone()
+}
+
+/// The annotations with what the node finds out while it runs. A change is reported at once.
+fn finding_annotations(
+    foreign_images: &[String],
+    offer: Option<PathOffer>,
+    report: Option<PathReport>,
+) -> BTreeMap<String, String> {
+    let mut annotations = BTreeMap::new();
+    if let Some(offer) = offer {
+        annotations.insert(ANNOTATION_PATH_OFFER.to_owned(), json!(offer).to_string());
+    }
+    if let Some(mut report) = report {
+        // Managers would drop a longer report as a whole.
+        while json!(report).to_string().len() > REPORT_BYTES_MAX {
+            report.paths.pop_last();
+        }
+        annotations.insert(ANNOTATION_PATH_REPORT.to_owned(), json!(report).to_string());
     }
     if !foreign_images.is_empty() {
         annotations.insert(ANNOTATION_FOREIGN_IMAGES.to_owned(), foreign_images.join(" "));

@@ -16,7 +16,9 @@ use pontoon_network::HostAddress;
 
 use super::probe::{self, MARK, ProbeRequest, ProbeResponse, ProbedNode};
 use super::{DoctorOptions, Finding, JoinTarget, Verdict};
-use crate::{fetch_ca, host, resolve};
+use crate::trial::addresses::check_ranges;
+use crate::trial::{Outcome, Trial};
+use crate::{fetch_ca, host, local_address_towards, resolve, stable};
 
 /// The headers of IPv4 and UDP.
 const HEADER_BYTES: usize = 28;
@@ -83,9 +85,43 @@ async fn examine_ways(options: &DoctorOptions, contact: Contact) -> Result<Vec<F
         Some(own) => findings.extend(inbound(&manager, options.ports, &answer, &own).await?),
         None => findings.push(behind_nat(&answer)),
     }
+    if !options.is_member {
+        findings.extend(rehearse_join(&manager, options.tunnel_port).await?);
+    }
     let nodes = futures::stream::iter(&answer.nodes).map(outbound).buffered(NODES_AT_ONCE);
     findings.extend(nodes.collect::<Vec<_>>().await);
     Ok(findings)
+}
+
+/// What the trial of a join would find.
+async fn rehearse_join(manager: &Manager, tunnel_port: u16) -> Result<Vec<Finding>, RpcError> {
+    let address = stable(local_address_towards(manager.address)?).await?;
+    let (ca_pem, token) = (manager.ca.as_str(), &manager.token);
+    let trial =
+        Trial { manager: manager.address, ca_pem, token, address, listen: None, tunnel_port };
+    let plan = match trial.plan().await {
+        Ok(plan) => plan,
+        Err(error) => return Ok(vec![Finding::new("paths", Verdict::Skipped, error.message)]),
+    };
+
+    let (pods, services) = (plan.cluster_cidr, plan.service_cidr);
+    let are_free = format!("no network of this server is in {pods} or {services}");
+    let mut findings = findings_of("ranges", check_ranges(pods, services).await?, are_free);
+
+    let paths = trial.run(&plan).await?;
+    let (port, nodes) = (trial.port(&plan), paths.reached.join(", "));
+    findings.extend(findings_of("paths", paths, format!("{port}/udp is open to and from {nodes}")));
+    Ok(findings)
+}
+
+fn findings_of(check: &str, outcome: Outcome, success: String) -> Vec<Finding> {
+    let faults = outcome.faults.into_iter().map(|fault| (Verdict::Failed, fault));
+    let warnings = outcome.warnings.into_iter().map(|warning| (Verdict::Warning, warning));
+    let mut results: Vec<_> = faults.chain(warnings).collect();
+    if results.is_empty() {
+        results.push((Verdict::Ok, success));
+    }
+    results.into_iter().map(|(result, detail)| Finding::new(check, result, detail)).collect()
 }
 
 fn behind_nat(answer: &ProbeResponse) -> Finding {
@@ -160,11 +196,15 @@ async fn inbound(
         (ports.gossip, largest_datagram(&gossip_socket)),
         (vxlan, largest_datagram(&vxlan_socket)),
     ];
+    // In the tunnel, VXLAN needs no open port.
+    let needed = if answer.is_encrypted { &largest[..1] } else { &largest[..] };
     closed.extend(
-        largest.iter().filter(|(_, size)| size.is_none()).map(|(port, _)| format!("{port}/udp")),
+        needed.iter().filter(|(_, size)| size.is_none()).map(|(port, _)| format!("{port}/udp")),
     );
     let reached = match closed.is_empty() {
-        true => Ok(format!("the manager reaches {} on all ports, TCP and UDP", answer.seen_as)),
+        true => {
+            Ok(format!("the manager reaches {} on all TCP ports, and by gossip", answer.seen_as))
+        }
         false => Err(format!(
             "the manager cannot reach {} on {}: open that between all nodes, in the firewalls of \
              servers and cloud",
@@ -174,10 +214,10 @@ async fn inbound(
     };
     let HostAddress { mtu, link, .. } = own;
     let fits = largest[1].1.map(|size| match size > MARK.len() {
-        true => Ok(format!("packets of {mtu} bytes arrive")),
-        false => Err(format!("packets of {mtu} bytes are lost on the way: give {link} the MTU of the other nodes, or a lower one")),
+        true => (Verdict::Ok, format!("packets of {mtu} bytes arrive")),
+        false => (Verdict::Warning, format!("packets of {mtu} bytes are lost on the way. Nodes cope with paths down to 1200 bytes; for a narrower one, and for other programs, lower the MTU of {link}")),
     });
-    let fits = fits.map(|fits| Finding::of("MTU", fits));
+    let fits = fits.map(|(result, detail)| Finding::new("MTU", result, detail));
     Ok([Finding::of("inbound", reached)].into_iter().chain(fits).collect())
 }
 

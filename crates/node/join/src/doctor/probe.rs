@@ -1,8 +1,8 @@
 //! A manager's part in `pontoon doctor`: it tries the ports of a server that has a join token, and
 //! names the nodes which that server must reach.
 //!
-//! No node answers datagrams from non-members, so only this direction shows whether UDP passes. The
-//! manager sends only to the address of the request's own connection.
+//! The manager sends only to the address of the request's own connection. The [`crate::trial`]
+//! tries the port of pods in both directions.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -47,6 +47,8 @@ pub(super) struct Outcomes {
     /// It may be accepted, or dropped by a rule that matches our device, which is assumed to be
     /// intended.
     pub(super) passes: bool,
+    /// It may get a verdict that is not understood, which counts as passing.
+    pub(super) has_unknown_verdict: bool,
     /// The chain that may drop it.
     pub(super) dropped_by: Option<String>,
     /// It may reach the end of the chain, and return to the rule that jumped there.
@@ -56,6 +58,7 @@ pub(super) struct Outcomes {
 impl Outcomes {
     fn merge(&mut self, other: Self) {
         self.passes |= other.passes;
+        self.has_unknown_verdict |= other.has_unknown_verdict;
         self.falls_through |= other.falls_through;
         // The packet got this far, so an earlier drop was uncertain, and the later one is reported.
         self.dropped_by = other.dropped_by.or(self.dropped_by.take());
@@ -107,7 +110,7 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
     fn chain(&mut self, name: &str, is_ours: bool, depth: usize) -> Result<Outcomes> {
         if depth > MAX_JUMPS {
             // In doubt a chain is not reported.
-            return Ok(Outcomes { passes: true, ..Outcomes::default() });
+            return Ok(Outcomes { passes: true, has_unknown_verdict: true, ..Outcomes::default() });
         }
         let key = (name.to_owned(), is_ours);
         if let Some(outcomes) = self.evaluated.get(&key) {
@@ -120,6 +123,7 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
             let Some(rule_match) = self.rule(rule)? else { continue };
             let is_ours = is_ours || rule_match.is_ours;
             let mut may_continue = !rule_match.is_certain;
+            outcomes.has_unknown_verdict |= rule_match.verdict == FirewallVerdict::Unknown;
             match rule_match.verdict {
                 FirewallVerdict::Continue => may_continue = true,
                 FirewallVerdict::Accept | FirewallVerdict::Unknown => outcomes.passes = true,

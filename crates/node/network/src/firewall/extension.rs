@@ -29,8 +29,8 @@ pub(super) fn matches(name: &str, revision: u32, info: &[u8], packet: &Packet) -
 /// Whether source and destination port are in the two port ranges at the beginning of `info`.
 fn match_ports(info: &[u8], packet: &Packet) -> Option<[bool; 2]> {
     let at = |offset: usize| ne_u16(info.get(offset..)?);
-    let source = (at(0)?..=at(2)?).contains(&packet.source_port);
-    Some([source, (at(4)?..=at(6)?).contains(&packet.destination_port)])
+    let [source, destination] = packet.ports()?;
+    Some([(at(0)?..=at(2)?).contains(&source), (at(4)?..=at(6)?).contains(&destination)])
 }
 
 /// Whether both ports match. The lowest two bits of `inversions` invert the results for source and
@@ -68,8 +68,7 @@ fn multiport(info: &[u8], packet: &Packet) -> Option<bool> {
         let is_range = *info.get(STARTS_RANGE + index)? != 0;
         index += usize::from(is_range);
         let range = low..=port(index)?;
-        let (source, destination) =
-            (range.contains(&packet.source_port), range.contains(&packet.destination_port));
+        let [source, destination] = packet.ports()?.map(|port| range.contains(&port));
         is_match |= match end {
             0 => source,
             1 => destination,
@@ -93,7 +92,8 @@ fn address_type(info: &[u8], packet: &Packet) -> Option<bool> {
         types == 0 || (types & actual != 0) != (flags & inversion != 0)
     };
     let destination_type = if packet.output.is_none() { LOCAL } else { UNICAST };
-    Some(is_match(source, UNICAST, 1) && is_match(destination, destination_type, 2))
+    let source_type = if packet.input.is_empty() { LOCAL } else { UNICAST };
+    Some(is_match(source, source_type, 1) && is_match(destination, destination_type, 2))
 }
 
 /// `xt_conntrack_mtinfo`, of which only the state is evaluated. The bits of

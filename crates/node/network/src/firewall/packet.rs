@@ -23,16 +23,19 @@ const FIB_DESTINATION: u32 = 2;
 /// The `meta pkttype` of a packet that is neither a broadcast nor a multicast.
 const PACKET_HOST: u8 = 0;
 
+/// Stands for a port that is not known.
+pub(super) const ANY_PORT: u16 = 0;
+
 const SYN: u8 = 2;
 const ACK: u8 = 16;
 
 /// The indexes of network devices, by name.
 pub(super) type DeviceIndexes = BTreeMap<String, u32>;
 
-/// A packet that this host forwards or receives.
+/// A packet that this host forwards, receives or sends.
 #[derive(Debug, Clone)]
 pub(crate) struct Packet {
-    /// The input device.
+    /// The input device; empty if this host sends the packet.
     pub(crate) input: String,
     /// The output device; `None` if the packet is for this host.
     pub(crate) output: Option<String>,
@@ -48,9 +51,23 @@ pub(crate) struct Packet {
 }
 
 impl Packet {
+    /// The hook that it passes after routing, and the chain that iptables has there.
+    pub(super) fn hook(&self) -> (i32, &'static str) {
+        match self.output {
+            None => (libc::NF_INET_LOCAL_IN, "INPUT"),
+            Some(_) if self.input.is_empty() => (libc::NF_INET_LOCAL_OUT, "OUTPUT"),
+            Some(_) => (libc::NF_INET_FORWARD, "FORWARD"),
+        }
+    }
+
     /// The packet's `ct state`.
     pub(super) fn ct_state(&self) -> u32 {
         if self.is_reply { ESTABLISHED } else { NEW }
+    }
+
+    /// The ports of source and destination, if both are known.
+    pub(super) fn ports(&self) -> Option<[u16; 2]> {
+        Some([self.source_port, self.destination_port]).filter(|ports| !ports.contains(&ANY_PORT))
     }
 
     /// TCP's flags.
@@ -89,7 +106,7 @@ impl Packet {
     pub(super) fn indexed_device(&self, field: PacketField) -> Option<&str> {
         let PacketField::Meta(key) = field else { return None };
         match key.cast_signed() {
-            libc::NFT_META_IIF => Some(&self.input),
+            libc::NFT_META_IIF => Some(self.input.as_str()).filter(|name| !name.is_empty()),
             libc::NFT_META_OIF => self.output.as_deref(),
             _ => None,
         }
@@ -129,8 +146,10 @@ impl Packet {
     }
 
     fn transport_header(&self) -> Vec<Option<u8>> {
-        let ports = [self.source_port, self.destination_port].map(u16::to_be_bytes);
-        let mut header = known_bytes(&ports.concat());
+        let mut header = match self.ports() {
+            Some(ports) => known_bytes(&ports.map(u16::to_be_bytes).concat()),
+            None => vec![None; 4],
+        };
         if self.protocol == TransportProtocol::Tcp {
             // Sequence numbers and the header's length.
             header.extend([None; 9]);

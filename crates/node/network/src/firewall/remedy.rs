@@ -23,7 +23,9 @@ impl Tool {
         let has_ufw_chains = jump_targets.iter().any(|chain| chain.starts_with("ufw-"));
         match (base.family, base.table) {
             ("ip", "filter") if has_ufw_chains => Self::Ufw,
-            ("ip", "filter") if matches!(base.chain, "INPUT" | "FORWARD") => Self::Iptables,
+            ("ip", "filter") if matches!(base.chain, "INPUT" | "FORWARD" | "OUTPUT") => {
+                Self::Iptables
+            }
             (_, "firewalld") => Self::Firewalld,
             _ => Self::Nftables,
         }
@@ -55,18 +57,15 @@ pub(super) fn command(
     tool: Tool,
     kind: TrafficKind,
     needs: &RequiredTraffic,
-    ChainLocation { family, table, chain }: ChainLocation<'_>,
+    base: ChainLocation<'_>,
 ) -> String {
-    let (bridge, overlay, port) = (&needs.bridge, &needs.overlay, needs.overlay_port);
+    let (bridge, overlay, chain) = (&needs.bridge, &needs.overlay, base.chain);
     match (tool, kind) {
+        (_, TrafficKind::Overlay) => open_port(tool, needs.overlay_port, base),
         (Tool::Ufw, TrafficKind::Forward) => for_each_device([bridge, overlay], |device| {
             format!("ufw route allow in on {device} && ufw route allow out on {device}")
         }),
         (Tool::Ufw, TrafficKind::Input) => format!("ufw allow in on {bridge}"),
-        (Tool::Ufw, TrafficKind::Overlay) => format!("ufw allow {port}/udp"),
-        (Tool::Firewalld, TrafficKind::Overlay) => {
-            format!("firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload")
-        }
         (Tool::Firewalld, _) => format!(
             "firewall-cmd --permanent --zone=trusted --add-interface={bridge} --add-interface={overlay} && \
              firewall-cmd --reload"
@@ -76,32 +75,54 @@ pub(super) fn command(
             iptables("iptables-legacy", "DOCKER-USER", kind, needs)
         }
         (Tool::Legacy { .. }, kind) => iptables("iptables-legacy", chain, kind, needs),
-        (Tool::Nftables, kind) => {
-            let insert =
-                |rule: String| format!("insert rule {family} {table} {chain} {rule} accept");
+        (Tool::Nftables, TrafficKind::Forward) => {
             let devices = format!("{{ \"{bridge}\", \"{overlay}\" }}");
-            let rules = match kind {
-                TrafficKind::Forward => {
-                    ["iifname", "oifname"].map(|end| insert(format!("{end} {devices}"))).join("; ")
-                }
-                TrafficKind::Input => insert(format!("iifname \"{bridge}\"")),
-                TrafficKind::Overlay => insert(format!("udp dport {port}")),
-            };
-            format!("nft '{rules}'")
+            nft(base, &["iifname", "oifname"].map(|end| format!("{end} {devices}")))
         }
+        (Tool::Nftables, TrafficKind::Input) => nft(base, &[format!("iifname \"{bridge}\"")]),
     }
 }
 
-fn iptables(program: &str, chain: &str, kind: TrafficKind, needs: &RequiredTraffic) -> String {
-    let (bridge, port) = (&needs.bridge, needs.overlay_port);
-    match kind {
-        TrafficKind::Forward => for_each_device([bridge, &needs.overlay], |device| {
-            let rule = |end| format!("{program} -I {chain} {end} {device} -j ACCEPT");
-            ["-i", "-o"].map(rule).join(" && ")
-        }),
-        TrafficKind::Input => format!("{program} -I {chain} -i {bridge} -j ACCEPT"),
-        TrafficKind::Overlay => format!("{program} -I {chain} -p udp --dport {port} -j ACCEPT"),
+/// The command that admits datagrams to a port of this host.
+pub(super) fn open_port(tool: Tool, port: u16, base: ChainLocation<'_>) -> String {
+    let rule = format!("-I {} -p udp --dport {port} -j ACCEPT", base.chain);
+    match tool {
+        Tool::Ufw => format!("ufw allow {port}/udp"),
+        Tool::Firewalld => {
+            format!("firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload")
+        }
+        Tool::Iptables => format!("iptables {rule}"),
+        Tool::Legacy { .. } => format!("iptables-legacy {rule}"),
+        Tool::Nftables => nft(base, &[format!("udp dport {port}")]),
     }
+}
+
+/// The command that lets this host send datagrams to a port.
+pub(super) fn open_outbound_port(tool: Tool, port: u16, base: ChainLocation<'_>) -> String {
+    match tool {
+        Tool::Ufw => format!("ufw allow out {port}/udp"),
+        Tool::Firewalld => format!(
+            "firewall-cmd --permanent --policy=YOUR_POLICY --add-port={port}/udp && firewall-cmd --reload"
+        ),
+        _ => open_port(tool, port, base),
+    }
+}
+
+fn nft(ChainLocation { family, table, chain }: ChainLocation<'_>, matches: &[String]) -> String {
+    let insert = |rule| format!("insert rule {family} {table} {chain} {rule} accept");
+    format!("nft '{}'", matches.iter().map(insert).collect::<Vec<_>>().join("; "))
+}
+
+/// For the packets of pods.
+fn iptables(program: &str, chain: &str, kind: TrafficKind, needs: &RequiredTraffic) -> String {
+    if kind == TrafficKind::Input {
+        return format!("{program} -I {chain} -i {} -j ACCEPT", needs.bridge);
+    }
+
+    for_each_device([&needs.bridge, &needs.overlay], |device| {
+        let rule = |end| format!("{program} -I {chain} {end} {device} -j ACCEPT");
+        ["-i", "-o"].map(rule).join(" && ")
+    })
 }
 
 fn for_each_device(devices: [&String; 2], command: impl Fn(&str) -> String) -> String {

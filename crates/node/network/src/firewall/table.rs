@@ -13,6 +13,7 @@ const DUMP: u16 = libc::NLM_F_DUMP as u16;
 /// `NFPROTO_INET`: IPv4 and IPv6.
 const INET: u8 = 1;
 const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
+const NETDEV: u8 = 5;
 const ALL_FAMILIES: u8 = libc::NFPROTO_UNSPEC as u8;
 /// Size of `nfgenmsg`, which precedes the attributes.
 const HEADER: usize = 4;
@@ -23,13 +24,19 @@ pub(super) struct BaseChain {
     pub(super) family: u8,
     pub(super) table: String,
     pub(super) name: String,
-    /// `NF_INET_LOCAL_IN` or `NF_INET_FORWARD`.
+    /// Such as `NF_INET_LOCAL_IN`.
     pub(super) hook: i32,
     /// Whether a packet is dropped that no rule accepts or drops.
     pub(super) drops_by_policy: bool,
 }
 
 impl BaseChain {
+    /// Whether it is at the hook for input, for forwarding or for output.
+    pub(super) fn is_after_routing(&self) -> bool {
+        let hooks = [libc::NF_INET_LOCAL_IN, libc::NF_INET_FORWARD, libc::NF_INET_LOCAL_OUT];
+        self.family != NETDEV && hooks.contains(&self.hook)
+    }
+
     /// The family as `nft` writes it.
     pub(super) fn family_name(&self) -> &'static str {
         if self.family == INET { "inet" } else { "ip" }
@@ -48,6 +55,13 @@ fn message(kind: i32, flags: u16, family: u8, what: String) -> NetlinkMessage {
 
 /// The filter chains for incoming and forwarded IPv4 packets.
 pub(super) fn filter_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>> {
+    let mut chains = base_chains(socket)?;
+    chains.retain(|chain| chain.is_after_routing() && chain.hook != libc::NF_INET_LOCAL_OUT);
+    Ok(chains)
+}
+
+/// All chains that filter IPv4 packets.
+pub(super) fn base_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>> {
     let list =
         message(libc::NFT_MSG_GETCHAIN, DUMP, ALL_FAMILIES, "list the packet filters".to_owned());
     socket.dump(list, |response| {
@@ -56,9 +70,8 @@ pub(super) fn filter_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>
         // A chain without a hook is not a base chain.
         let hook = find(find(rest, nfta::CHAIN_HOOK)?, nfta::HOOK_HOOKNUM)?;
         let hook = be_u32(hook).cast_signed();
-        let is_relevant = matches!(family, INET | IPV4)
-            && matches!(hook, libc::NF_INET_LOCAL_IN | libc::NF_INET_FORWARD)
-            && text(find(rest, nfta::CHAIN_TYPE)?) == "filter";
+        let is_relevant =
+            matches!(family, INET | IPV4 | NETDEV) && text(find(rest, nfta::CHAIN_TYPE)?) != "nat";
         if !is_relevant {
             return None;
         }

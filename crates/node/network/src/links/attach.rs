@@ -7,7 +7,8 @@ use crate::rtnl::link::{self, Veth, VethEnd};
 use crate::rtnl::{address, route};
 use crate::sysctl::Setting;
 use crate::{
-    Attachment, Link, LinkKind, MachineLink, Netns, NetworkError, PodNamespaces, Result, mac,
+    Attachment, Link, LinkKind, MachineLink, Netns, NetworkError, PodNamespace, PodNamespaces,
+    Result, mac,
 };
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
@@ -52,22 +53,42 @@ impl Links {
         })
     }
 
-    pub(crate) fn set_pods_mtu(&self, pods: &PodNamespaces, mtu: u32) -> Result<()> {
+    pub(crate) fn restore_pods(
+        &self,
+        pods: &PodNamespaces,
+        gateway: Ipv4Addr,
+        mtu: u32,
+    ) -> Result<()> {
         check_mtu(mtu)?;
-        for port in self.links()?.iter().filter(|port| port.mtu != mtu) {
+        for port in self.links()? {
             let tag = port.alias.as_deref().and_then(|alias| self.tag(alias));
-            let Some((path, address)) = tag.and_then(|tag| pods.get(tag)) else { continue };
-            let changed = Netns::open(path).and_then(|pod| self.set_mtu(port, &pod, *address, mtu));
-            if let Err(error) = changed {
+            let Some(pod) = tag.and_then(|tag| pods.get(tag)) else { continue };
+            if let Err(error) = self.restore_pod(&port, pod, gateway, mtu) {
                 // The pod has probably ended.
-                tracing::debug!(%error, link = port.name, "cannot change the MTU of a pod");
+                tracing::debug!(%error, link = port.name, "cannot restore the link of a pod");
             }
         }
         Ok(())
     }
 
-    /// Changes the MTU of a veth pair. The pod's end is found by its MAC, so a path that leads to
-    /// another namespace by now does no harm. The host's end is last, and shows that all is done.
+    fn restore_pod(
+        &self,
+        port: &Link,
+        pod: &PodNamespace,
+        gateway: Ipv4Addr,
+        mtu: u32,
+    ) -> Result<()> {
+        if port.mtu != mtu {
+            self.set_mtu(port, &Netns::open(&pod.path)?, pod.address, mtu)?;
+        }
+
+        let Some(address) = pod.ipv6 else { return Ok(()) };
+        with_pod_end(&Netns::open(&pod.path)?, pod.address, |socket, end| {
+            ipv6::restore_pod(socket, end, address, gateway)
+        })
+    }
+
+    /// Changes the MTU of a veth pair. The host's end is last, and shows that all is done.
     pub(super) fn set_mtu(
         &self,
         port: &Link,
@@ -75,13 +96,7 @@ impl Links {
         address: Ipv4Addr,
         mtu: u32,
     ) -> Result<()> {
-        pod.run(|| {
-            let mut socket = NetlinkSocket::open(NetlinkFamily::Route)?;
-            let mut links = link::list(&mut socket)?.into_iter().map(|details| details.link);
-            let end =
-                links.find(|end| end.kind == LinkKind::Veth && end.mac == Some(mac::of(address)));
-            end.map_or(Ok(()), |end| link::correct_mtu(&mut socket, &end, mtu))
-        })??;
+        with_pod_end(pod, address, |socket, end| link::correct_mtu(socket, end, mtu))?;
         link::correct_mtu(&mut self.socket(), port, mtu)
     }
 
@@ -179,4 +194,19 @@ impl Links {
         }
         Ok(port)
     }
+}
+
+/// Runs `f` in a pod's namespace with its end of the veth pair. That is found by its MAC, so a path
+/// that leads to another namespace by now does no harm.
+fn with_pod_end(
+    pod: &Netns,
+    address: Ipv4Addr,
+    f: impl FnOnce(&mut NetlinkSocket, &Link) -> Result<()> + Send,
+) -> Result<()> {
+    pod.run(|| {
+        let mut socket = NetlinkSocket::open(NetlinkFamily::Route)?;
+        let mut links = link::list(&mut socket)?.into_iter().map(|details| details.link);
+        let end = links.find(|end| end.kind == LinkKind::Veth && end.mac == Some(mac::of(address)));
+        end.map_or(Ok(()), |end| f(&mut socket, &end))
+    })?
 }

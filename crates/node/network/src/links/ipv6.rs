@@ -11,11 +11,12 @@ use ipnet::Ipv6Net;
 use pontoon_ip_family::{Ipv6Prefix, last_bits};
 
 use super::Links;
+use super::host_routes::route_range;
 use crate::netlink::NetlinkSocket;
 use crate::rtnl::neighbour::{self, Neighbour, NeighbourTable};
 use crate::rtnl::{address, link, route};
 use crate::sysctl::{self, Setting};
-use crate::{HostAddress, HostForwarding, Ipv6Links, NetworkError, Result, mac};
+use crate::{HostAddress, HostForwarding, Ipv6Links, Link, NetworkError, Result, mac};
 
 const LINKS: &str = "ipv6/conf";
 /// The value of `forwarding` when a node has enabled it. The kernel only asks whether it is 0, and
@@ -59,6 +60,29 @@ pub(super) fn configure_pod(
     route::add(socket, Ipv6Net::default(), index, Some(gateway.address))
 }
 
+/// Configures a pod's link again if it has lost its address, as it does with too small an MTU.
+pub(super) fn restore_pod(
+    socket: &mut NetlinkSocket,
+    link: &Link,
+    address: Ipv6Addr,
+    gateway: Ipv4Addr,
+) -> Result<()> {
+    if address::list_ipv6(socket)?.iter().any(|present| present.address.addr() == address) {
+        return Ok(());
+    }
+    // A pod may turn IPv6 off, as VPN clients do. The kernel would also have reset our settings.
+    let name = link.name.as_str();
+    if !link.up || (setting(name, "disable_ipv6", "1").is_set() && no_link_local(name).is_set()) {
+        return Ok(());
+    }
+
+    // This removes a link-local address that the kernel has added since.
+    keep_off(name);
+    configure_pod(socket, (name, link.index), address, gateway)?;
+    tracing::info!(%address, "restored the IPv6 address of a pod");
+    Ok(())
+}
+
 /// Gives a link in a bridge network its addresses. The thread must be in the link's namespace.
 /// Members may choose their MACs, so they use neighbour discovery, which needs the link-local one.
 pub(super) fn configure_member(
@@ -95,21 +119,14 @@ impl Links {
 
         // The rest of the prefix is left alone, because the host's neighbours may be in it.
         let mut ranges = links.ranges.into_iter();
-        ranges.try_for_each(|range| route::add(&mut socket, prefix.range(range), bridge, None))
+        ranges.try_for_each(|range| route_range(&mut socket, prefix.range(range).into(), bridge))
     }
 
     pub(crate) fn set_ipv6_pods(&self, bridge: &str, pods: BTreeSet<Ipv6Addr>) -> Result<()> {
         let mut socket = self.socket();
         let bridge = link::index(&mut socket, bridge)?;
-        let present =
-            BTreeSet::from_iter(neighbour::list(&mut socket, NeighbourTable::Ndp, bridge)?);
-        let wanted: BTreeSet<_> = pods.into_iter().map(entry).collect();
-
-        for stale in present.difference(&wanted) {
-            neighbour::delete(&mut socket, NeighbourTable::Ndp, bridge, *stale)?;
-        }
-        let mut missing = wanted.difference(&present);
-        missing.try_for_each(|pod| neighbour::add(&mut socket, NeighbourTable::Ndp, bridge, *pod))
+        let wanted = pods.into_iter().map(entry).collect();
+        neighbour::set(&mut socket, NeighbourTable::Ndp, bridge, &wanted)
     }
 
     pub(crate) fn host_ipv6_forwarding(&self) -> Result<HostForwarding> {
@@ -157,16 +174,35 @@ impl Links {
 
 /// Enables forwarding, which IPv6 has only for the whole host. The kernel would then drop the routes
 /// that it has learned from routers, except on links whose `accept_ra` is 2.
+/// Later calls restore that value, which the host's network configuration may have set back.
 pub(super) fn forward() -> Result<()> {
+    let for_pods = setting("all", "forwarding", FORWARDS_FOR_PODS);
+    if for_pods.is_set() {
+        return keep_listening(FORWARDS_FOR_PODS);
+    }
     if !setting("all", "forwarding", "0").is_set() {
         return Ok(());
     }
 
+    keep_listening("0")?;
+    // Links on which the host is a router keep their value, so that they never begin to listen.
+    let links = sysctl::list(LINKS)?;
+    let routers = links.iter().map(|link| setting(link, "forwarding", "1"));
+    let routers: Vec<_> = routers.filter(Setting::is_set).collect();
+    for_pods.set()?;
+    for router in routers {
+        router.try_set();
+    }
+    Ok(())
+}
+
+/// Raises `accept_ra` from 1 to 2 on the links with this value of `forwarding`.
+fn keep_listening(forwarding: &'static str) -> Result<()> {
     for link in sysctl::list(LINKS)? {
         let listens = setting(&link, "accept_ra", "1").is_set();
-        if listens && setting(&link, "forwarding", "0").is_set() {
+        if listens && setting(&link, "forwarding", forwarding).is_set() {
             setting(&link, "accept_ra", "2").try_set();
         }
     }
-    setting("all", "forwarding", FORWARDS_FOR_PODS).set()
+    Ok(())
 }

@@ -4,14 +4,14 @@
 use super::bridge::LOOSE_REVERSE_PATH;
 use super::{Links, check_mtu, check_name};
 use crate::netlink::NetlinkSocket;
+use crate::rtnl::address;
 use crate::rtnl::link::{self, VxlanParameters};
 use crate::rtnl::neighbour::{self, Neighbour, NeighbourTable};
-use crate::rtnl::{address, route};
-use crate::{NetworkError, OverlayPeer, PeerChange, Result, Vxlan, mac};
+use crate::rtnl::route::{self, MainRoutes, RouteEntry};
+use crate::{IPV6_MTU_MIN, NetworkError, OverlayPeer, PeerChange, PeerPaths, Result, Vxlan, mac};
 use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::{Ipv6Prefix, Stack, last_bits};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 /// VXLAN identifiers have 24 bits.
 const VNI_END: u32 = 1 << 24;
@@ -50,43 +50,67 @@ impl Links {
         name: &str,
         stack: Stack,
         peers: &[OverlayPeer],
+        paths: &PeerPaths,
     ) -> Result<PeerChange> {
-        let entries = peers.iter().map(|peer| PeerEntries::of(stack, peer));
-        let desired: BTreeMap<_, _> = entries.map(|peer| (peer.subnet, peer)).collect();
         let mut socket = self.socket();
         let index = link::index(&mut socket, name)?;
+        let entries =
+            |peer: &OverlayPeer| (peer.subnet, PeerEntries::of(stack, index, peer, paths));
+        let desired: BTreeMap<_, _> = peers.iter().map(entries).collect();
         let overlay = Overlay::read(&mut socket, stack, index)?;
-        let removed = overlay.remove_others(&mut socket, &desired)?;
 
         let mut added = 0;
-        for peer in desired.values().filter(|peer| !overlay.has(peer)) {
-            overlay.add(&mut socket, peer)?;
-            added += 1;
+        for peer in desired.values() {
+            added += usize::from(overlay.set(&mut socket, peer)?);
         }
-        Ok(PeerChange { added, removed })
+        Ok(PeerChange { added, removed: overlay.remove_others(&mut socket, &desired)? })
+    }
+
+    pub(crate) fn update_peers(
+        &self,
+        name: &str,
+        peers: &[OverlayPeer],
+        paths: &PeerPaths,
+    ) -> Result<()> {
+        let mut socket = self.socket();
+        let index = link::index(&mut socket, name)?;
+        let overlay = Overlay::read(&mut socket, Stack::Ipv4, index)?;
+        for peer in peers {
+            overlay.set(&mut socket, &PeerEntries::of(Stack::Ipv4, index, peer, paths))?;
+        }
+        Ok(())
     }
 }
 
 /// What leads to the pods of a peer in one family.
 struct PeerEntries {
-    subnet: IpNet,
-    /// The gateway of the route to `subnet`.
+    routes: Vec<RouteEntry>,
+    /// The gateway of the routes.
     gateway: Neighbour,
     fdb: Neighbour,
 }
 
 impl PeerEntries {
-    fn of(stack: Stack, peer: &OverlayPeer) -> Self {
+    fn of(stack: Stack, link: u32, peer: &OverlayPeer, paths: &PeerPaths) -> Self {
+        let path = paths.get(&peer.underlay).copied().unwrap_or_default();
         let network = peer.subnet.network();
-        let address = match stack {
-            Stack::Ipv4 => network.into(),
-            Stack::Ipv6(_) => Ipv6Prefix::LINK_LOCAL.address(network).into(),
+        let (address, mtu, probe) = match stack {
+            Stack::Ipv4 => (network.into(), path.mtu, path.probe),
+            Stack::Ipv6(_) => {
+                let mtu = path.mtu.map(|mtu| mtu.max(IPV6_MTU_MIN));
+                (Ipv6Prefix::LINK_LOCAL.address(network).into(), mtu, None)
+            }
         };
+
+        let route = |range: Ipv4Net| RouteEntry::new(stack.range(range), link, Some(address));
+        let probe = probe.filter(|probe| peer.subnet.contains(probe));
+        let to_probe = probe.map(|probe| route(probe.into()));
+        let to_pods = RouteEntry { mtu, ..route(peer.subnet.trunc()) };
         let mac = mac::of(network);
         Self {
-            subnet: stack.range(peer.subnet.trunc()),
+            routes: to_probe.into_iter().chain([to_pods]).collect(),
             gateway: Neighbour { address, mac },
-            fdb: Neighbour { address: peer.underlay.into(), mac },
+            fdb: Neighbour { address: path.address.unwrap_or(peer.underlay).into(), mac },
         }
     }
 }
@@ -94,8 +118,7 @@ impl PeerEntries {
 /// The overlay's routes and neighbours in the kernel. Sets, since there can be thousands of peers.
 struct Overlay {
     index: u32,
-    /// Each destination with its gateway.
-    routes: BTreeSet<(IpNet, IpAddr)>,
+    routes: MainRoutes,
     gateway_table: NeighbourTable,
     gateways: BTreeSet<Neighbour>,
     fdb: BTreeSet<Neighbour>,
@@ -107,37 +130,44 @@ impl Overlay {
             if stack == Stack::Ipv4 { NeighbourTable::Arp } else { NeighbourTable::Ndp };
         Ok(Self {
             index,
-            routes: route::list_via(socket, stack.family(), index)?.into_iter().collect(),
+            routes: MainRoutes::read(socket, stack.family())?,
             gateway_table,
             gateways: neighbour::list(socket, gateway_table, index)?.into_iter().collect(),
             fdb: neighbour::list(socket, NeighbourTable::Fdb, index)?.into_iter().collect(),
         })
     }
 
-    fn has(&self, peer: &PeerEntries) -> bool {
-        self.routes.contains(&(peer.subnet, peer.gateway.address))
-            && self.gateways.contains(&peer.gateway)
-            && self.fdb.contains(&peer.fdb)
-    }
+    /// Returns whether anything was missing. Routes are last, because packets use them at once.
+    fn set(&self, socket: &mut NetlinkSocket, peer: &PeerEntries) -> Result<bool> {
+        let mut is_changed =
+            !self.fdb.contains(&peer.fdb) || !self.gateways.contains(&peer.gateway);
+        if is_changed {
+            neighbour::add(socket, NeighbourTable::Fdb, self.index, peer.fdb)?;
+            neighbour::add(socket, self.gateway_table, self.index, peer.gateway)?;
+        }
 
-    /// The route is last, because packets use it as soon as it exists.
-    fn add(&self, socket: &mut NetlinkSocket, peer: &PeerEntries) -> Result<()> {
-        neighbour::add(socket, NeighbourTable::Fdb, self.index, peer.fdb)?;
-        neighbour::add(socket, self.gateway_table, self.index, peer.gateway)?;
-        route::add(socket, peer.subnet, self.index, Some(peer.gateway.address))
+        for route in &peer.routes {
+            is_changed |= self.routes.set(socket, route)?;
+        }
+        Ok(is_changed)
     }
 
     /// Deletes the entries of all other peers; returns the number of those peers.
     fn remove_others(
         &self,
         socket: &mut NetlinkSocket,
-        desired: &BTreeMap<IpNet, PeerEntries>,
+        desired: &BTreeMap<Ipv4Net, PeerEntries>,
     ) -> Result<usize> {
         let mut removed_macs = BTreeSet::new();
-        for (destination, _) in self.routes.iter().filter(|(range, _)| !desired.contains_key(range))
-        {
-            route::delete(socket, *destination, self.index)?;
-            removed_macs.insert(mac::of(last_bits(destination.network())));
+        let wanted = desired.values().flat_map(|peer| &peer.routes);
+        let wanted: BTreeSet<IpNet> = wanted.map(|route| route.destination).collect();
+        for route in self.routes.through(self.index) {
+            let is_stale =
+                route.destination.prefix_len() > 0 && !wanted.contains(&route.destination);
+            if let Some(gateway) = route.gateway.filter(|_| is_stale) {
+                route::remove(socket, route)?;
+                removed_macs.insert(mac::of(last_bits(gateway)));
+            }
         }
 
         let macs: BTreeSet<[u8; 6]> = desired.values().map(|peer| peer.fdb.mac).collect();
@@ -148,6 +178,6 @@ impl Overlay {
                 removed_macs.insert(entry.mac);
             }
         }
-        Ok(removed_macs.len())
+        Ok(removed_macs.difference(&macs).count())
     }
 }

@@ -7,9 +7,10 @@
 use super::Links;
 use crate::netlink::NetlinkSocket;
 use crate::nft::{MARK, MARK_MASK, PeerMarks, ReturnMarks};
+use crate::rtnl::link;
+use crate::rtnl::route::{self, RouteEntry};
 use crate::rtnl::rule::{self, RoutedPackets, RoutingAction, RoutingRule};
-use crate::rtnl::{link, route};
-use crate::{OverlayPeer, Result, mac};
+use crate::{OverlayPeer, PeerPaths, Result, mac};
 use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,11 +25,18 @@ const NUMBER_MASK: u32 = 0xffff;
 
 impl Links {
     /// Sets the peers that have a return path. Correct entries are not touched.
-    pub(crate) fn set_return_paths(&self, vxlan: &str, peers: &[OverlayPeer]) -> Result<()> {
+    pub(crate) fn set_return_paths(
+        &self,
+        vxlan: &str,
+        peers: &[OverlayPeer],
+        paths: &PeerPaths,
+    ) -> Result<()> {
         if peers.is_empty() {
             return self.remove_return_paths(vxlan);
         }
         let nodes = peers.iter().map(|peer| peer.underlay).collect();
+        let mtu = |peer: &OverlayPeer| Some((peer.subnet, paths.get(&peer.underlay)?.mtu?));
+        let mtus: BTreeMap<_, _> = peers.iter().filter_map(mtu).collect();
         let peers: BTreeMap<u32, &OverlayPeer> =
             peers.iter().map(|peer| (number(peer.subnet), peer)).collect();
         let mut socket = self.socket();
@@ -43,8 +51,10 @@ impl Links {
         self.with_return_marks(|table| table.set(marks))?;
         let mut rules = BTreeSet::from(fixed_rules());
         for (number, peer) in &peers {
-            let (table, gateway) = (TABLES | number, Some(peer.subnet.network()));
-            route::add_in(&mut socket, (table, 0), Ipv4Net::default(), index, gateway)?;
+            let (table, mtu) = (TABLES | number, mtus.get(&peer.subnet).copied());
+            let back =
+                RouteEntry::new(Ipv4Net::default(), index, Some(peer.subnet.network().into()));
+            route::replace(&mut socket, &RouteEntry { table, mtu, ..back })?;
             let packets = RoutedPackets::Marked { mark: number << 16 | MARK, mask: u32::MAX };
             let action = RoutingAction::Table(table);
             rules.insert(RoutingRule { priority: RETURN_PATHS, packets, action });

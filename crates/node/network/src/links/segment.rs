@@ -6,15 +6,16 @@ use super::attach::VethSpec;
 use super::bridge::STRICT_REVERSE_PATH;
 use super::{Links, check_name, check_tag};
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
+use crate::rtnl::address;
 use crate::rtnl::link::{self, VxlanParameters};
 use crate::rtnl::neighbour::{self, Neighbour, NeighbourTable};
+use crate::rtnl::route::{self, RouteEntry};
 use crate::rtnl::rule::{self, RoutedPackets, RoutingAction, RoutingRule};
-use crate::rtnl::{address, route};
 use crate::segments::{SegmentPort, SegmentSpec};
 use crate::sysctl::Setting;
-use crate::{Bridge, Link, LinkKind, NetworkError, Result, Route, mac};
+use crate::{Bridge, Link, LinkKind, NetworkError, PeerPaths, Result, Route, mac};
 use ipnet::Ipv4Net;
-use pontoon_ip_family::last_bits;
+use pontoon_ip_family::{IpFamily, last_bits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
@@ -96,45 +97,40 @@ impl Links {
     }
 
     /// Sets the members on other nodes. Correct entries are not touched.
-    pub(crate) fn set_remote_members(&self, members: &BTreeMap<Ipv4Addr, Ipv4Addr>) -> Result<()> {
+    pub(crate) fn set_remote_members(
+        &self,
+        members: &BTreeMap<Ipv4Addr, Ipv4Addr>,
+        paths: &PeerPaths,
+    ) -> Result<()> {
         let mut socket = self.socket();
         let index = match link::find(&mut socket, VXLAN)? {
             Some(vxlan) => vxlan.link.index,
             None if members.is_empty() => return Ok(()),
             None => return Err(NetworkError::NoSuchLink(VXLAN.to_owned())),
         };
-        let arp = macs(&mut socket, NeighbourTable::Arp, index)?;
-        let fdb = macs(&mut socket, NeighbourTable::Fdb, index)?;
-        let routes = route::list(&mut socket)?;
-        let routes = routes.iter().filter(|route| route.link == index);
-        let routes: BTreeSet<Ipv4Net> = routes.map(|route| route.destination).collect();
+
+        let (mut fdb, mut arp, mut routes) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for (&member, &node) in members {
+            let (path, mac) = (paths.get(&node).copied().unwrap_or_default(), mac::of(node));
+            fdb.insert(Neighbour { address: path.address.unwrap_or(node).into(), mac });
+            arp.insert(Neighbour { address: member.into(), mac });
+            let route = RouteEntry::new(Ipv4Net::from(member), index, None);
+            routes.insert(RouteEntry { mtu: path.mtu, ..route });
+        }
+
         // Packets use a route as soon as it exists. So it is removed before the other entries, and
         // added after them.
-        for route in routes.iter().filter(|route| !members.contains_key(&route.addr())) {
-            route::delete(&mut socket, *route, index)?;
-        }
-        for (address, mac) in arp.iter().filter(|(address, _)| !members.contains_key(*address)) {
-            let entry = Neighbour { address: (*address).into(), mac: *mac };
-            neighbour::delete(&mut socket, NeighbourTable::Arp, index, entry)?;
-        }
-        let nodes: BTreeSet<Ipv4Addr> = members.values().copied().collect();
-        for (address, mac) in fdb.iter().filter(|(address, _)| !nodes.contains(*address)) {
-            let entry = Neighbour { address: (*address).into(), mac: *mac };
-            neighbour::delete(&mut socket, NeighbourTable::Fdb, index, entry)?;
-        }
-        for node in nodes.iter().filter(|node| !fdb.contains_key(*node)) {
-            let entry = Neighbour { address: (*node).into(), mac: mac::of(*node) };
-            neighbour::add(&mut socket, NeighbourTable::Fdb, index, entry)?;
-        }
-        for (member, node) in members {
-            let entry = Neighbour { address: (*member).into(), mac: mac::of(*node) };
-            if arp.get(member) != Some(&entry.mac) {
-                neighbour::add(&mut socket, NeighbourTable::Arp, index, entry)?;
+        let present = route::list_table(&mut socket, IpFamily::V4, route::MAIN)?;
+        for route in present.iter().filter(|route| route.link == index) {
+            if !members.contains_key(&last_bits(route.destination.addr())) {
+                route::remove(&mut socket, route)?;
             }
-            let destination = Ipv4Net::from(*member);
-            if !routes.contains(&destination) {
-                route::add(&mut socket, destination, index, None)?;
-            }
+            routes.remove(route);
+        }
+        neighbour::set(&mut socket, NeighbourTable::Fdb, index, &fdb)?;
+        neighbour::set(&mut socket, NeighbourTable::Arp, index, &arp)?;
+        for route in &routes {
+            route::replace(&mut socket, route)?;
         }
         Ok(())
     }
@@ -210,16 +206,6 @@ fn vni_in_use(VxlanParameters { vni, port, .. }: VxlanParameters) -> NetworkErro
 /// The name of a member's port on the bridge.
 fn port_name(address: Ipv4Addr) -> String {
     format!("pod-{:08x}", u32::from(address))
-}
-
-/// A neighbour table of a link: the MACs by address.
-fn macs(
-    socket: &mut NetlinkSocket,
-    table: NeighbourTable,
-    link: u32,
-) -> Result<BTreeMap<Ipv4Addr, [u8; 6]>> {
-    let entries = neighbour::list(socket, table, link)?;
-    Ok(entries.into_iter().map(|entry| (last_bits(entry.address), entry.mac)).collect())
 }
 
 /// Restores the address and routes of a member's interface; false if this namespace does not have

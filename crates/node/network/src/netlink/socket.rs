@@ -37,6 +37,8 @@ pub(crate) enum NetlinkFamily {
     SockDiag,
     /// Families that modules register, such as WireGuard's.
     Generic,
+    /// The policies of IPsec.
+    Ipsec,
 }
 
 /// A received message with data.
@@ -62,6 +64,7 @@ impl NetlinkSocket {
             NetlinkFamily::Netfilter => Some(netlink::NETFILTER),
             NetlinkFamily::SockDiag => Some(netlink::SOCK_DIAG),
             NetlinkFamily::Generic => Some(netlink::GENERIC),
+            NetlinkFamily::Ipsec => Some(netlink::XFRM),
         };
         let open = || -> io::Result<OwnedFd> {
             let fd = rustix::net::socket_with(

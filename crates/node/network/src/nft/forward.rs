@@ -1,6 +1,7 @@
 //! The forward guard, a filter for packets that a node forwards, from and to pods.
 
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
+use super::direct::DirectBorder;
 use super::element::ElementField;
 use super::filter::{FilterTable, SetMembers};
 use super::kernel::with_lock;
@@ -63,6 +64,7 @@ pub struct ForwardingSettings {
 /// - connections from outside the cluster to pods and services, except by a port of this node;
 /// - all other forwarded packets, unless the host forwarded them before there was a node.
 ///
+/// The peers of a [`DirectBorder`] are inside the cluster.
 /// The members of [`crate::bridges`] count as pods, but reach pods only by IPv4.
 ///
 /// It is in the namespace in which this was created, whatever thread calls it. Cheap to clone.
@@ -79,8 +81,39 @@ pub struct ForwardGuard {
 #[derive(Debug)]
 struct ForwardingState {
     table: FilterTable,
-    /// The stack of the present rules, and whether they are those for a router.
-    written: Option<(Stack, bool)>,
+    /// What the host forwards; `None` while there is to be no table.
+    host: Option<(Stack, HostForwarding)>,
+    direct: Option<DirectBorder>,
+    written: Option<RuleVariant>,
+}
+
+/// What the rules depend on, besides the settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct RuleVariant {
+    stack: Stack,
+    is_router: bool,
+    direct: Option<DirectBorder>,
+}
+
+impl ForwardingState {
+    fn sync(&mut self, forwarding: &ForwardingSettings) -> Result<()> {
+        let Some((stack, host)) = &self.host else { return Ok(()) };
+        let mut members = self.direct.as_ref().map_or_else(SetMembers::new, DirectBorder::members);
+        if let HostForwarding::Links(links) = host {
+            let links = links.iter().map(|link| link.to_ne_bytes().to_vec());
+            members.insert(HOST_LINKS, links.collect());
+        }
+
+        let variant = RuleVariant {
+            stack: *stack,
+            is_router: *host == HostForwarding::All,
+            direct: self.direct.as_ref().map(DirectBorder::without_peers),
+        };
+        if self.written.replace(variant.clone()).as_ref() != Some(&variant) {
+            self.table.force_replace();
+        }
+        self.table.sync(members, |batch| add_rules(batch, &variant, forwarding))
+    }
 }
 
 impl ForwardGuard {
@@ -89,7 +122,8 @@ impl ForwardGuard {
     pub fn new(table: &str, forwarding: ForwardingSettings) -> Result<Self> {
         let open = |family, name: &str| {
             let table = FilterTable::new(TableFamily::packets(family), name, HOOK.chain);
-            table.map(|table| Arc::new(Mutex::new(ForwardingState { table, written: None })))
+            let state = |table| ForwardingState { table, host: None, direct: None, written: None };
+            table.map(|table| Arc::new(Mutex::new(state(table))))
         };
         Ok(Self {
             forwarding: Arc::new(forwarding),
@@ -97,6 +131,23 @@ impl ForwardGuard {
             ipv6: open(IpFamily::V6, table)?,
             ipv6_bridges: open(IpFamily::V6, &format!("{table}-bridges"))?,
         })
+    }
+
+    /// Begins with this border for direct routes.
+    #[must_use]
+    pub fn with_direct(self, border: Option<DirectBorder>) -> Self {
+        self.ipv4.lock().direct = border;
+        self
+    }
+
+    /// Changes the border for direct routes, atomically. Only [`Self::ensure`] creates the table.
+    pub async fn set_direct(&self, border: Option<DirectBorder>) -> Result<()> {
+        let forwarding = Arc::clone(&self.forwarding);
+        with_lock(&self.ipv4, "admit the peers of direct routes", move |state| {
+            state.direct = border;
+            state.sync(&forwarding)
+        })
+        .await
     }
 
     /// Creates or updates the table. A correct one is not touched. `host` is the result of
@@ -126,17 +177,8 @@ impl ForwardGuard {
     ) -> Result<()> {
         let forwarding = Arc::clone(&self.forwarding);
         with_lock(state, "restrict what is forwarded", move |state| {
-            let (is_router, members) = match host {
-                HostForwarding::All => (true, SetMembers::new()),
-                HostForwarding::Links(links) => {
-                    let links = links.iter().map(|link| link.to_ne_bytes().to_vec()).collect();
-                    (false, SetMembers::from([(HOST_LINKS, links)]))
-                }
-            };
-            if state.written.replace((stack, is_router)) != Some((stack, is_router)) {
-                state.table.force_replace();
-            }
-            state.table.sync(members, |batch| add_rules(batch, stack, &forwarding, is_router))
+            state.host = Some((stack, host));
+            state.sync(&forwarding)
         })
         .await
     }
@@ -149,12 +191,29 @@ impl ForwardGuard {
 }
 
 async fn remove(state: &Arc<Mutex<ForwardingState>>) -> Result<bool> {
-    with_lock(state, "stop restricting what is forwarded", |state| state.table.remove()).await
+    with_lock(state, "stop restricting what is forwarded", |state| {
+        (state.host, state.direct) = (None, None);
+        state.table.remove()
+    })
+    .await
 }
 
-fn add_rules(batch: &mut NftBatch, stack: Stack, forwarding: &ForwardingSettings, is_router: bool) {
+fn add_rules(batch: &mut NftBatch, variant: &RuleVariant, forwarding: &ForwardingSettings) {
     let ForwardingSettings { cluster_cidr, service_cidr, devices, from, .. } = forwarding;
+    let RuleVariant { stack, is_router, .. } = *variant;
     batch.add_hook(HOOK);
+    if let Some(border) = &variant.direct {
+        border.add_marks(batch, HOOK.chain, *cluster_cidr);
+        border.add_nat_exemptions(batch, *cluster_cidr);
+    }
+    // Most packets end here. Of TCP, the other rules judge only new connections.
+    batch.add_rule(HOOK.chain, |rule| {
+        rule.if_tcp().if_established().verdict(RuleVerdict::Accept);
+    });
+    if let Some(border) = &variant.direct {
+        border.add_admission(batch, HOOK.chain);
+    }
+
     let from_pods = |rule: &mut RuleWriter<'_>| {
         rule.if_in(PacketEnd::Source, stack.range(*cluster_cidr));
     };

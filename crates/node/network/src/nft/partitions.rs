@@ -5,7 +5,7 @@ use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{Data, ElementField, address_pair};
 use super::kernel::{NetfilterSocket, check_name, with_lock};
 use super::rule::{KEY, RuleVerdict, SetRef};
-use crate::Result;
+use crate::{Result, mac};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 /// `NF_BR_FORWARD`, before all other filters.
 const HOOK: Hook = Hook { chain: "forward", kind: "filter", number: 2, priority: -300 };
 const PAIRS: &str = "pairs";
+/// The MACs of the same machines: on direct routes, packets have the addresses of pods.
+const MAC_PAIRS: &str = "mac-pairs";
 
 /// The bridge table that drops IPv4 packets between pairs of addresses, for tests or to isolate a
 /// machine. It is in the namespace in which this was created, the one with the bridge. Cheap to
@@ -63,6 +65,18 @@ fn drop_between(table: &str, pairs: &BTreeSet<(Ipv4Addr, Ipv4Addr)>) -> NftBatch
         rule.if_ip()
             .address_pair(KEY)
             .if_member(SetRef::Named(PAIRS), KEY)
+            .verdict(RuleVerdict::Drop);
+    });
+
+    let key = &[ElementField::Mac, ElementField::Mac];
+    batch.add_set(SetSpec { name: MAC_PAIRS, key, values: MapValues::None, timeout: None });
+    let field = |machine: &Ipv4Addr| [&mac::of(*machine)[..], &[0, 0]].concat();
+    let macs = pairs.iter().map(|(from, to)| ([field(from), field(to)].concat(), Data::Member));
+    batch.add_elements(MAC_PAIRS, &macs.collect::<Vec<_>>());
+    batch.add_rule(HOOK.chain, |rule| {
+        rule.if_ip()
+            .mac_pair(KEY)
+            .if_member(SetRef::Named(MAC_PAIRS), KEY)
             .verdict(RuleVerdict::Drop);
     });
     batch

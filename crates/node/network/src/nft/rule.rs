@@ -3,7 +3,9 @@
 //! it.
 
 mod connection;
+mod direct;
 mod marks;
+mod mss;
 mod vxlan;
 
 pub(super) use connection::ConnectionField;
@@ -27,6 +29,8 @@ const MASQUERADE_BIT: u32 = 0x4000;
 /// `NF_CT_STATE_BIT(IP_CT_NEW)` and `NF_CT_STATE_INVALID_BIT`.
 const STATE_NEW: u32 = 8;
 const STATE_INVALID: u32 = 1;
+/// `NF_CT_STATE_BIT(IP_CT_ESTABLISHED)`
+const STATE_ESTABLISHED: u32 = 2;
 /// `IPS_DST_NAT`
 const STATUS_DNAT: u32 = 32;
 /// `NFT_META_IIFKIND`: the kind of the input device, such as `bridge`.
@@ -359,6 +363,11 @@ impl<'m> RuleWriter<'m> {
         self.if_state(STATE_NEW)
     }
 
+    /// Matches `ct state established`.
+    pub(super) fn if_established(&mut self) -> &mut Self {
+        self.if_state(STATE_ESTABLISHED)
+    }
+
     /// Matches `ct state invalid`.
     pub(super) fn if_invalid(&mut self) -> &mut Self {
         self.if_state(STATE_INVALID)
@@ -546,10 +555,14 @@ impl<'m> RuleWriter<'m> {
 
     /// SNAT to this address.
     pub(super) fn snat_to(&mut self, address: Ipv4Addr) -> &mut Self {
-        self.load(&address.octets(), TARGET).expression("nat", |m| {
+        self.load(&address.octets(), TARGET).snat(TARGET)
+    }
+
+    fn snat(&mut self, address: Register) -> &mut Self {
+        self.expression("nat", |m| {
             m.put_be32(nfta::NAT_TYPE, libc::NFT_NAT_SNAT as u32);
             m.put_be32(nfta::NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
-            m.put_be32(nfta::NAT_REG_ADDR_MIN, TARGET.0);
+            m.put_be32(nfta::NAT_REG_ADDR_MIN, address.0);
         })
     }
 

@@ -10,7 +10,8 @@
 //!                             local address → host-ports, node-ports → the same
 //! postrouting (nat)         masquerade: marked, from a pod to itself (hairpin), from loopback,
 //!                             from a pod to outside
-//! forward                   drop pods' packets in state invalid
+//! forward                   accept established connections; drop pods' packets in state invalid
+//! input, output             accept VXLAN packets after the first of their flow
 //! forward, input, output    → refuse: services without backends, unused service addresses,
 //!                             unused ports of the pool's addresses
 //!                             → rejection: a reset or an ICMP error
@@ -266,7 +267,7 @@ fn add_loopback_guard(batch: &mut NftBatch, cluster: IpNet) {
     batch.add_hook(Hook { chain: RAW, kind: "filter", number, priority });
     for end in [PacketEnd::Source, PacketEnd::Destination] {
         batch.add_rule(RAW, |rule| {
-            rule.if_from_outside().if_in(end, loopback(cluster)).verdict(RuleVerdict::Drop);
+            rule.if_in(end, loopback(cluster)).if_from_outside().verdict(RuleVerdict::Drop);
         });
     }
 }
@@ -298,6 +299,9 @@ fn add_hooks(batch: &mut NftBatch, cluster: IpNet) {
     for (chain, number) in FILTERS {
         batch.add_hook(Hook { chain, kind: "filter", number, priority: libc::NF_IP_PRI_FILTER });
         if chain == FORWARD {
+            batch.add_rule(chain, |rule| {
+                rule.if_established().verdict(RuleVerdict::Accept);
+            });
             // NAT ignores packets in state invalid. The client would see the pod's address, and
             // reset the connection.
             for end in [PacketEnd::Source, PacketEnd::Destination] {
@@ -305,6 +309,11 @@ fn add_hooks(batch: &mut NftBatch, cluster: IpNet) {
                     rule.if_in(end, cluster).if_invalid().verdict(RuleVerdict::Drop);
                 });
             }
+        } else {
+            // VXLAN's flows get no replies, so all of their packets are in state new.
+            batch.add_rule(chain, |rule| {
+                rule.if_admitted_vxlan().verdict(RuleVerdict::Accept);
+            });
         }
         batch.add_rule(chain, |rule| {
             rule.if_new().verdict(RuleVerdict::Jump(REFUSE));

@@ -6,6 +6,7 @@ use crate::netlink::{NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes,
 use libc::{
     NDA_DST, NDA_LLADDR, NTF_SELF, NUD_PERMANENT, RTM_DELNEIGH, RTM_GETNEIGH, RTM_NEWNEIGH,
 };
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Bytes of `ndmsg`.
@@ -60,6 +61,26 @@ pub(crate) fn add(
     entry: Neighbour,
 ) -> Result<()> {
     socket.request(message(RTM_NEWNEIGH, REPLACE, table, link, entry))
+}
+
+/// Makes these the only entries in a neighbour table of a link.
+pub(crate) fn set(
+    socket: &mut NetlinkSocket,
+    table: NeighbourTable,
+    link: u32,
+    wanted: &BTreeSet<Neighbour>,
+) -> Result<()> {
+    let present = BTreeSet::from_iter(list(socket, table, link)?);
+    wanted.difference(&present).try_for_each(|entry| add(socket, table, link, *entry))?;
+
+    // A new entry has replaced that with the same key.
+    let key = |entry: &Neighbour| match table {
+        NeighbourTable::Fdb => (Some(entry.mac), None),
+        NeighbourTable::Arp | NeighbourTable::Ndp => (None, Some(entry.address)),
+    };
+    let keys: BTreeSet<_> = wanted.iter().map(key).collect();
+    let mut stale = present.iter().filter(|entry| !keys.contains(&key(entry)));
+    stale.try_for_each(|entry| delete(socket, table, link, *entry))
 }
 
 /// Deletes the entry, if it exists.

@@ -1,47 +1,110 @@
-//! Routes, mostly of the main table.
+//! Routes. The host's main table also has those of other programs, so it is written only through
+//! [`MainRoutes`].
 
-use super::{DUMP, INET, REPLACE, family_number};
+mod entry;
+
+use super::{DUMP, INET, NEW, REPLACE, family_number};
 use crate::Result;
-use crate::netlink::{
-    NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ip, ipv4, ne_u32,
-};
+use crate::netlink::{NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ipv4, ne_u32};
 use crate::types::Route;
+use entry::INFO;
 use ipnet::{IpNet, Ipv4Net};
 use libc::{
-    RT_SCOPE_LINK, RT_SCOPE_UNIVERSE, RT_TABLE_MAIN, RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC,
-    RTA_PRIORITY, RTA_TABLE, RTM_DELROUTE, RTM_GETROUTE, RTM_NEWROUTE, RTN_UNICAST,
+    RT_SCOPE_UNIVERSE, RT_TABLE_MAIN, RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC, RTA_PRIORITY,
+    RTA_TABLE, RTM_DELROUTE, RTM_GETROUTE, RTM_NEWROUTE, RTN_UNICAST,
 };
 use pontoon_ip_family::IpFamily;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The table that is used unless a rule says otherwise.
-pub(crate) const MAIN: u32 = RT_TABLE_MAIN as u32;
-/// Bytes of `rtmsg`.
-const INFO: usize = 12;
-/// The gateway need not be in a subnet of the link (`onlink`).
-const RTNH_F_ONLINK: u32 = 4;
-/// Routing daemons leave these routes alone.
-const RTPROT_STATIC: u8 = 4;
+pub(crate) use entry::{MAIN, RouteEntry, RouteKind};
+
+/// The table with the host's own addresses.
+pub(crate) const LOCAL: u32 = libc::RT_TABLE_LOCAL as u32;
+
+/// Whether it is a table of ours with routes to pods. Each has the number of its rule's priority.
+pub(crate) fn is_own_table(table: u32) -> bool {
+    super::rule::OWN_PRIORITIES.contains(&table)
+}
+
+/// The main table as it was read, by destination, in the kernel's order.
+pub(crate) struct MainRoutes(BTreeMap<IpNet, Vec<RouteEntry>>);
+
+impl MainRoutes {
+    pub(crate) fn read(socket: &mut NetlinkSocket, family: IpFamily) -> Result<Self> {
+        let mut routes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for route in list_table(socket, family, MAIN)? {
+            routes.entry(route.destination).or_default().push(route);
+        }
+        Ok(Self(routes))
+    }
+
+    /// The routes through a link.
+    pub(crate) fn through(&self, link: u32) -> impl Iterator<Item = &RouteEntry> {
+        self.0.values().flatten().filter(move |route| route.link == link)
+    }
+
+    /// The routes to exactly this destination.
+    pub(crate) fn to(&self, destination: IpNet) -> &[RouteEntry] {
+        self.0.get(&destination).map_or(&[], Vec::as_slice)
+    }
+
+    /// Adds or updates a route through a link of ours, unless a route through another link has its
+    /// place. Returns whether the table has changed.
+    pub(crate) fn set(&self, socket: &mut NetlinkSocket, route: &RouteEntry) -> Result<bool> {
+        let has_place =
+            |other: &&RouteEntry| (other.tos, other.metric) == (route.tos, route.metric);
+        let flags = match self.to(route.destination).iter().find(has_place) {
+            Some(first) if first == route || first.link != route.link => return Ok(false),
+            Some(_) => REPLACE,
+            None => NEW,
+        };
+
+        match socket.request(route.message(RTM_NEWROUTE, flags)) {
+            Err(error) if error.is_exists() => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+}
+
+pub(crate) fn list_table(
+    socket: &mut NetlinkSocket,
+    family: IpFamily,
+    table: u32,
+) -> Result<Vec<RouteEntry>> {
+    list_where(socket, family, |route| route.table == table)
+}
+
+/// The wanted routes of all tables.
+pub(crate) fn list_where(
+    socket: &mut NetlinkSocket,
+    family: IpFamily,
+    is_wanted: impl Fn(&RouteEntry) -> bool,
+) -> Result<Vec<RouteEntry>> {
+    socket.dump(list_request(family), |response| {
+        // A kernel without the family lists all others.
+        let route = RouteEntry::parse(response.payload)?;
+        (IpFamily::of(route.destination.addr()) == family && is_wanted(&route)).then_some(route)
+    })
+}
+
+/// Adds a route to a table or namespace of ours, in place of that with the same destination, TOS
+/// and metric.
+pub(crate) fn replace(socket: &mut NetlinkSocket, route: &RouteEntry) -> Result<()> {
+    socket.request(route.message(RTM_NEWROUTE, REPLACE))
+}
+
+/// Deletes the route, if it exists.
+pub(crate) fn remove(socket: &mut NetlinkSocket, route: &RouteEntry) -> Result<()> {
+    match socket.request(route.message(RTM_DELROUTE, 0)) {
+        Err(error) if !error.is_missing() => Err(error),
+        _ => Ok(()),
+    }
+}
 
 /// The IPv4 routes.
 pub(crate) fn list(socket: &mut NetlinkSocket) -> Result<Vec<Route>> {
     socket.dump(list_request(IpFamily::V4), parse)
-}
-
-/// The destinations and gateways of the main table's routes through a link, but not of a default
-/// route.
-pub(crate) fn list_via(
-    socket: &mut NetlinkSocket,
-    family: IpFamily,
-    link: u32,
-) -> Result<Vec<(IpNet, IpAddr)>> {
-    socket.dump(list_request(family), |response| {
-        let (info, rest) = response.payload.split_at_checked(INFO)?;
-        let value = |kind| attributes(rest).find(|a| a.kind == kind).map(|a| a.value);
-        let is_wanted = ne_u32(value(RTA_OIF)?) == link && ne_u32(value(RTA_TABLE)?) == MAIN;
-        let destination = IpNet::new(ip(value(RTA_DST)?)?, info[1]).ok()?;
-        is_wanted.then_some((destination, ip(value(RTA_GATEWAY)?)?))
-    })
 }
 
 fn list_request(family: IpFamily) -> NetlinkMessage {
@@ -57,10 +120,7 @@ pub(crate) fn add(
     link: u32,
     gateway: Option<IpAddr>,
 ) -> Result<()> {
-    let destination = destination.into();
-    let via = gateway.map_or_else(String::new, |gateway| format!(" via {gateway}"));
-    let what = format!("add the route to {destination}{via}");
-    socket.request(message(RTM_NEWROUTE, REPLACE, destination, link, gateway, what))
+    replace(socket, &RouteEntry::new(destination, link, gateway))
 }
 
 /// Sets the default route as `ip route replace` does, through a gateway in the link's subnet.
@@ -88,11 +148,8 @@ pub(crate) fn add_in(
     link: u32,
     gateway: Option<Ipv4Addr>,
 ) -> Result<()> {
-    let what = format!("add the route to {destination} to the routing table {table}");
-    let gateway = gateway.map(IpAddr::V4);
-    let mut request = message(RTM_NEWROUTE, REPLACE, destination.into(), link, gateway, what);
-    request.put_u32(RTA_TABLE, table).put_u32(RTA_PRIORITY, metric);
-    socket.request(request)
+    let route = RouteEntry::new(destination, link, gateway.map(IpAddr::V4));
+    replace(socket, &RouteEntry { table, metric, ..route })
 }
 
 /// Deletes a route of this table, if it exists.
@@ -102,62 +159,7 @@ pub(crate) fn delete_in(
     destination: Ipv4Net,
     link: u32,
 ) -> Result<()> {
-    let what = format!("remove the route to {destination} from the routing table {table}");
-    let any_gateway = None;
-    let mut request = message(RTM_DELROUTE, 0, destination.into(), link, any_gateway, what);
-    request.put_u32(RTA_TABLE, table);
-    match socket.request(request) {
-        Err(error) if !error.is_missing() => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Deletes the route, if it exists.
-pub(crate) fn delete(
-    socket: &mut NetlinkSocket,
-    destination: impl Into<IpNet>,
-    link: u32,
-) -> Result<()> {
-    let destination = destination.into();
-    let what = format!("remove the route to {destination}");
-    let any_gateway = None;
-    match socket.request(message(RTM_DELROUTE, 0, destination, link, any_gateway, what)) {
-        Err(error) if !error.is_missing() => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// A request with the header `rtmsg`: family, prefix lengths of destination and source, TOS, table,
-/// protocol, scope, type and flags.
-fn message(
-    kind: u16,
-    flags: u16,
-    destination: IpNet,
-    link: u32,
-    gateway: Option<IpAddr>,
-    what: String,
-) -> NetlinkMessage {
-    let mut header = [0; INFO];
-    header[0] = family_number(IpFamily::of(destination.addr()));
-    header[1] = destination.prefix_len();
-    header[4] = RT_TABLE_MAIN;
-    if kind == RTM_NEWROUTE {
-        header[5] = RTPROT_STATIC;
-        header[6] = if gateway.is_some() { RT_SCOPE_UNIVERSE } else { RT_SCOPE_LINK };
-        header[7] = RTN_UNICAST;
-    } else {
-        header[6] = libc::RT_SCOPE_NOWHERE;
-    }
-    // Our IPv6 gateways are link-local.
-    if gateway.is_some_and(|gateway| gateway.is_ipv4()) {
-        header[8..12].copy_from_slice(&RTNH_F_ONLINK.to_ne_bytes());
-    }
-    let mut message = NetlinkMessage::new(kind, flags, &header, what);
-    message.put_ip(RTA_DST, destination.network()).put_u32(RTA_OIF, link);
-    if let Some(gateway) = gateway {
-        message.put_ip(RTA_GATEWAY, gateway);
-    }
-    message
+    remove(socket, &RouteEntry { table, ..RouteEntry::new(destination, link, None) })
 }
 
 fn parse(response: NetlinkResponse<'_>) -> Option<Route> {

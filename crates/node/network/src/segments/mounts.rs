@@ -36,7 +36,7 @@ pub(super) fn list(dir: &Path) -> Result<Vec<String>> {
 
 /// The namespace that is mounted on this file; `None` if there is none. A crash can leave an empty
 /// file.
-pub(super) fn find(path: &Path) -> Result<Option<Netns>> {
+pub(crate) fn find(path: &Path) -> Result<Option<Netns>> {
     match Netns::open(path) {
         Ok(file) if file.is_namespace()? => Ok(Some(file)),
         Ok(_) => Ok(None),
@@ -48,7 +48,7 @@ pub(super) fn find(path: &Path) -> Result<Option<Netns>> {
 }
 
 /// Mounts a namespace on this file, in place of what is there.
-pub(super) fn keep(netns: &Netns, dir: &Path, path: &Path) -> Result<()> {
+pub(crate) fn keep(netns: &Netns, dir: &Path, path: &Path) -> Result<()> {
     let mount = || -> io::Result<()> {
         fs::create_dir_all(dir)?;
         unmount_all(path)?;
@@ -59,7 +59,7 @@ pub(super) fn keep(netns: &Netns, dir: &Path, path: &Path) -> Result<()> {
 }
 
 /// Unmounts a namespace and deletes its file; false if there was none.
-pub(super) fn release(path: &Path) -> Result<bool> {
+pub(crate) fn release(path: &Path) -> Result<bool> {
     let remove = || -> io::Result<bool> {
         unmount_all(path)?;
         match fs::remove_file(path) {

@@ -4,7 +4,7 @@ use super::{SegmentPort, SegmentSpec, mounts};
 use crate::links::Links;
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::nft::{GuardedSegment, MemberGuard, SegmentGuard};
-use crate::{Netns, NetworkError, Result, ServiceRules};
+use crate::{Netns, NetworkError, PeerPaths, Result, ServiceRules};
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -124,7 +124,7 @@ impl SegmentTable {
         segment.remote = remote;
         self.sync_guard()?;
         let segment = self.segment(id)?;
-        segment.links.set_remote_members(&segment.remote)?;
+        segment.links.set_remote_members(&segment.remote, &segment.paths)?;
         Ok(segment.left.clone())
     }
 
@@ -180,6 +180,7 @@ pub(super) struct OpenSegment {
     overlay: Option<(u16, u32)>,
     /// The members on other nodes, each with its node's underlay address.
     remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    paths: PeerPaths,
     /// Former members on other nodes, to which services may still lead. Kept if a change of the
     /// members fails, so that the next try resets the connections to them.
     left: BTreeSet<Ipv4Net>,
@@ -193,6 +194,7 @@ impl OpenSegment {
             Ok(Self {
                 overlay: links.segment_vxlan()?.map(|vxlan| (vxlan.port, vxlan.vni)),
                 remote: links.remote_members()?,
+                paths: PeerPaths::new(),
                 left: BTreeSet::new(),
                 guard: MemberGuard::new(MEMBERS)?,
                 services: ServiceRules::new(SERVICES)?,
@@ -210,7 +212,8 @@ impl OpenSegment {
 
     fn ensure(&mut self, spec: &SegmentSpec, host: &mut NetlinkSocket) -> Result<()> {
         self.links.ensure_segment(spec, host)?;
-        self.links.set_remote_members(&self.remote)?;
+        self.paths.clone_from(&spec.paths);
+        self.links.set_remote_members(&self.remote, &self.paths)?;
         self.sync_ports()
     }
 

@@ -13,15 +13,16 @@ use crate::world::{
     is_root_with, request, server_name, service, service_cidr, shell, table,
 };
 use crate::{
-    HostForwarding, Ipv6Links, Netns, OverlayPeer, PolicyDirection, PolicyGuard, PolicyPeers,
-    PolicyPorts, PolicyRule, PolicyTable, ServiceRules, ServiceTable, VirtualService,
+    HostForwarding, Ipv6Links, Netns, OverlayPeer, PeerPaths, PodNamespace, PodNamespaces,
+    PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable, ServiceRules,
+    ServiceTable, VirtualService,
 };
 
-fn prefix() -> Ipv6Prefix {
+pub(super) fn prefix() -> Ipv6Prefix {
     "fd00:1::/64".parse().unwrap()
 }
 
-fn derived(address: impl Into<Ipv4Addr>) -> IpAddr {
+pub(super) fn derived(address: impl Into<Ipv4Addr>) -> IpAddr {
     prefix().address(address.into()).into()
 }
 
@@ -29,8 +30,14 @@ fn at(pod: &WorldPod) -> SocketAddr {
     SocketAddr::new(derived(pod.address), PORT)
 }
 
+fn links(node: &WorldNode) -> Ipv6Links {
+    let (bridge, vxlan) = ("br0".to_owned(), "vx0".to_owned());
+    let gateway = ipnet::Ipv4Net::new_assert(node.address(1), node.subnet.prefix_len());
+    Ipv6Links { prefix: prefix(), bridge, gateway, vxlan, ranges: [cluster_cidr(), service_cidr()] }
+}
+
 /// Two nodes with dual stack. On the switch, they and the other host are in 2001:db8::/64.
-async fn world() -> Option<NetworkWorld> {
+pub(super) async fn world() -> Option<NetworkWorld> {
     if !is_root_with(&["ip", "nft"]) {
         return None;
     }
@@ -46,12 +53,8 @@ async fn world() -> Option<NetworkWorld> {
             (&node.network, node.restrict_forwarding(default_forwarding()).await);
         guard.ensure_ipv6(node.ipv6, network.host_ipv6_forwarding().await.unwrap()).await.unwrap();
 
-        let (bridge, vxlan) = ("br0".to_owned(), "vx0".to_owned());
-        let gateway = ipnet::Ipv4Net::new_assert(node.address(1), node.subnet.prefix_len());
-        let ranges = [cluster_cidr(), service_cidr()];
-        let links = Ipv6Links { prefix: prefix(), bridge, gateway, vxlan, ranges };
-        network.ensure_ipv6(links).await.unwrap();
-        network.set_ipv6_peers("vx0", prefix(), vec![peer]).await.unwrap();
+        network.ensure_ipv6(links(node)).await.unwrap();
+        network.set_ipv6_peers("vx0", prefix(), vec![peer], PeerPaths::new()).await.unwrap();
     }
     Some(world)
 }
@@ -92,7 +95,7 @@ fn arrives(from: (&Netns, IpAddr), control: &Netns, to: &Netns, address: IpAddr)
 }
 
 #[tokio::test]
-async fn pods_reach_pods_services_and_the_outside() {
+pub(super) async fn pods_reach_pods_services_and_the_outside() {
     let Some(world) = world().await else { return };
     let [first, second] = &world.nodes[..] else { unreachable!() };
     let pods = [first.add_pod(2).await, first.add_pod(3).await, second.add_pod(2).await];
@@ -127,7 +130,7 @@ async fn pods_reach_pods_services_and_the_outside() {
 }
 
 #[tokio::test]
-async fn pods_cannot_spoof_and_the_outside_has_no_way_in() {
+pub(super) async fn pods_cannot_spoof_and_the_outside_has_no_way_in() {
     let Some(world) = world().await else { return };
     let node = &world.nodes[0];
     let [sender, control, target] =
@@ -168,7 +171,7 @@ async fn the_default_route_takes_nothing_for_pods_and_keeps_the_rest_of_the_pref
 }
 
 #[tokio::test]
-async fn policies_and_isolation_hold_for_both_families() {
+pub(super) async fn policies_and_isolation_hold_for_both_families() {
     let Some(world) = world().await else { return };
     let node = &world.nodes[0];
     let [friend, other, server] =
@@ -223,7 +226,7 @@ async fn the_host_listens_to_routers_and_gets_its_forwarding_back() {
     let own = network.ipv6_addresses().await.unwrap();
     assert_eq!(Vec::from_iter(own.iter().map(|it| it.address.to_string())), ["2001:db8::1/64"]);
 
-    network.set_ipv6_peers("vx0", prefix(), Vec::new()).await.unwrap();
+    network.set_ipv6_peers("vx0", prefix(), Vec::new(), PeerPaths::new()).await.unwrap();
     assert_eq!(
         shell(netns, "ip -6 route show proto static dev vx0; ip -6 neighbour show dev vx0"),
         ""
@@ -235,4 +238,42 @@ async fn the_host_listens_to_routers_and_gets_its_forwarding_back() {
     assert_eq!(network.host_ipv6_forwarding().await.unwrap(), HostForwarding::All);
     network.stop_forwarding().await.unwrap();
     assert_eq!(read("all/forwarding"), "1\n");
+}
+
+#[tokio::test]
+async fn advertisements_are_restored_but_not_on_the_links_of_a_router() {
+    let Some(world) = world().await else { return };
+    let node = &world.nodes[0];
+    let sysctl = |line: &str| shell(&node.netns, &format!("cd /proc/sys/net/ipv6/conf; {line}"));
+    node.network.stop_forwarding().await.unwrap();
+    sysctl("ip link add lan type bridge; echo 1 > lan/forwarding; echo 1 > lan/accept_ra");
+
+    for _ in 0..2 {
+        sysctl("echo 1 > eth0/accept_ra");
+        node.network.ensure_ipv6(links(node)).await.unwrap();
+        assert_eq!(sysctl("cat eth0/accept_ra lan/accept_ra"), "2\n1\n");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_gets_a_lost_address_back_unless_it_has_turned_ipv6_off() {
+    let Some(world) = world().await else { return };
+    let node = &world.nodes[0];
+    let (pod, far) = (node.add_pod(2).await, world.nodes[1].add_pod(2).await);
+    let (path, address) = (pod.netns.path(), pod.address);
+    let namespace = PodNamespace { path, address, ipv6: Some(prefix().address(address)) };
+    let pods = PodNamespaces::from([("uid-1-2".to_owned(), namespace)]);
+    let restore = |mtu| node.network.restore_pods(pods.clone(), node.address(1), mtu);
+    let addresses = || shell(&pod.netns, "ip -6 -o address show dev eth0");
+    let before = addresses();
+
+    shell(&pod.netns, "ip link set eth0 mtu 1270");
+    assert_eq!(addresses(), "");
+    restore(1280).await.unwrap();
+    assert_eq!(addresses(), before);
+    assert_eq!(server_name(request(&pod.netns, at(&far))), far.name);
+
+    shell(&pod.netns, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6");
+    restore(1280).await.unwrap();
+    assert_eq!(addresses(), "");
 }

@@ -6,7 +6,9 @@ use crate::world::{
     EchoServer, NetworkWorld, PORT, WorldNode, WorldPod, exchange, is_root_with, request, shell,
     shell_with_input, table, udp_socket,
 };
-use crate::{BlockedTraffic, DockerUser, Firewall, RequiredTraffic};
+use crate::{
+    BlockedTraffic, DockerUser, Firewall, Network, Opener, PortTraffic, RequiredTraffic, Ruling,
+};
 use pontoon_test_support::find_program;
 use std::net::SocketAddrV4;
 use std::process::Command;
@@ -15,6 +17,7 @@ const DOCKER: &str = include_str!("firewalls/docker.rules");
 const UFW: &str = include_str!("firewalls/ufw.rules");
 const FIREWALLD: &str = include_str!("firewalls/firewalld.nft");
 const NFTABLES: &str = include_str!("firewalls/nftables.conf");
+const ADMITTED: [Ruling; 3] = [const { Ruling::Admits }; 3];
 
 /// Two nodes, of which the first has the firewall, their pods, and a server outside.
 struct FirewalledHost {
@@ -49,8 +52,22 @@ impl FirewalledHost {
 
     /// What the first node reports about its firewall.
     async fn check(&self) -> Vec<BlockedTraffic> {
+        self.firewall.check(self.needs()).await.unwrap()
+    }
+
+    /// Its rulings on port 4789 from and to the second node, and on forwarding.
+    async fn judge(&self, opener: Opener) -> [Ruling; 3] {
+        let [local, remote] =
+            [0, 1].map(|index| SocketAddrV4::new(self.world.nodes[index].underlay, 4789));
+        let network = self.node().netns.run(|| Network::new("test").unwrap()).unwrap();
+        let traffic = PortTraffic { local, remote, link: None, opener };
+        let port = self.firewall.judge_port(&network, traffic).await.unwrap();
+        [port.inbound, port.outbound, self.firewall.judge_forwarding(self.needs()).await.unwrap()]
+    }
+
+    fn needs(&self) -> RequiredTraffic {
         let [node, other] = [&self.world.nodes[0], &self.world.nodes[1]];
-        let needs = RequiredTraffic {
+        RequiredTraffic {
             bridge: "br0".to_owned(),
             gateway: "10.244.1.1".parse().unwrap(),
             overlay: "vx0".to_owned(),
@@ -59,8 +76,7 @@ impl FirewalledHost {
             underlay: Some("eth0".to_owned()),
             uplink: Some("eth0".to_owned()),
             peer: Some((other.underlay, self.pods[2].address)),
-        };
-        self.firewall.check(needs).await.unwrap()
+        }
     }
 
     /// Checks that these chains are reported and drop packets, and that `allow` ends both.
@@ -143,6 +159,27 @@ async fn pods_traffic_is_accepted_in_dockers_user_chain() {
 }
 
 #[tokio::test]
+async fn a_rule_for_one_port_rules_direct_routes_out() {
+    let Some(host) = FirewalledHost::new("iptables").await else { return };
+    let netns = &host.node().netns;
+    let allow = "iptables -A FORWARD -i br0 -j ACCEPT && iptables -A FORWARD -o br0 -j ACCEPT";
+    for firewall in [DOCKER, UFW] {
+        shell_with_input(netns, &format!("iptables-restore && {allow}"), firewall);
+        for (rule, is_open) in [
+            ("-i eth0 -o docker0 -p tcp --dport 5432", true),
+            ("-i eth0 -p tcp --dport 5432", false),
+            ("-o eth0 -p udp -m multiport --dports 137,138", false),
+            ("-o vx0 -p tcp --dport 25", false),
+        ] {
+            shell(netns, &format!("iptables -I FORWARD {rule} -j DROP"));
+            let found = host.firewall.forwards_all_ports(host.needs()).await.unwrap();
+            assert_eq!(found, is_open, "{rule}");
+            shell(netns, "iptables -D FORWARD 1");
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_reported_ufw_commands_allow_pods_traffic() {
     let Some(host) = FirewalledHost::new("iptables").await else { return };
     let netns = &host.node().netns;
@@ -157,6 +194,7 @@ async fn the_reported_ufw_commands_allow_pods_traffic() {
         shell(netns, &format!("iptables -A ufw-user-input -i br0 -j ACCEPT && {devices}"));
     })
     .await;
+    assert_eq!(host.judge(Opener::Both).await, ADMITTED);
     shell(netns, "iptables -D ufw-user-input -p udp -m udp --dport 4789 -j ACCEPT");
     let blocked = host.check().await;
     assert_eq!(blocked.len(), 1);
@@ -223,6 +261,39 @@ async fn the_reported_iptables_legacy_commands_allow_pods_traffic() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_traffic_of_one_peer_is_admitted_only_if_that_is_certain() {
+    let Some(host) = FirewalledHost::new("nft").await else { return };
+    let (netns, peer) = (&host.node().netns, host.world.nodes[1].underlay);
+    for (hook, rules, opener, expected) in [
+        ("input", format!("ip saddr {peer} accept; drop"), Opener::Both, "admits admits admits"),
+        ("input", format!("ip saddr {peer} drop"), Opener::Both, "drops admits admits"),
+        ("input", "ct state new drop".into(), Opener::Remote, "drops admits admits"),
+        ("input", "ct state new drop".into(), Opener::Local, "admits admits admits"),
+        ("input", "meta length > 99 drop".into(), Opener::Both, "? admits admits"),
+        ("output", "oif eth0 udp dport 4789 drop".into(), Opener::Both, "admits drops admits"),
+        ("forward", "iifname vx0 drop".into(), Opener::Both, "admits admits drops"),
+        ("prerouting", "iifname eth0 drop".into(), Opener::Both, "? admits admits"),
+    ] {
+        let chain = format!("chain c {{ type filter hook {hook} priority 0; {rules}; }}");
+        shell_with_input(netns, "nft -f -", &format!("table inet t {{ {chain}; }}"));
+        let words = host.judge(opener).await.map(|ruling| match ruling {
+            Ruling::Admits => "admits",
+            Ruling::Uncertain => "?",
+            Ruling::Drops(sentence) => {
+                shell(netns, sentence.split_once("run: ").unwrap().1);
+                "drops"
+            }
+        });
+        assert_eq!(words.join(" "), expected, "{rules}");
+
+        if words.contains(&"drops") {
+            assert_eq!(host.judge(opener).await, ADMITTED, "after the command for {rules}");
+        }
+        shell(netns, "nft delete table inet t");
+    }
 }
 
 #[tokio::test]

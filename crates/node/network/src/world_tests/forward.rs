@@ -91,7 +91,7 @@ async fn add_pod_with_ports(world: &NetworkWorld) -> WorldPod {
 }
 
 #[tokio::test]
-async fn other_hosts_reach_pods_only_by_node_ports_and_host_ports() {
+pub(super) async fn other_hosts_reach_pods_only_by_node_ports_and_host_ports() {
     if !is_root_with(&["ip", "nft"]) {
         return;
     }

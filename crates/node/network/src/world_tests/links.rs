@@ -5,7 +5,9 @@ use crate::world::{
     EchoServer, NetworkWorld, OUTSIDE, exchange, is_root_with, request, server_name, shell,
     udp_socket,
 };
-use crate::{Bridge, LinkKind, Masquerade, Netns, Network, OverlayPeer, Partitions, Vxlan};
+use crate::{
+    Bridge, LinkKind, Masquerade, Netns, Network, OverlayPeer, Partitions, PeerPaths, Vxlan,
+};
 use pontoon_test_support::is_root;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -40,7 +42,7 @@ async fn set_peers_changes_only_the_difference() {
         underlay: Ipv4Addr::new(172, 30, 0, underlay),
         subnet: format!("10.244.{number}.0/24").parse().unwrap(),
     };
-    let change = |peers| async { network.set_peers("vx0", peers).await.unwrap() };
+    let change = |peers| async { network.set_peers("vx0", peers, PeerPaths::new()).await.unwrap() };
     let first = change(vec![peer(2, 2), peer(3, 3)]).await;
     assert_eq!((first.added, first.removed), (2, 0));
     let repeated = change(vec![peer(2, 2), peer(3, 3)]).await;
@@ -62,7 +64,9 @@ async fn set_peers_changes_only_the_difference() {
     assert_eq!(count_overlay_routes(network.routes().await.unwrap()), 1);
     change(Vec::new()).await;
     assert_eq!(count_overlay_routes(network.routes().await.unwrap()), 0);
-    assert!(network.set_peers("no-such", Vec::new()).await.unwrap_err().is_missing());
+    assert!(
+        network.set_peers("no-such", Vec::new(), PeerPaths::new()).await.unwrap_err().is_missing()
+    );
 }
 
 #[tokio::test]

@@ -41,7 +41,7 @@ fn check_refused(from: &Netns, to: SocketAddrV4) {
 }
 
 #[tokio::test]
-async fn isolated_pods_accept_nodes_and_published_ports_but_no_pods() {
+pub(super) async fn isolated_pods_accept_nodes_and_published_ports_but_no_pods() {
     if !is_root_with(&["nft"]) {
         return;
     }
@@ -91,7 +91,7 @@ async fn isolated_pods_accept_nodes_and_published_ports_but_no_pods() {
 }
 
 #[tokio::test]
-async fn internal_pods_connect_only_to_the_dns_server() {
+pub(super) async fn internal_pods_connect_only_to_the_dns_server() {
     if !is_root() {
         return;
     }

@@ -112,7 +112,7 @@ async fn serve(world: &NetworkWorld, pod: &WorldPod) {
 }
 
 #[tokio::test]
-async fn ingress_rules_hold_on_the_node_across_nodes_and_through_services() {
+pub(super) async fn ingress_rules_hold_on_the_node_across_nodes_and_through_services() {
     if !is_root_with(&["nft"]) {
         return;
     }
@@ -160,7 +160,7 @@ async fn ingress_rules_hold_on_the_node_across_nodes_and_through_services() {
 }
 
 #[tokio::test]
-async fn egress_rules_hold_for_pods_the_node_and_the_outside() {
+pub(super) async fn egress_rules_hold_for_pods_the_node_and_the_outside() {
     if !is_root_with(&["nft"]) {
         return;
     }

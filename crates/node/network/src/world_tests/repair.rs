@@ -19,7 +19,7 @@ async fn wait_for_change(watch: &NetworkWatch) {
 }
 
 #[tokio::test]
-async fn a_flushed_ruleset_is_restored_and_connections_survive() {
+pub(super) async fn a_flushed_ruleset_is_restored_and_connections_survive() {
     if !is_root_with(&["nft"]) {
         return;
     }

@@ -4,7 +4,7 @@ use crate::world::{
     NetworkWorld, OUTSIDE, TABLE, WorldNode, WorldPod, exchange, is_root_with, request, service,
     shell, table, udp_socket,
 };
-use crate::{NetworkWatch, OverlayPeer, TransportProtocol, VirtualService};
+use crate::{NetworkWatch, OverlayPeer, PeerPaths, TransportProtocol, VirtualService};
 use pontoon_test_support::is_root;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -24,12 +24,12 @@ pub(super) async fn set_return_paths(world: &NetworkWorld) {
         let peers = world.nodes.iter().filter(|peer| peer.underlay != node.underlay);
         let peers = peers.map(|peer| OverlayPeer { underlay: peer.underlay, subnet: peer.subnet });
         let peers: Vec<_> = peers.collect();
-        node.network.set_return_paths("vx0", &peers).await.unwrap();
+        node.network.set_return_paths("vx0", &peers, PeerPaths::new()).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_pod_sees_the_clients_address_whichever_node_it_connects_to() {
+pub(super) async fn a_pod_sees_the_clients_address_whichever_node_it_connects_to() {
     if !is_root() {
         return;
     }
@@ -83,7 +83,7 @@ async fn return_paths_are_restored_and_removed() {
         assert_eq!(ask(command), format!("{} {OUTSIDE} {command}", pod.name));
     }
     assert!(watch.take_pending().unwrap(), "a deleted rule is noticed");
-    node.network.set_return_paths("vx0", &[]).await.unwrap();
+    node.network.set_return_paths("vx0", &[], PeerPaths::new()).await.unwrap();
     assert_eq!(rules(), without);
     set_return_paths(&world).await;
     node.network.cleanup().await.unwrap();

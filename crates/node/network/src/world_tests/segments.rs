@@ -2,13 +2,14 @@
 //! run. In the first network `web` the pod `pod1-2` has the address 10.0.1.12, and so on.
 
 use super::frames::{Datagram, keep_order, send_by, vxlan};
+use super::narrow_paths::{BULK_PORT, Transfer, narrow, wait_for_loss};
 use super::return_paths::{NODE_PORT, published, set_return_paths};
 use crate::segments::{SegmentPort, SegmentSpec, Segments};
 use crate::world::{
     NetworkWorld, OUTSIDE, PORT, WorldNode, WorldPod, exchange, is_root_with, key, open_connection,
     request, request_on, server_name, service, shell, table, udp_socket,
 };
-use crate::{Netns, ServiceTable, VirtualService, mac};
+use crate::{Netns, PeerPath, PeerPaths, ServiceTable, VirtualService, mac};
 use ipnet::Ipv4Net;
 use pontoon_test_support::is_root;
 use rustix::mount::{UnmountFlags, unmount};
@@ -64,7 +65,15 @@ impl TestSegments {
     fn spec(&self, vni: u32, subnet: &str) -> SegmentSpec {
         let subnet: Ipv4Net = subnet.parse().unwrap();
         let gateway = Ipv4Addr::from(u32::from(subnet.network()) + 1);
-        SegmentSpec { vni, subnet, gateway, mtu: 1450, local: self.node, port: 4789 }
+        SegmentSpec {
+            vni,
+            subnet,
+            gateway,
+            mtu: 1450,
+            local: self.node,
+            port: 4789,
+            paths: PeerPaths::new(),
+        }
     }
 
     async fn ensure(&self, id: &str, vni: u32, subnet: &str) {
@@ -371,7 +380,7 @@ async fn pods_are_moved_and_segments_removed() {
 /// The pod's replies to a client on the servers' network leave by the cluster's network, although
 /// the segment has the same subnet.
 #[tokio::test]
-async fn clients_in_the_subnet_of_a_segment_reach_its_pods_by_published_ports() {
+pub(super) async fn clients_in_the_subnet_of_a_segment_reach_its_pods_by_published_ports() {
     if !is_root() {
         return;
     }
@@ -481,4 +490,30 @@ async fn vxlan_packets_of_a_segment_are_accepted_only_from_nodes_with_members() 
     let members = [(member(far), node), (Ipv4Addr::new(10, 0, 1, 99), OUTSIDE)];
     all[0].segments.set_members(WEB, BTreeMap::from(members)).await.unwrap();
     assert_eq!(texts(), ["forged"]);
+}
+
+#[tokio::test]
+async fn an_open_connection_recovers_with_a_lower_mtu_and_another_address() {
+    if !is_root_with(&["ip", "nft"]) {
+        return;
+    }
+    let world = NetworkWorld::new(2).await;
+    let [first, second] = [&world.nodes[0], &world.nodes[1]];
+    let pods = [vec![first.add_pod(2).await], vec![second.add_pod(2).await]];
+    let all = connect(&world, &pods).await;
+    let (near, far) = (&pods[0][0], &pods[1][0]);
+
+    narrow(&world, 1200);
+    let transfer = Transfer::start(&near.netns, &far.netns, (member(far), BULK_PORT));
+    wait_for_loss(second);
+    let other = Ipv4Addr::new(172, 30, 0, 102);
+    shell(&second.netns, &format!("ip address add {other}/24 dev eth0"));
+    shell(&second.netns, &format!("nft add rule wire in ip daddr {} drop", second.underlay));
+
+    for (own, peer, address) in [(&all[0], second, Some(other)), (&all[1], first, None)] {
+        let paths = [(peer.underlay, PeerPath { mtu: Some(1200), probe: None, address })].into();
+        let spec = SegmentSpec { paths, ..own.spec(VNI, "10.0.1.0/24") };
+        own.segments.ensure(WEB, spec).await.unwrap();
+    }
+    transfer.finish();
 }

@@ -63,14 +63,14 @@ async fn check_round_robin(bridge_netfilter: bool) {
 }
 
 #[tokio::test]
-async fn connections_are_distributed_round_robin() {
+pub(super) async fn connections_are_distributed_round_robin() {
     if is_root() {
         check_round_robin(false).await;
     }
 }
 
 #[tokio::test]
-async fn connections_are_distributed_round_robin_with_bridge_netfilter() {
+pub(super) async fn connections_are_distributed_round_robin_with_bridge_netfilter() {
     if is_root() {
         check_round_robin(true).await;
     }
@@ -128,7 +128,7 @@ async fn host_ports_lead_to_their_pod_and_preserve_the_client_address() {
 }
 
 #[tokio::test]
-async fn pods_are_masqueraded_only_outside_the_cluster() {
+pub(super) async fn pods_are_masqueraded_only_outside_the_cluster() {
     if !is_root() {
         return;
     }
@@ -247,7 +247,8 @@ async fn a_udp_client_gets_another_backend_when_its_own_is_removed() {
 }
 
 #[tokio::test]
-async fn external_traffic_policy_local_uses_local_backends_and_preserves_the_client_address() {
+pub(super) async fn external_traffic_policy_local_uses_local_backends_and_preserves_the_client_address()
+ {
     if !is_root() {
         return;
     }

@@ -6,10 +6,18 @@ use std::time::{Duration, Instant};
 use pontoon_model::tunnel::TunnelPeer;
 use pontoon_network::wireguard::Peer;
 
+use super::hints::Hint;
+use super::reception::{Arrival, Reception};
+use super::search::Search;
+use super::way_back::WayBack;
 use super::{FAST_PROBES, RELAYS_MAX};
 
 /// A path is down after this many probes without an answer.
 const LOST_PROBES_MAX: u32 = 6;
+/// How long a path that comes into doubt has for an answer.
+const DOUBT_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a new session stands in for answers, which a firewall may drop.
+const SESSION_CREDIT: Duration = Duration::from_secs(10);
 /// How long one end tries a relay that leads to no answer. The other end waits until that one has
 /// tried all, so they meet.
 const RELAY_PATIENCE: Duration = Duration::from_secs(3);
@@ -25,7 +33,8 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Path {
     interval: Duration,
-    next_probe: Instant,
+    /// `None` while the path waits for its turn among the slow ones.
+    next_probe: Option<Instant>,
     /// Until when the direct path counts as up. A new path that should work begins so.
     up_until: Instant,
     /// The time and the round trip of the last answer on the direct path, and through a relay.
@@ -37,6 +46,11 @@ pub(super) struct Path {
     tried: Option<(SocketAddr, Instant)>,
     handshake_began: Instant,
     restarts: u32,
+    /// From when to when the other daemon's probes have last arrived on the direct path.
+    asked: Option<(Instant, Instant)>,
+    reception: Reception,
+    search: Option<Search>,
+    way_back: Option<WayBack>,
 }
 
 impl Path {
@@ -48,7 +62,7 @@ impl Path {
     ) -> Self {
         Self {
             interval,
-            next_probe: now,
+            next_probe: Some(now),
             up_until: if is_direct { now + interval * LOST_PROBES_MAX } else { now },
             direct: None,
             relayed: None,
@@ -56,28 +70,45 @@ impl Path {
             tried: None,
             handshake_began: now,
             restarts: 0,
+            asked: None,
+            reception: Reception::new(now),
+            search: None,
+            way_back: None,
         }
     }
 
     pub(super) fn set_interval(&mut self, now: Instant, interval: Duration) {
-        self.interval = interval;
-        self.next_probe = self.next_probe.min(now + interval);
+        if std::mem::replace(&mut self.interval, interval) == interval {
+            return;
+        }
+
+        if interval == FAST_PROBES {
+            self.up_until = self.up_until.min(now + DOUBT_PATIENCE);
+            self.probe_at(now);
+        } else if self.is_up(now) {
+            self.up_until = now + interval * LOST_PROBES_MAX;
+        }
+    }
+
+    pub(super) fn probe_at(&mut self, now: Instant) {
+        self.next_probe = Some(now);
     }
 
     /// Whether to send a probe now. Until its first answer, every path is probed often for a while.
     pub(super) fn is_probe_due(&mut self, now: Instant) -> bool {
         // Probes that are almost due go along, so that one pass serves all paths.
-        if now + FAST_PROBES / 2 < self.next_probe {
+        if self.next_probe.is_none_or(|due| now + FAST_PROBES / 2 < due) {
             return false;
         }
 
         let is_answered = self.direct.is_some_and(|(at, _)| at >= self.handshake_began);
         let is_new = now < self.handshake_began + HANDSHAKE_PATIENCE * 2;
-        self.next_probe = now + if is_new && !is_answered { FAST_PROBES } else { self.interval };
+        let is_fast = self.interval == FAST_PROBES || (is_new && !is_answered);
+        self.next_probe = is_fast.then_some(now + FAST_PROBES);
         true
     }
 
-    pub(super) fn next_probe(&self) -> Instant {
+    pub(super) fn next_probe(&self) -> Option<Instant> {
         self.next_probe
     }
 
@@ -90,12 +121,39 @@ impl Path {
         self.relayed = Some((now, round_trip));
     }
 
+    pub(super) fn direct_request(&mut self, now: Instant) {
+        let ongoing = self.asked.filter(|(_, last)| now < *last + RELAY_PATIENCE);
+        self.asked = Some((ongoing.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Takes note of what the device has received from the peer.
+    pub(super) fn count_received(&mut self, now: Instant, bytes: u64, hint: Hint<'_>) {
+        let credit = match self.reception.read(now, bytes) {
+            Arrival::Nothing => return,
+            // If the other direction failed, the hint would say so.
+            _ if hint.is_measured && !hint.is_lost && self.interval != FAST_PROBES => {
+                self.interval * LOST_PROBES_MAX
+            }
+            Arrival::Session if self.search.is_some() || hint.is_cut => SESSION_CREDIT,
+            Arrival::Session | Arrival::Packets => return,
+        };
+        self.up_until = self.up_until.max(now + credit);
+    }
+
+    pub(super) fn hears_peer(&self, now: Instant) -> Option<bool> {
+        // In a large cluster, a good path can be silent for long.
+        self.reception.hears_peer(now).filter(|hears| *hears || !self.is_up(now))
+    }
+
     /// Does not count this time without probes against the path.
     pub(super) fn excuse(&mut self, since: Instant, delay: Duration) {
         if self.is_up(since) {
             self.up_until += delay;
         }
         self.relayed = self.relayed.map(|(at, round_trip)| (at + delay, round_trip));
+        if let Some(search) = &mut self.search {
+            search.excuse(delay);
+        }
     }
 
     /// Whether the direct path works.
@@ -107,7 +165,7 @@ impl Path {
     pub(super) fn round_trip(&self, now: Instant) -> Option<Duration> {
         let (at, round_trip) = match self.relay {
             Some((_, since)) => self.relayed.filter(|(at, _)| *at >= since)?,
-            None => self.direct?,
+            None => self.direct.filter(|_| self.is_up(now))?,
         };
         (now < at + self.interval * LOST_PROBES_MAX).then_some(round_trip)
     }
@@ -118,6 +176,88 @@ impl Path {
 
     pub(super) fn go_direct(&mut self) {
         self.relay = None;
+    }
+
+    /// Whether the direct path works again, and the other daemon is there to see that, too.
+    pub(super) fn can_leave_relay(&self, now: Instant) -> bool {
+        // One burst proves no daemon: WireGuard keeps old probes until it has a session.
+        let is_asked = self.asked.is_some_and(|(first, last)| {
+            last >= first + FAST_PROBES / 2 && now < last + RELAY_PATIENCE
+        });
+        self.relay.is_some() && self.is_up(now) && is_asked
+    }
+
+    /// Chooses the path of a pair without NAT. While traffic passes, only both ends together move.
+    pub(super) fn heal(
+        &mut self,
+        now: Instant,
+        hint: Hint<'_>,
+        usable: &[Ipv4Addr],
+        is_quick_end: bool,
+    ) {
+        let is_up = self.is_up(now);
+        if is_up || !(hint.is_cut || self.relay.is_some()) {
+            self.search = None;
+        } else if self.search.is_none() {
+            self.search = Some(Search::new(now, is_quick_end));
+            self.way_back.get_or_insert_with(|| WayBack::new(now, is_quick_end));
+        }
+
+        if let Some((_, since)) = self.relay {
+            let is_hopeless = (hint.is_lost || (hint.is_cut && usable.is_empty()))
+                && now >= since + RELAY_PATIENCE;
+            let is_useless = self.round_trip(now).is_none() && (is_up || is_hopeless);
+            if !hint.may_relay || is_useless || self.can_leave_relay(now) {
+                self.go_direct();
+                // The other end follows when it hears the next probes.
+                self.probe_at(now);
+            }
+        }
+
+        let needs_relay = self.search.as_ref().is_some_and(|search| search.needs_relay(now));
+        if needs_relay && hint.is_cut && hint.may_relay {
+            self.choose_relay(now, usable, is_quick_end);
+        }
+    }
+
+    /// The endpoint at which to begin a handshake now, if any. A search tries the present one
+    /// first, since only the session may be lost, and the recorded one last.
+    pub(super) fn attempt(
+        &mut self,
+        now: Instant,
+        peer: &TunnelPeer,
+        hint: Hint<'_>,
+        present: &Peer,
+    ) -> Option<SocketAddr> {
+        let (present, recorded) = present.endpoint.zip(peer.endpoint)?;
+        let endpoint = if let Some(search) = &mut self.search {
+            let others = hint.addresses.iter().map(|ip| SocketAddr::new(*ip, recorded.port()));
+            let endpoints = [present].into_iter().chain(others).chain([recorded]);
+            search.attempt(now, &Vec::from_iter(endpoints))?
+        } else {
+            self.way_back.take_if(|way_back| way_back.is_over(now, present == recorded));
+            self.way_back.as_mut()?.attempt(now, present, recorded, self.reception.has_session())?
+        };
+
+        (self.tried, self.handshake_began) = (Some((recorded, now)), now);
+        self.probe_at(now);
+        Some(endpoint)
+    }
+
+    /// Keeps another address of the peer, which an earlier daemon has found, while that works.
+    pub(super) fn adopt_endpoint(
+        &mut self,
+        now: Instant,
+        peer: &TunnelPeer,
+        hint: Hint<'_>,
+        present: &Peer,
+    ) {
+        let is_offered = present.endpoint.is_some_and(|endpoint| {
+            endpoint.port() == peer.offer.port && hint.addresses.contains(&endpoint.ip())
+        });
+        if self.tried.is_none() && is_offered {
+            self.tried = peer.endpoint.map(|recorded| (recorded, now));
+        }
     }
 
     /// Keeps a relay that works, and otherwise tries those that this node reaches, in their order.
@@ -167,7 +307,12 @@ impl Path {
     }
 
     pub(super) fn begin_handshake(&mut self, now: Instant) {
-        (self.handshake_began, self.next_probe, self.restarts) = (now, now, 0);
+        (self.handshake_began, self.next_probe, self.restarts) = (now, Some(now), 0);
+    }
+
+    /// The device gets the peer anew.
+    pub(super) fn forget_session(&mut self, now: Instant) {
+        self.reception.reset(now);
     }
 
     /// Whether to add the peer again now.

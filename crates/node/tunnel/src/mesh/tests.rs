@@ -1,5 +1,7 @@
 //! Meshes of several nodes, on a model of WireGuard's routing and with links that can be cut.
 
+mod without_nat;
+
 use std::net::IpAddr;
 
 use pontoon_model::tunnel::{PublicKey, TunnelOffer};
@@ -57,11 +59,17 @@ impl Model {
             self.now += STEP;
             for node in self.meshes.keys().copied().collect::<Vec<_>>() {
                 let mesh = self.meshes.get_mut(&node).unwrap();
-                let plan = mesh.plan(self.now, &self.peers, &self.devices[&node], false);
+                let plan = mesh.plan(
+                    self.now,
+                    &self.peers,
+                    &PathHints::default(),
+                    &self.devices[&node],
+                    false,
+                );
                 self.apply(node, plan.update);
                 for target in plan.probes {
                     if self.answers(node, target) {
-                        self.meshes.get_mut(&node).unwrap().answered(self.now, target, STEP);
+                        self.meshes.get_mut(&node).unwrap().hear(self.now, target, Some(STEP));
                     }
                 }
             }
@@ -209,6 +217,14 @@ fn a_learned_endpoint_stays_while_it_works_and_outlives_a_key() {
     model.cuts.insert((1, HOME));
     model.run(20);
     assert_eq!(model.link(1, HOME).endpoint, member(HOME).endpoint);
+}
+
+#[test]
+fn silence_behind_nat_shows_no_direction() {
+    let mut model = Model::new(&[(2, HOME)]);
+    model.run(15);
+    assert_eq!(model.link(2, HOME).hears_peer, Some(false));
+    assert_eq!(model.link(HOME, 2).hears_peer, None);
 }
 
 #[test]

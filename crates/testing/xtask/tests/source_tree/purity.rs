@@ -7,7 +7,7 @@ use std::fs;
 use crate::tree::{crate_dirs, direct_dependencies, non_test_code, non_test_sources, root};
 
 /// Crates that must not use a clock, randomness, I/O or a runtime, not even through a dependency.
-const PURE_CRATES: [&str; 13] = [
+const PURE_CRATES: [&str; 14] = [
     "codec",
     "dockerfile",
     "model",
@@ -21,6 +21,7 @@ const PURE_CRATES: [&str; 13] = [
     "cache",
     "controllers",
     "diagnosis",
+    "paths",
 ];
 /// Packages that no pure crate may depend on. The list has those that are likely to get in.
 const IMPURE_PACKAGES: [&str; 8] =

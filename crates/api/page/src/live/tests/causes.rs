@@ -307,7 +307,7 @@ fn a_closed_route_is_the_cause_with_and_without_requests() {
 
     let errors = ["closed", "open"].map(|name| {
         let key = Key::new(INGRESSES, Some("shop"), name);
-        ((key, "cart.example".to_owned()), Errors { percent: 100, since: 0 })
+        ((key, "cart.example".to_owned()), Errors { percent: 100, since: 0, last: 0 })
     });
     cluster.index.note_counters(&Counters { errors: errors.into(), is_complete: true });
     cluster.settle();

@@ -1,9 +1,9 @@
-//! `pontoon doctor` on a server that is about to join.
+//! `pontoon doctor` on a server that is about to join, and the same trial in its join.
 
 use serde_json::Value;
 
 use crate::harness::{require, scenario};
-use crate::world::{World, machines, text};
+use crate::world::{World, machines, text, wait_until};
 
 scenario!(before_joining: set_up => [
     a_fit_server_passes_and_joins_nothing,
@@ -12,6 +12,7 @@ scenario!(before_joining: set_up => [
     a_wrong_token_is_refused,
     a_member_checks_the_others,
     an_address_behind_nat_is_explained,
+    a_closed_port_refuses_a_join_unless_it_insists,
 ]);
 
 fn set_up() -> Option<World> {
@@ -37,13 +38,25 @@ fn with_result(findings: &[Value], result: &str) -> Vec<String> {
         .collect()
 }
 
-/// The failed checks of the new server while its firewall has a rule.
-fn failures_with_rule(world: &World, hook: &str, rule: &str) -> Vec<String> {
+/// Runs `action` while the firewall of a machine has a rule.
+fn with_rule<T>(
+    world: &World,
+    machine: &str,
+    hook: &str,
+    rule: &str,
+    action: impl FnOnce() -> T,
+) -> T {
     let table =
         format!("table ip test {{ chain c {{ type filter hook {hook} priority 0; {rule}; }}; }}");
-    world.run_inside("new", &["nft", &table]).expect_ok();
-    let (code, findings) = doctor(world, "new", None);
-    world.run_inside("new", &["nft", "delete table ip test"]).expect_ok();
+    world.run_inside(machine, &["nft", &table]).expect_ok();
+    let result = action();
+    world.run_inside(machine, &["nft", "delete table ip test"]).expect_ok();
+    result
+}
+
+/// The failed checks of the new server while its firewall has a rule.
+fn failures_with_rule(world: &World, hook: &str, rule: &str) -> Vec<String> {
+    let (code, findings) = with_rule(world, "new", hook, rule, || doctor(world, "new", None));
     assert_eq!(code, Some(1), "{findings:?}");
     with_result(&findings, "failed")
 }
@@ -52,7 +65,9 @@ fn a_fit_server_passes_and_joins_nothing(world: &World) {
     let (code, findings) = doctor(world, "new", None);
     assert_eq!(code, Some(0), "{findings:?}");
     let passed = with_result(&findings, "ok");
-    for check in ["kernel", "cgroups", "ports", "firewall", "clock", "inbound", "MTU", "node a"] {
+    for check in
+        ["kernel", "cgroups", "ports", "firewall", "clock", "inbound", "MTU", "paths", "node a"]
+    {
         assert!(passed.iter().any(|line| line.starts_with(check)), "{check}: {findings:?}");
     }
     assert_eq!(world.json("new", &["status"])["cluster"], Value::Null);
@@ -60,18 +75,49 @@ fn a_fit_server_passes_and_joins_nothing(world: &World) {
 
 fn blocked_ports_are_named(world: &World) {
     let failures = failures_with_rule(world, "input", "udp dport 4789 drop; tcp dport 10250 drop");
-    assert!(
-        matches!(&failures[..], [one] if one.contains("on 10250/tcp, 4789/udp:")),
-        "{failures:?}"
-    );
+    let [inbound, paths] = &failures[..] else { panic!("{failures:?}") };
+    assert!(inbound.contains("on 10250/tcp, 4789/udp:"), "{inbound}");
+    assert!(paths.contains("On this server, the host's firewall drops packets from"), "{paths}");
+
     let failures = failures_with_rule(world, "output", "tcp dport 6443 drop");
     let is_named = |line: &String| line.starts_with("node a") && line.contains("on 6443/tcp (");
     assert!(matches!(&failures[..], [one] if is_named(one)), "{failures:?}");
 }
 
 fn a_path_that_loses_large_packets_is_named(world: &World) {
-    let failures = failures_with_rule(world, "input", "udp length > 1300 drop");
-    assert!(matches!(&failures[..], [one] if one.contains("are lost on the way")), "{failures:?}");
+    let rule = "udp length > 1300 drop";
+    let (code, findings) = with_rule(world, "new", "input", rule, || doctor(world, "new", None));
+    assert_eq!(code, Some(0), "{findings:?}");
+    let warnings = with_result(&findings, "warning");
+    assert!(warnings.iter().any(|line| line.contains("are lost on the way")), "{warnings:?}");
+}
+
+fn a_closed_port_refuses_a_join_unless_it_insists(world: &World) {
+    let token = text(&world.json("a", &["join-token", "worker"])["token"]);
+    let join = ["join", "--token", &token, &world.address("a").to_string()];
+    with_rule(world, "a", "input", "udp dport 4789 drop", || {
+        let refusal = world.pontoon("new", &join).expect_error();
+        let diagnosis = "on 4789/udp do not arrive; the other direction works. On a, the host's";
+        assert!(refusal.contains(diagnosis), "{refusal}");
+        assert_eq!(world.json("a", &["node", "ls"])["nodes"].as_array().unwrap().len(), 1);
+        assert!(!world.data_dir("new").join("joining.json").exists());
+
+        world.pontoon("new", &[&join[..], &["--skip-network-check"]].concat()).expect_ok();
+    });
+
+    // Only the worker can see that the manager's port is closed.
+    with_rule(
+        world,
+        "a",
+        "input",
+        "iifname eth0 tcp dport 10250 reject with icmp type admin-prohibited",
+        || {
+            let problem = format!("new cannot reach a at {} on 10250/tcp", world.address("a"));
+            wait_until("the closed port is a problem", || {
+                world.pontoon("a", &["problems", "-o", "json"]).out.contains(&problem).then_some(())
+            });
+        },
+    );
 }
 
 fn a_wrong_token_is_refused(world: &World) {

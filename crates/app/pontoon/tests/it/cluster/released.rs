@@ -2,6 +2,7 @@
 //! and backups, and every item is read through its API. `tests/data/README.md` describes the data.
 
 mod first;
+mod pod_traffic;
 mod protocol_6;
 mod protocol_7;
 mod protocol_8;

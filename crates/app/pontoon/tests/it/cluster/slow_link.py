@@ -19,7 +19,8 @@ SOL_PACKET = 263
 PACKET_VNET_HDR = 15
 PACKET_IGNORE_OUTGOING = 23
 ETHERTYPE = slice(22, 24)
-DESTINATION = slice(40, 44)
+# A machine's MAC ends with its address. The packet itself may be for one of its pods.
+DESTINATION = slice(12, 16)
 
 
 def open_port(index: int) -> socket.socket:

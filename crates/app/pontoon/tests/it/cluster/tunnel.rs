@@ -1,20 +1,23 @@
 //! Encryption between nodes on one network. The lab tests the kernel's WireGuard.
 
-mod homes;
+pub(super) mod homes;
 mod ipv6;
-mod mesh;
+pub(super) mod mesh;
 mod translated;
+
+use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
 use crate::harness::{require, scenario};
-use crate::world::{machines, text, wait_until};
+use crate::world::{PodConnection, machines, text, wait_until};
 use mesh::{Capture, Mesh};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
 scenario!(encryption: set_up => [
+    a_direct_connection_survives_a_provider_that_drops_foreign_sources,
     the_setting_hides_traffic_and_restarts_no_pod,
     an_encrypted_network_alone_uses_the_tunnel,
     nothing_leaves_in_plain_text_without_the_tunnel,
@@ -31,6 +34,29 @@ fn set_up() -> Option<Mesh> {
         world.join(name, "a", "worker").expect_ok();
     }
     Some(Mesh::new(world, &NODES).with_pods())
+}
+
+fn a_direct_connection_survives_a_provider_that_drops_foreign_sources(mesh: &Mesh) {
+    let world = &mesh.world;
+    let connection = PodConnection::open(world, "a", "b");
+    wait_until("the connection is direct", || connection.is_direct(world, "a").then_some(()));
+
+    // On the switch, where no node can read it. Indexes are not reused, so a leftover is harmless.
+    let link = mesh.shell("b", "ip -json link show eth0").expect_ok().out;
+    let port = serde_json::from_str::<Value>(&link).unwrap()[0]["link_index"].take();
+    let table = format!("bridge provider-{port}");
+    let nft = |script: String| {
+        assert!(Command::new(require("nft")).arg(script).status().unwrap().success());
+    };
+    nft(format!(
+        "add table {table}; add chain {table} pass {{ type filter hook forward priority 0; }}
+         add rule {table} pass iif {port} ip saddr 10.244.0.0/16 drop
+         add rule {table} pass oif {port} ip saddr 10.244.0.0/16 drop"
+    ));
+
+    connection.exchange();
+    assert!(!connection.is_direct(world, "a"));
+    nft(format!("delete table {table}"));
 }
 
 fn the_setting_hides_traffic_and_restarts_no_pod(mesh: &Mesh) {
@@ -112,7 +138,10 @@ fn a_taken_port_is_named(mesh: &Mesh) {
     let port = crate::world::in_network(mesh.world.pid("c"), || {
         wait_until("the port is free", || std::net::UdpSocket::bind("0.0.0.0:51877").ok())
     });
-    mesh.world.pontoon("a", &["settings", "set", "encryption=true"]).expect_ok();
+    let refusal = mesh.world.pontoon("a", &["settings", "set", "encryption=true"]).expect_error();
+    assert!(refusal.contains("node c cannot") && refusal.contains("open 51877/udp"), "{refusal}");
+    wait_until("the trial has ended", || mesh.tunnel("b").is_null().then_some(()));
+    mesh.world.pontoon("a", &["settings", "set", "encryption=true", "--force"]).expect_ok();
 
     wait_until("the node says why it is not ready", || {
         let node = mesh.world.api_get("a", "/api/v1/nodes/c")?;

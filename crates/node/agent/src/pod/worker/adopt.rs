@@ -33,7 +33,7 @@ impl PodWorker {
         }
         self.state.sandbox = SandboxState::Ready;
         if let Some(ip) = self.state.ip {
-            self.shared.pod_network.recover(sandbox.netns(), &self.id.uid, ip);
+            self.shared.pod_network.recover(sandbox.netns(), &self.id.uid, ip, self.state.ipv6.pod);
         }
         self.networks.adopt(&self.pod, &mut self.state);
         match filled_in(&self.shared, &self.pod, &self.state, 0) {

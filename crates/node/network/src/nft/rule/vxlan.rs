@@ -6,11 +6,21 @@ use super::{KEY, NETWORK, Register, RuleWriter, TRANSPORT};
 /// byte is after it, so it is loaded together with the one before.
 const IDENTIFIER: u32 = 11;
 const IDENTIFIER_MASK: [u8; 4] = [0, 0xff, 0xff, 0xff];
+/// The flags and the reserved bytes, with which every VXLAN header starts.
+const HEADER_START: [u8; 4] = [8, 0, 0, 0];
+/// `IPS_CONFIRMED`
+const STATUS_CONFIRMED: u32 = 8;
 
 impl RuleWriter<'_> {
     /// Matches UDP packets.
     pub(in crate::nft) fn if_udp(&mut self) -> &mut Self {
         self.meta(libc::NFT_META_L4PROTO as u32, KEY).if_equal(KEY, &[libc::IPPROTO_UDP as u8])
+    }
+
+    /// Matches VXLAN packets, on any port, if all filters have passed an earlier one of their flow.
+    pub(in crate::nft) fn if_admitted_vxlan(&mut self) -> &mut Self {
+        self.if_udp().payload(TRANSPORT, 8, 4, KEY).if_equal(KEY, &HEADER_START);
+        self.conntrack_bits(libc::NFT_CT_STATUS, STATUS_CONFIRMED).if_not_equal(KEY, &[0; 4])
     }
 
     /// Loads UDP port . VNI.

@@ -34,7 +34,7 @@ struct MixedCluster {
     attempts: usize,
 }
 
-fn previous_binary() -> Option<OsString> {
+pub(super) fn previous_binary() -> Option<OsString> {
     std::env::var_os("PONTOON_PREVIOUS").filter(|path| !path.is_empty())
 }
 

@@ -27,6 +27,7 @@ scenario!(behind_nat: set_up => [
     daemons_restart,
     the_relay_is_replaced,
     a_silent_home_is_lost_and_returns,
+    a_copy_of_a_home_stays_out,
 ]);
 
 struct Sites {
@@ -37,10 +38,10 @@ struct Sites {
 }
 
 /// Takes a machine's address and link, and gives it 192.168.1.2 instead.
-pub(super) struct Router(Netns, Ipv4Addr);
+pub(crate) struct Router(Netns, Ipv4Addr);
 
 impl Router {
-    pub(super) fn in_front_of(world: &World, machine: &str) -> Self {
+    pub(crate) fn in_front_of(world: &World, machine: &str) -> Self {
         let router = Self(Netns::create().unwrap(), world.address(machine));
         let (home, own) =
             (format!("/proc/{}/ns/net", world.pid(machine)), router.0.path_for_others());
@@ -268,4 +269,32 @@ fn a_silent_home_is_lost_and_returns(sites: &Sites) {
     sites.routers[1].run("ip link set lan up");
     world.wait_for_nodes(MANAGER, NODES.len());
     sites.mesh.wait_until_all_reach_all();
+}
+
+/// The second home, which was admitted later, gets the identity of the first.
+fn a_copy_of_a_home_stays_out(sites: &Sites) {
+    let (mesh, world) = (&sites.mesh, &sites.mesh.world);
+    let [original, copy] = HOMES;
+    let wait_for_status = |node: &str, text: &str| {
+        wait_until(&format!("the status of {node} says {text:?}"), || {
+            world.json_or_null(node, &["status"]).to_string().contains(text).then_some(())
+        });
+    };
+
+    world.keep_daemon_down(copy);
+    let [from, to] = HOMES.map(|home| world.data_dir(home).join("node.json"));
+    std::fs::copy(from, to).unwrap();
+    world.let_daemon_restart(copy);
+    wait_for_status(copy, "another machine was already running as home1");
+    wait_for_status(original, "also has this node's identity");
+    let links = mesh.shell(copy, "ip link").expect_ok().out;
+    assert!(!links.contains("pontoon"), "the pods and the tunnel are gone: {links}");
+
+    let marker = world.data_dir(copy).join("copy-of-node");
+    std::fs::remove_file(&marker).unwrap();
+    wait_until("the next start is refused, too", || marker.exists().then_some(()));
+
+    world.pontoon(copy, &["leave"]).expect_ok();
+    let nodes = world.pontoon(MANAGER, &["node", "ls"]).expect_ok().out;
+    assert!(nodes.contains(original), "{nodes}");
 }

@@ -14,8 +14,8 @@ const MARKER: &str = "only-pods-may-read-this";
 /// Requests and responses fill several packets, so a wrong MTU shows.
 const MARKERS_PER_REQUEST: usize = 200;
 
-pub(super) struct Mesh {
-    pub(super) world: World,
+pub(crate) struct Mesh {
+    pub(crate) world: World,
     /// The first is the manager.
     nodes: Vec<&'static str>,
     /// The machines' ports on the host's bridge.
@@ -25,7 +25,7 @@ pub(super) struct Mesh {
 }
 
 impl Mesh {
-    pub(super) fn new(world: World, nodes: &[&'static str]) -> Self {
+    pub(crate) fn new(world: World, nodes: &[&'static str]) -> Self {
         let links = Command::new(require("ip")).args(["-json", "link"]).output().unwrap();
         let links: Vec<Value> = serde_json::from_slice(&links.stdout).unwrap();
         let port = |node: &&str| {
@@ -39,7 +39,7 @@ impl Mesh {
         Self { world, nodes: nodes.to_vec(), ports, pods: BTreeMap::new() }
     }
 
-    pub(super) fn with_pods(mut self) -> Self {
+    pub(crate) fn with_pods(mut self) -> Self {
         let (at, labels) = (self.nodes[0], json!({"app": "hello"}));
         let pod = json!({"containers": [{"name": "hello", "image": "pontoon.local/hello"}]});
         let template = json!({"metadata": {"labels": labels}, "spec": pod});
@@ -54,12 +54,12 @@ impl Mesh {
         self
     }
 
-    pub(super) fn pod(&self, node: &str) -> &(String, String) {
+    pub(crate) fn pod(&self, node: &str) -> &(String, String) {
         &self.pods[node]
     }
 
     /// Changes the setting, and waits until all nodes have followed.
-    pub(super) fn set_encryption(&self, is_on: bool) {
+    pub(crate) fn set_encryption(&self, is_on: bool) {
         let setting = format!("encryption={is_on}");
         self.world.pontoon(self.nodes[0], &["settings", "set", &setting]).expect_ok();
         for node in &self.nodes {
@@ -75,7 +75,7 @@ impl Mesh {
         self.world.json_or_null(node, &["status"])["tunnel"].take()
     }
 
-    pub(super) fn shell(&self, node: &str, script: &str) -> CommandOutput {
+    pub(crate) fn shell(&self, node: &str, script: &str) -> CommandOutput {
         self.world.run_inside(node, &["sh", "-c", script])
     }
 

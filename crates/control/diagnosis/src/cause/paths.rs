@@ -1,0 +1,169 @@
+//! The cause of bad paths between nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use pontoon_model::paths::MTU_MIN;
+use pontoon_model::settings::{RELAYS, SKIP_UNREACHABLE_NODES};
+
+use crate::words::{TEXT_MAX, clause, cut_at, names};
+
+/// How many losses a sentence spells out, and how many characters a long remedy leaves to them.
+const LOSSES_MAX: usize = 3;
+const LOSSES_TEXT_MIN: usize = 200;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PathCause {
+    /// The ends of all paths.
+    pub nodes: BTreeSet<String>,
+    pub losses: Vec<Loss>,
+    /// Whether pods still reach each other, by direct routes.
+    pub spares_pods: bool,
+    pub remedy: Remedy,
+    /// The node whose report no other confirms.
+    pub only_reporter: Option<String>,
+    pub is_tainted: bool,
+}
+
+/// What happens to the packets from each of some nodes to each of some others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    pub kind: LossKind,
+    /// Empty if the packets are those among the receivers.
+    pub senders: BTreeSet<String>,
+    pub receivers: BTreeMap<String, Option<IpAddr>>,
+    pub port: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LossKind {
+    OneWay,
+    BothWays,
+    /// Nothing is known of the other direction.
+    AtLeastOneWay,
+    /// Nothing is known of either direction.
+    Unanswered,
+    OnHost,
+    TooNarrow,
+    Relayed(String),
+}
+
+/// Where a user has to look. A text is that node's own sentence.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Remedy {
+    /// The firewall or the routes of this node.
+    Host {
+        node: String,
+        fault: String,
+    },
+    /// The firewalls of these nodes, which are all that miss packets, admit them.
+    Provider(BTreeSet<String>),
+    /// The firewalls of these nodes could not be evaluated.
+    ProviderOrFirewalls(BTreeSet<String>),
+    Links,
+    #[default]
+    Forwarding,
+}
+
+impl PathCause {
+    /// Whether the paths work, but only through a third node.
+    pub fn is_relayed(&self) -> bool {
+        self.losses.first().is_some_and(|loss| matches!(loss.kind, LossKind::Relayed(_)))
+    }
+
+    pub(super) fn verdict(&self) -> &'static str {
+        match (self.is_relayed(), self.spares_pods) {
+            (true, _) => "Traffic relayed",
+            (false, true) => "Overlay cut off",
+            (false, false) => "Pods cut off",
+        }
+    }
+
+    pub(super) fn sentence(&self) -> String {
+        let mut facts = Vec::from_iter(self.losses.iter().take(LOSSES_MAX).map(Loss::sentence));
+        if self.losses.len() > LOSSES_MAX {
+            facts.push("`pontoon doctor` shows more such paths".to_owned());
+        }
+        if self.spares_pods {
+            let effect = "Pods have direct routes, but sites, node ports and overlay networks fail";
+            facts.push(effect.to_owned());
+        }
+
+        let advice = self.advice();
+        let room = TEXT_MAX.saturating_sub(advice.len() + ". ".len()).max(LOSSES_TEXT_MIN);
+        format!("{}. {advice}", cut_at(&facts.join(". "), room))
+    }
+
+    fn advice(&self) -> String {
+        let mut advice = vec![self.remedy.sentence()];
+        if self.is_relayed() {
+            advice
+                .push(format!("`pontoon settings set {}=false` forbids such relays", RELAYS.name));
+        }
+        if self.is_tainted {
+            let setting = SKIP_UNREACHABLE_NODES.name;
+            advice.push(format!("The node gets no new pods, unless you set `{setting}=false`"));
+        }
+        if let Some(node) = &self.only_reporter {
+            advice.push(format!("This is based on the probes of {node} alone"));
+        }
+        advice.join(". ")
+    }
+}
+
+impl Loss {
+    fn sentence(&self) -> String {
+        let receivers = names(self.receivers.iter().map(|(node, address)| match address {
+            Some(address) => format!("{node} ({address})"),
+            None => node.clone(),
+        }));
+        let ends = match self.senders.is_empty() {
+            true => format!("among {receivers}"),
+            false => format!("from {} to {receivers}", names(self.senders.iter())),
+        };
+        let way = format!("{ends} on {}/udp", self.port);
+
+        match &self.kind {
+            LossKind::OneWay => format!("Packets {way} do not arrive; the other direction works"),
+            LossKind::BothWays if self.senders.is_empty() => {
+                format!("Packets {way} do not arrive in any direction")
+            }
+            LossKind::BothWays => {
+                format!("Packets {way} do not arrive, nor do those in the other direction")
+            }
+            LossKind::AtLeastOneWay => format!("Packets {way} do not arrive"),
+            LossKind::Unanswered => format!("Probes {way} get no answer"),
+            LossKind::OnHost => {
+                format!("Packets {way} arrive, but a host drops the pods' packets inside them")
+            }
+            LossKind::TooNarrow => format!("Only packets of less than {MTU_MIN} bytes get {way}"),
+            LossKind::Relayed(relay) => {
+                format!("Packets {way} go through {relay}, which can read and change them")
+            }
+        }
+    }
+}
+
+impl Remedy {
+    fn sentence(&self) -> String {
+        let firewalls = |nodes: &BTreeSet<String>| {
+            let noun = if nodes.len() == 1 { "firewall" } else { "firewalls" };
+            format!("{noun} of {}", names(nodes.iter()))
+        };
+
+        match self {
+            Self::Host { node, fault } => format!("Node {node} reports: {}", clause(fault)),
+            Self::Provider(nodes) => {
+                let verb = if nodes.len() == 1 { "admits" } else { "admit" };
+                format!("The {} {verb} them, so open that port at the provider", firewalls(nodes))
+            }
+            Self::ProviderOrFirewalls(nodes) => {
+                format!("Open that port at the provider, and in the {}", firewalls(nodes))
+            }
+            Self::Links => "Check the MTU of the links between these nodes".to_owned(),
+            Self::Forwarding => {
+                "Check that their firewalls forward the packets of `pontoon0`".to_owned()
+            }
+        }
+    }
+}
