@@ -9,7 +9,8 @@ use super::return_paths::{NODE_PORT, published};
 use crate::DirectObstacle::{Ipsec, NoNeighbours, StrictReversePath};
 use crate::world::{
     NetworkWorld, OUTSIDE, PROBE, ROUTES_DIRECTLY, TABLE, WorldNode, WorldPod, default_forwarding,
-    exchange, is_root_with, open_connection, request, request_on, shell, table, udp_socket,
+    exchange, is_root_with, open_connection, request, request_on, shell, shell_with_input, table,
+    udp_socket,
 };
 use crate::{DIRECT_PROBE_TOS, DirectPeer, ForwardGuard, Partitions, PeerMac, mac};
 
@@ -166,7 +167,8 @@ async fn the_overlay_stands_in_until_direct_routes_are_restored() {
         assert!(is_direct(), "{damage}");
     }
     assert!(shell(&near.netns, "ip route show table 2380 10.244.2.0/24").contains("mtu 1300"));
-    shell(&near.netns, "rules=$(nft list ruleset) && echo \"flush ruleset; $rules\" | nft -f -");
+    let rules = shell(&near.netns, &format!("nft list table {TABLE}-forward"));
+    shell_with_input(&near.netns, "nft flush ruleset && nft -f -", &rules);
     assert!(is_direct(), "an operator can save and load the rules");
 
     let create = || ForwardGuard::new(&format!("{TABLE}-forward"), default_forwarding()).unwrap();
