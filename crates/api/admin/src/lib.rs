@@ -20,6 +20,7 @@ mod lines;
 mod listeners;
 mod logs;
 mod member;
+mod network_problems;
 mod nodes;
 mod paths;
 #[cfg(test)]

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, NodeStatus};
 use crate::member::Member;
-use crate::{ingress, paths};
+use crate::{ingress, network_problems, paths};
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
@@ -51,9 +51,17 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         if let Some(problems) = &mut problems {
             paths::add_own_problems(&member, problems);
         }
+
+        let known = problems.as_deref().unwrap_or_default();
+        let selected = network_problems::select(&member.membership.node, &conditions, known);
+        status["networkProblems"] = selected.iter().map(describe).collect();
     }
     add_diagnosis(&mut status, &conditions, problems);
     Ok(status)
+}
+
+fn describe(Problem { subject, severity, verdict, cause, .. }: &Problem) -> Value {
+    json!({"subject": subject.to_string(), "severity": severity, "verdict": verdict, "cause": cause})
 }
 
 async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError> {

@@ -209,6 +209,7 @@ impl HostFirewall {
             gateway,
             overlay: config.vxlan.clone(),
             overlay_port: config.vxlan_port,
+            tunnel: Some(config.tunnel.clone()),
             node: local,
             underlay: node_address.map(|address| address.link),
             uplink: uplink(network).await?.filter(|link| *link != config.bridge),
@@ -224,9 +225,9 @@ impl HostFirewall {
         self.firewall.check(required).await
     }
 
-    /// The pods' network devices.
-    fn devices(&self) -> [String; 2] {
-        [self.config.bridge.clone(), self.config.vxlan.clone()]
+    /// The devices that carry the pods' traffic.
+    fn devices(&self) -> [String; 3] {
+        [self.config.bridge.clone(), self.config.vxlan.clone(), self.config.tunnel.clone()]
     }
 
     /// Removes what was added to the host's firewall.

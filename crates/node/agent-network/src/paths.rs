@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
 use pontoon_backoff::Schedule;
 use pontoon_model::paths::{PathOffer, PathReport, PathStatuses};
+use pontoon_model::tunnel::TunnelStatus;
 use pontoon_paths::Choices;
 use pontoon_tunnel::TunnelState;
 use tokio::sync::watch;
@@ -75,6 +76,16 @@ impl PathMonitor {
         let view = self.view.lock();
         let tunnel = self.tunnel.borrow();
         view.as_ref().map(|view| view.statuses(tunnel.status.as_ref())).unwrap_or_default()
+    }
+
+    /// The tunnel as users see it: a link also answers if the pods' probes pass through it.
+    #[must_use]
+    pub fn tunnel(&self) -> Option<TunnelStatus> {
+        let mut status = self.tunnel.borrow().status.clone()?;
+        if let Some(view) = self.view.lock().as_ref() {
+            view.complete(&mut status);
+        }
+        Some(status)
     }
 
     /// Removes the probe endpoint, and forgets all that was measured.

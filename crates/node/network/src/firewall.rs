@@ -49,6 +49,8 @@ pub struct RequiredTraffic {
     pub overlay: String,
     /// Its UDP port.
     pub overlay_port: u16,
+    /// The tunnel's device. It is not checked, but the commands admit it, for echoes and relays.
+    pub tunnel: Option<String>,
     /// This node's address.
     pub node: Ipv4Addr,
     /// The device that has this node's address, if it is known.
@@ -138,6 +140,7 @@ impl Firewall {
             gateway: bridge.address.addr(),
             overlay: bridge.name.clone(),
             overlay_port: 0,
+            tunnel: None,
             node: bridge.address.addr(),
             underlay: None,
             uplink: uplink.filter(|_| !bridge.internal),

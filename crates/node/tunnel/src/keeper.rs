@@ -1,5 +1,6 @@
 //! The task that keeps the tunnel as it is wanted: the filter, the key, the device and its peers.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::TunnelError;
 use crate::device::TunnelDevice;
 use crate::echo::EchoSocket;
 use crate::keys::{KeyPair, Keys};
-use crate::mesh::{Mesh, PathHints, SLOW_PROBES};
+use crate::mesh::{Contact, Mesh, PathHints, SLOW_PROBES};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(10));
 /// How often the filter and the link are compared with the kernel.
@@ -70,6 +71,8 @@ pub struct TunnelState {
     pub offer: Option<TunnelOffer>,
     /// `None` without a device.
     pub status: Option<TunnelStatus>,
+    /// The last contacts with the nodes that the hints call cut, as those of a trial are.
+    pub contacts: BTreeMap<String, Contact>,
     pub problem: Option<String>,
     /// Whether that problem is only of a trial.
     pub is_trial: bool,
@@ -295,7 +298,10 @@ impl Tunnel {
         });
         let status = TunnelStatus { address, public_key: public, port, is_in_kernel, links };
         log_relays(self.state.borrow().status.as_ref(), &status);
-        self.state.send_modify(|state| state.status = Some(status));
+        self.state.send_modify(|state| {
+            state.status = Some(status);
+            state.contacts = mesh.contacts(&hints.cut);
+        });
         Ok(plan.next)
     }
 

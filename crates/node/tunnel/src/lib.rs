@@ -15,7 +15,7 @@ mod udp;
 use std::io;
 
 pub use keeper::{Tunnel, TunnelConfig, TunnelState, Wanted};
-pub use mesh::PathHints;
+pub use mesh::{Contact, PathHints};
 use pontoon_network::NetworkError;
 pub use process::run_if_tunnel;
 

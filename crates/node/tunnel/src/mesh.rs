@@ -21,6 +21,7 @@ use pontoon_network::wireguard::{Peer, Update};
 use hints::Hint;
 pub use hints::PathHints;
 use path::Path;
+pub use reception::Contact;
 
 /// The interval of the probes that choose a path. They also keep a NAT's mapping, and announce a
 /// new one.
@@ -253,6 +254,12 @@ impl Mesh {
             all.entry(*address).or_default().insert(probe_address(*address));
         }
         all
+    }
+
+    /// The last contacts with these nodes.
+    pub(crate) fn contacts(&self, nodes: &BTreeSet<String>) -> BTreeMap<String, Contact> {
+        let path = |node: &String| self.paths.get(&self.peers.get(node)?.address);
+        nodes.iter().filter_map(|node| Some((node.clone(), path(node)?.contact()))).collect()
     }
 
     /// The paths of the last plan, by the nodes' names.

@@ -48,7 +48,7 @@ impl RunningMember for ClusterMember {
     }
 
     fn tunnel(&self) -> Option<TunnelStatus> {
-        self.agent().tunnel().borrow().status.clone()
+        self.agent().paths().tunnel()
     }
 
     fn paths(&self) -> PathStatuses {

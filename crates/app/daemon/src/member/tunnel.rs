@@ -23,8 +23,8 @@ const SIGHTING_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What dialects see of the agent's tunnel.
 pub(super) fn view(agent: &Agent) -> TunnelView {
-    let state = agent.tunnel();
-    Arc::new(move || state.borrow().status.clone())
+    let paths = agent.paths();
+    Arc::new(move || paths.tunnel())
 }
 
 /// Answers a manager that tries the tunnel.

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use pontoon_config::{ClusterPorts, Ports};
-use pontoon_join::doctor::{self, DoctorOptions, JoinTarget, Verdict};
+use pontoon_diagnosis::words::clause;
+use pontoon_join::doctor::{self, DoctorOptions, Finding, JoinTarget, Verdict};
 use serde_json::{Value, json};
 
 use super::secret;
@@ -59,6 +60,7 @@ pub(super) async fn run(
     let mut findings = doctor::examine(options).await;
     let survey = paths::survey(client, &status).await;
     findings.extend(paths::findings(&survey));
+    findings.extend(problems(&status));
     drop(spinner);
 
     let mut checks = json!(findings);
@@ -70,10 +72,31 @@ pub(super) async fn run(
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// What the daemon knows to be wrong with the nodes and their network, apart from the paths.
+fn problems(status: &Value) -> impl Iterator<Item = Finding> {
+    status["networkProblems"].as_array().into_iter().flatten().map(|problem| Finding {
+        check: "problem".to_owned(),
+        result: if problem["severity"] == "failing" { Verdict::Failed } else { Verdict::Warning },
+        detail: format!("{}: {}", text(&problem["subject"]), clause(&text(&problem["cause"]))),
+    })
+}
+
 fn table(findings: &Value) -> TextTable {
     let mut table = TextTable::new(&["CHECK", "RESULT", "DETAIL"]);
     for finding in findings.as_array().into_iter().flatten() {
         table.row(["check", "result", "detail"].map(|key| text(&finding[key])).to_vec());
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_keeps_its_severity() {
+        let status = json!({"networkProblems": [{"severity": "failing"}, {"severity": "warning"}]});
+        let results = Vec::from_iter(problems(&status).map(|finding| finding.result));
+        assert_eq!(results, [Verdict::Failed, Verdict::Warning]);
+    }
 }

@@ -105,6 +105,15 @@ impl PathView {
         }
     }
 
+    /// Fills in the round trips of links whose echoes a host drops. Pairs with NAT need the echoes.
+    pub(super) fn complete(&self, tunnel: &mut TunnelStatus) {
+        for (name, link) in &mut tunnel.links {
+            if self.is_tunnelled_without_nat(name) {
+                link.round_trip_ms = round_trip_ms(link, &self.status(name, None));
+            }
+        }
+    }
+
     /// The bad paths, without what the host's firewall and routes have to do with them.
     pub(super) fn bad_paths(&self, tunnel: Option<&TunnelStatus>, vxlan_port: u16) -> PathReport {
         let now = Instant::now();
@@ -115,7 +124,8 @@ impl PathView {
             faults.push((name, fault, hears_peer));
         }
         for (name, link) in tunnel.iter().flat_map(|tunnel| &tunnel.links) {
-            if let Some(relay) = link.relay.as_ref().filter(|_| self.is_relayed_without_nat(name)) {
+            if let Some(relay) = link.relay.as_ref().filter(|_| self.is_tunnelled_without_nat(name))
+            {
                 faults.push((name.clone(), PathFault::Relayed(relay.clone()), link.hears_peer));
             }
         }
@@ -146,8 +156,8 @@ impl PathView {
         PathReport { paths, is_isolated: self.prober.is_isolated(now) && probes_all() }
     }
 
-    /// Whether a relay carries the pods' traffic to this peer, though neither end is behind NAT.
-    fn is_relayed_without_nat(&self, name: &str) -> bool {
+    /// Whether the tunnel carries the pods' traffic to this peer, and neither end is behind NAT.
+    fn is_tunnelled_without_nat(&self, name: &str) -> bool {
         let peers = &self.known.assignments.tunnel;
         let is_public = |name: &str| peers.get(name).is_some_and(|peer| !peer.is_behind_nat);
         let is_up = self.prober.measurement(name).is_some_and(|path| path.round_trip.is_some());
@@ -169,6 +179,11 @@ impl PathView {
     }
 }
 
+/// The round trip of a link's echoes, or else that of the pods' probes inside the link.
+fn round_trip_ms(link: &TunnelLink, pods: &PathStatus) -> Option<f64> {
+    link.round_trip_ms.or(pods.round_trip_ms.filter(|_| pods.state == PathState::Up))
+}
+
 /// The fault to report, and whether the peer's packets arrive. A tunnel that is closed in one
 /// direction has no session, and carries no probe in the other. So it must tell the direction.
 fn interpret(
@@ -188,6 +203,22 @@ fn interpret(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_probes_of_pods_stand_in_for_lost_echoes() {
+        let mut pods = PathStatus {
+            state: PathState::Up,
+            route: PathRoute::WireGuard,
+            relay: None,
+            address: None,
+            round_trip_ms: Some(2.0),
+            mtu: None,
+            is_narrow: false,
+        };
+        assert_eq!(round_trip_ms(&TunnelLink::default(), &pods), Some(2.0));
+        pods.state = PathState::Down;
+        assert_eq!(round_trip_ms(&TunnelLink::default(), &pods), None);
+    }
 
     #[test]
     fn a_cut_is_placed_by_what_still_works() {

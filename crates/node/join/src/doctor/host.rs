@@ -159,6 +159,7 @@ async fn firewall(options: &DoctorOptions, address: HostAddress) -> Finding {
         gateway: defaults.cluster_cidr.hosts().next().unwrap_or(node),
         overlay: defaults.vxlan,
         overlay_port: options.cluster_ports.vxlan,
+        tunnel: Some(defaults.tunnel),
         node,
         underlay: Some(address.link.clone()),
         uplink: Some(address.link),

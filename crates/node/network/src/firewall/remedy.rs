@@ -60,16 +60,26 @@ pub(super) fn command(
     base: ChainLocation<'_>,
 ) -> String {
     let (bridge, overlay, chain) = (&needs.bridge, &needs.overlay, base.chain);
+    let tunnel = needs.tunnel.iter();
     match (tool, kind) {
         (_, TrafficKind::Overlay) => open_port(tool, needs.overlay_port, base),
-        (Tool::Ufw, TrafficKind::Forward) => for_each_device([bridge, overlay], |device| {
-            format!("ufw route allow in on {device} && ufw route allow out on {device}")
-        }),
-        (Tool::Ufw, TrafficKind::Input) => format!("ufw allow in on {bridge}"),
-        (Tool::Firewalld, _) => format!(
-            "firewall-cmd --permanent --zone=trusted --add-interface={bridge} --add-interface={overlay} && \
-             firewall-cmd --reload"
-        ),
+        (Tool::Ufw, TrafficKind::Forward) => {
+            let pods = [bridge, overlay].map(|device| {
+                format!("ufw route allow in on {device} && ufw route allow out on {device}")
+            });
+            let relay =
+                tunnel.map(|device| format!("ufw route allow in on {device} out on {device}"));
+            one_line(pods.into_iter().chain(relay))
+        }
+        (Tool::Ufw, TrafficKind::Input) => {
+            one_line(inputs(needs).map(|device| format!("ufw allow in on {device}")))
+        }
+        (Tool::Firewalld, _) => {
+            let devices = [bridge, overlay].into_iter().chain(tunnel);
+            let options = Vec::from_iter(devices.map(|device| format!("--add-interface={device}")));
+            let options = options.join(" ");
+            format!("firewall-cmd --permanent --zone=trusted {options} && firewall-cmd --reload")
+        }
         (Tool::Iptables, kind) => iptables("iptables", chain, kind, needs),
         (Tool::Legacy { has_docker: true }, TrafficKind::Forward) => {
             iptables("iptables-legacy", "DOCKER-USER", kind, needs)
@@ -77,9 +87,13 @@ pub(super) fn command(
         (Tool::Legacy { .. }, kind) => iptables("iptables-legacy", chain, kind, needs),
         (Tool::Nftables, TrafficKind::Forward) => {
             let devices = format!("{{ \"{bridge}\", \"{overlay}\" }}");
-            nft(base, &["iifname", "oifname"].map(|end| format!("{end} {devices}")))
+            let pods = ["iifname", "oifname"].map(|end| format!("{end} {devices}"));
+            let relay = tunnel.map(|device| format!("iifname \"{device}\" oifname \"{device}\""));
+            nft(base, &Vec::from_iter(pods.into_iter().chain(relay)))
         }
-        (Tool::Nftables, TrafficKind::Input) => nft(base, &[format!("iifname \"{bridge}\"")]),
+        (Tool::Nftables, TrafficKind::Input) => {
+            nft(base, &Vec::from_iter(inputs(needs).map(|device| format!("iifname \"{device}\""))))
+        }
     }
 }
 
@@ -115,18 +129,24 @@ fn nft(ChainLocation { family, table, chain }: ChainLocation<'_>, matches: &[Str
 
 /// For the packets of pods.
 fn iptables(program: &str, chain: &str, kind: TrafficKind, needs: &RequiredTraffic) -> String {
+    let accept = |devices: String| format!("{program} -I {chain} {devices} -j ACCEPT");
     if kind == TrafficKind::Input {
-        return format!("{program} -I {chain} -i {} -j ACCEPT", needs.bridge);
+        return one_line(inputs(needs).map(|device| accept(format!("-i {device}"))));
     }
 
-    for_each_device([&needs.bridge, &needs.overlay], |device| {
-        let rule = |end| format!("{program} -I {chain} {end} {device} -j ACCEPT");
-        ["-i", "-o"].map(rule).join(" && ")
-    })
+    let pods = [&needs.bridge, &needs.overlay]
+        .map(|device| one_line(["-i", "-o"].map(|end| accept(format!("{end} {device}")))));
+    let relay = needs.tunnel.iter().map(|device| accept(format!("-i {device} -o {device}")));
+    one_line(pods.into_iter().chain(relay))
 }
 
-fn for_each_device(devices: [&String; 2], command: impl Fn(&str) -> String) -> String {
-    let mut commands = Vec::from(devices.map(|device| command(device)));
+/// The devices whose packets the host itself must accept.
+fn inputs(needs: &RequiredTraffic) -> impl Iterator<Item = &String> {
+    [&needs.bridge].into_iter().chain(&needs.tunnel)
+}
+
+fn one_line(commands: impl IntoIterator<Item = String>) -> String {
+    let mut commands = Vec::from_iter(commands);
     commands.dedup();
     commands.join(" && ")
 }

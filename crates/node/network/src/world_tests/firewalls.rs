@@ -72,6 +72,7 @@ impl FirewalledHost {
             gateway: "10.244.1.1".parse().unwrap(),
             overlay: "vx0".to_owned(),
             overlay_port: 4789,
+            tunnel: Some("wg0".to_owned()),
             node: node.underlay,
             underlay: Some("eth0".to_owned()),
             uplink: Some("eth0".to_owned()),
@@ -93,6 +94,7 @@ impl FirewalledHost {
         let blocked = self.check().await;
         let reported: Vec<_> = blocked.iter().map(|one| one.chain.as_str()).collect();
         assert_eq!(reported, chains, "{blocked:?}");
+        assert!(blocked.iter().all(|chain| chain.command.contains("wg0")), "{blocked:?}");
         allow(blocked).await;
         assert_eq!(self.check().await, []);
         // If the dropped packet had arrived, its response would come first. `take_error` clears the
@@ -187,8 +189,9 @@ async fn the_reported_ufw_commands_allow_pods_traffic() {
     host.check_blocked_until_allowed(&["INPUT", "FORWARD"], async |blocked| {
         let commands: Vec<_> = blocked.iter().map(|one| one.command.as_str()).collect();
         let route = "ufw route allow in on br0 && ufw route allow out on br0 && \
-                     ufw route allow in on vx0 && ufw route allow out on vx0";
-        assert_eq!(commands, ["ufw allow in on br0", route]);
+                     ufw route allow in on vx0 && ufw route allow out on vx0 && \
+                     ufw route allow in on wg0 out on wg0";
+        assert_eq!(commands, ["ufw allow in on br0 && ufw allow in on wg0", route]);
         // The rules that these commands add.
         let devices = "for d in br0 vx0; do for e in -i -o; do iptables -A ufw-user-forward $e $d -j ACCEPT; done; done";
         shell(netns, &format!("iptables -A ufw-user-input -i br0 -j ACCEPT && {devices}"));

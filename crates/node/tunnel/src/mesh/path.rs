@@ -7,7 +7,7 @@ use pontoon_model::tunnel::TunnelPeer;
 use pontoon_network::wireguard::Peer;
 
 use super::hints::Hint;
-use super::reception::{Arrival, Reception};
+use super::reception::{Arrival, Contact, Reception};
 use super::search::Search;
 use super::way_back::WayBack;
 use super::{FAST_PROBES, RELAYS_MAX};
@@ -143,6 +143,11 @@ impl Path {
     pub(super) fn hears_peer(&self, now: Instant) -> Option<bool> {
         // In a large cluster, a good path can be silent for long.
         self.reception.hears_peer(now).filter(|hears| *hears || !self.is_up(now))
+    }
+
+    pub(super) fn contact(&self) -> Contact {
+        let answer = if self.relay.is_some() { self.relayed } else { self.direct };
+        Contact { answered: answer.map(|(at, _)| at), heard: self.reception.heard() }
     }
 
     /// Does not count this time without probes against the path.

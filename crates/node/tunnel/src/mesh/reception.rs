@@ -17,6 +17,15 @@ pub(super) enum Arrival {
     Session,
 }
 
+/// When a peer was last in contact.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Contact {
+    /// The time of its last answer to an echo.
+    pub answered: Option<Instant>,
+    /// Its last packet of any kind has arrived after this time.
+    pub heard: Option<Instant>,
+}
+
 pub(super) struct Reception {
     since: Instant,
     /// The time and the count of the last reading.
@@ -50,6 +59,10 @@ impl Reception {
             return Arrival::Session;
         }
         Arrival::Packets
+    }
+
+    pub(super) fn heard(&self) -> Option<Instant> {
+        self.heard
     }
 
     pub(super) fn has_session(&self) -> bool {

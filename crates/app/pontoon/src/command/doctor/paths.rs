@@ -7,7 +7,7 @@ use pontoon_diagnosis::paths::fold;
 use pontoon_diagnosis::words::clause;
 use pontoon_join::doctor::{Finding, Verdict};
 use pontoon_model::node_paths::{PathSurvey, rank};
-use pontoon_model::paths::{PathState, PathStatus};
+use pontoon_model::paths::{PathRoute, PathState, PathStatus};
 use serde_json::{Value, json};
 
 use crate::cli::OutputFormat;
@@ -135,11 +135,16 @@ impl Path<'_> {
         let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
         let relay = status.relay.as_ref().map(|relay| format!(" via {relay}")).unwrap_or_default();
         let remark = if status.is_narrow { " (narrow)" } else { "" };
+        // The state is that of VXLAN, and a route is direct only while its own probes pass.
+        let state = match (status.state, status.route) {
+            (PathState::Down, PathRoute::Direct) => "overlay down".to_owned(),
+            (state, _) => text(&json!(state)),
+        };
 
         vec![
             self.from.to_owned(),
             self.to.to_owned(),
-            text(&json!(status.state)),
+            state,
             format!("{}{relay}", text(&json!(status.route))),
             or_dash(status.round_trip_ms.map(|millis| format!("{millis:.1} ms"))),
             or_dash(status.mtu.map(|mtu| format!("{mtu}{remark}"))),
@@ -151,6 +156,15 @@ impl Path<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_direct_route_is_not_called_down_with_the_overlay() {
+        for (route, state) in [("direct", "overlay down"), ("vxlan", "down")] {
+            let status = json!({"state": "down", "route": route, "isNarrow": false});
+            let status = &serde_json::from_value(status).unwrap();
+            assert_eq!(Path { from: "a", to: "b", status }.cells()[2..4], [state, route]);
+        }
+    }
 
     #[test]
     fn a_path_that_is_down_fails_the_check() {
