@@ -101,9 +101,9 @@ fn of_paths(entry: &CachedObject) -> Vec<Relation> {
         return vec![Relation::Isolated];
     }
 
-    report
-        .paths
-        .retain(|_, path| !matches!(path.fault, PathFault::OverlayCut | PathFault::Relayed(_)));
+    report.paths.retain(|_, path| {
+        !matches!(path.fault, PathFault::OverlayCut | PathFault::TunnelCut | PathFault::Relayed(_))
+    });
     report.paths.into_keys().map(Relation::CutFrom).collect()
 }
 

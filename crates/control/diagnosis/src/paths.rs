@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use pontoon_model::names::TAINT_NETWORK_UNAVAILABLE;
-use pontoon_model::paths::PathReport;
+use pontoon_model::paths::{PathFault, PathReport};
 
 use crate::cause::{Cause, NodeCause};
 use crate::finding::{Finding, Show, State};
@@ -57,7 +57,7 @@ fn problem(node: Option<&str>, pairs: &[Pair<'_>]) -> PathProblem {
 
     let mut peers = BTreeMap::<String, BTreeSet<String>>::new();
     for [end, peer] in pairs.iter().flat_map(|pair| [pair.ends, pair.turned().ends]) {
-        if end.path.is_some() {
+        if end.path.is_some_and(|path| path.fault != PathFault::TunnelCut) {
             peers.entry(end.node.to_owned()).or_default().insert(peer.node.to_owned());
         }
     }

@@ -93,6 +93,9 @@ pub enum PathFault {
     OverlayCut,
     /// Small probes are answered, but none of [`MTU_MIN`] bytes.
     TooNarrow,
+    /// The tunnel carries only encrypted networks, and answers no echo. That counts only if both
+    /// ends say so, and one hears nothing: a peer may not have its tunnel yet, or drop echoes.
+    TunnelCut,
     /// Neither node is behind NAT, and yet this third node has to relay their traffic.
     Relayed(String),
 }

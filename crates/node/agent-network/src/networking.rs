@@ -331,6 +331,7 @@ impl NetworkRun {
             let paths = PathKeeper {
                 network: network.clone(),
                 assignments: assignments.clone(),
+                tunnel_partners: services.networks.tunnel_partners.subscribe(),
                 monitor: paths,
                 problems: problems.clone(),
             };

@@ -55,6 +55,9 @@ pub(crate) struct NodeNetworks {
     zones: watch::Sender<NetworkZones>,
     /// Notified when another program may have changed the kernel's state.
     must_check: Notify,
+    /// The tunnel addresses of the nodes that share an encrypted network with this node, while the
+    /// pod network is not encrypted.
+    pub(crate) tunnel_partners: watch::Sender<BTreeSet<Ipv4Addr>>,
 }
 
 /// A pod that this daemon has connected.
@@ -104,6 +107,7 @@ impl NodeNetworks {
             guard: tokio::sync::Mutex::default(),
             zones: watch::Sender::default(),
             must_check: Notify::new(),
+            tunnel_partners: watch::Sender::default(),
         }
     }
 

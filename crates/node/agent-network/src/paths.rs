@@ -2,18 +2,21 @@
 //! publishes its choices and faults.
 
 mod endpoint;
+mod lone_tunnel;
 mod peers;
 mod report;
 mod stored;
 mod view;
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
 use pontoon_backoff::Schedule;
-use pontoon_model::paths::{PathOffer, PathReport, PathStatuses};
+use pontoon_model::paths::{PathOffer, PathReport, PathStatuses, REPORTED_PATHS_MAX};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_paths::Choices;
 use pontoon_tunnel::TunnelState;
@@ -25,6 +28,7 @@ use tracing::{info, warn};
 use crate::network::NodeNetwork;
 use crate::pod_network::PodNetworkError;
 use endpoint::Endpoint;
+use lone_tunnel::LoneTunnel;
 pub use peers::HostAddresses;
 use peers::Surroundings;
 use report::Reporter;
@@ -107,6 +111,7 @@ impl PathMonitor {
 pub(crate) struct PathKeeper {
     pub network: Arc<NodeNetwork>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
+    pub tunnel_partners: watch::Receiver<BTreeSet<Ipv4Addr>>,
     pub monitor: PathMonitor,
     pub problems: Arc<Problems>,
 }
@@ -143,7 +148,7 @@ impl PathKeeper {
         self.problems.set(ProblemKind::Probes, None);
 
         let (mut reporter, mut host) = (Reporter::new(), Arc::<HostAddresses>::default());
-        let mut next_check = Instant::now();
+        let (mut lone_tunnel, mut next_check) = (LoneTunnel::default(), Instant::now());
         loop {
             let assignments = self.assignments.borrow().clone();
             if !has_peers(&assignments) {
@@ -169,7 +174,8 @@ impl PathKeeper {
             has_changed |= self.choose(choices);
 
             if reporter.is_due() {
-                let report = reporter.explain(network, &assignments, self.bad_paths()).await;
+                let bad_paths = self.bad_paths(&assignments, &mut lone_tunnel);
+                let report = reporter.explain(network, &assignments, bad_paths).await;
                 has_changed |= publish(&monitor.report, report);
             }
             if has_changed {
@@ -235,13 +241,19 @@ impl PathKeeper {
         publish(&self.network.path_choices, choices)
     }
 
-    fn bad_paths(&self) -> PathReport {
+    fn bad_paths(&self, assignments: &Assignments, lone_tunnel: &mut LoneTunnel) -> PathReport {
         let view = self.monitor.view.lock();
         let tunnel = self.monitor.tunnel.borrow();
         let vxlan_port = self.network.config().vxlan_port;
-        view.as_ref()
-            .map(|view| view.bad_paths(tunnel.status.as_ref(), vxlan_port))
-            .unwrap_or_default()
+        let probed = view.as_ref().map(|view| view.bad_paths(tunnel.status.as_ref(), vxlan_port));
+        let mut report = probed.unwrap_or_default();
+
+        let (now, partners) = (Instant::now(), self.tunnel_partners.borrow());
+        let silent = lone_tunnel.bad_paths(now, &tunnel.silent, &assignments.tunnel, &partners);
+        for (node, path) in silent.into_iter().take(REPORTED_PATHS_MAX - report.paths.len()) {
+            report.paths.entry(node).or_insert(path);
+        }
+        report
     }
 
     async fn store(&self) {

@@ -10,7 +10,7 @@ use std::{fs, io};
 use ipnet::Ipv4Net;
 use jiff::{SignedDuration, Timestamp};
 use pontoon_backoff::Schedule;
-use pontoon_model::tunnel::{self, TunnelOffer, TunnelPeers, TunnelStatus};
+use pontoon_model::tunnel::{self, TunnelLink, TunnelOffer, TunnelPeers, TunnelStatus};
 use pontoon_network::wireguard::Update;
 use pontoon_network::{Network, NetworkError, TunnelGuard, TunnelRules};
 use tokio::sync::watch;
@@ -71,6 +71,8 @@ pub struct TunnelState {
     pub offer: Option<TunnelOffer>,
     /// `None` without a device.
     pub status: Option<TunnelStatus>,
+    /// The links without an answer that the status leaves out, since their peers may need no tunnel.
+    pub silent: BTreeMap<String, TunnelLink>,
     /// The last contacts with the nodes that the hints call cut, as those of a trial are.
     pub contacts: BTreeMap<String, Contact>,
     pub problem: Option<String>,
@@ -292,14 +294,14 @@ impl Tunnel {
         }
         plan.probes.into_iter().for_each(|address| echo.send(address));
 
-        let (is_in_kernel, mut links) = (device.is_in_kernel, mesh.links(now, &present.peers));
-        links.retain(|node, link| {
+        let (is_in_kernel, links) = (device.is_in_kernel, mesh.links(now, &present.peers));
+        let (links, silent) = links.into_iter().partition(|(node, link)| {
             has_all_nodes || hints.cut.contains(node) || link.round_trip_ms.is_some()
         });
         let status = TunnelStatus { address, public_key: public, port, is_in_kernel, links };
         log_relays(self.state.borrow().status.as_ref(), &status);
         self.state.send_modify(|state| {
-            state.status = Some(status);
+            (state.status, state.silent) = (Some(status), silent);
             state.contacts = mesh.contacts(&hints.cut);
         });
         Ok(plan.next)

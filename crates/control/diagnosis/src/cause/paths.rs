@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use pontoon_model::paths::MTU_MIN;
+use pontoon_model::paths::PathFault;
 use pontoon_model::settings::{RELAYS, SKIP_UNREACHABLE_NODES};
 
 use crate::words::{TEXT_MAX, clause, cut_at, names};
@@ -17,8 +18,8 @@ pub struct PathCause {
     /// The ends of all paths.
     pub nodes: BTreeSet<String>,
     pub losses: Vec<Loss>,
-    /// Whether pods still reach each other, by direct routes.
-    pub spares_pods: bool,
+    /// The fault of all paths, if they have the same.
+    pub fault: Option<PathFault>,
     pub remedy: Remedy,
     /// The node whose report no other confirms.
     pub only_reporter: Option<String>,
@@ -72,10 +73,11 @@ impl PathCause {
     }
 
     pub(super) fn verdict(&self) -> &'static str {
-        match (self.is_relayed(), self.spares_pods) {
+        match (self.is_relayed(), &self.fault) {
             (true, _) => "Traffic relayed",
-            (false, true) => "Overlay cut off",
-            (false, false) => "Pods cut off",
+            (false, Some(PathFault::OverlayCut)) => "Overlay cut off",
+            (false, Some(PathFault::TunnelCut)) => "Tunnel cut off",
+            (false, _) => "Pods cut off",
         }
     }
 
@@ -84,7 +86,10 @@ impl PathCause {
         if self.losses.len() > LOSSES_MAX {
             facts.push("`pontoon doctor` shows more such paths".to_owned());
         }
-        if self.spares_pods {
+        if self.fault == Some(PathFault::TunnelCut) {
+            facts.push("Encrypted networks fail between these nodes".to_owned());
+        }
+        if self.fault == Some(PathFault::OverlayCut) {
             let effect = "Pods have direct routes, but sites, node ports and overlay networks fail";
             facts.push(effect.to_owned());
         }

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use pontoon_model::paths::PathFault;
-
 use super::pair::{self, Pair};
 use crate::cause::{Loss, LossKind, PathCause, Remedy};
 
@@ -28,11 +26,12 @@ pub(super) fn cause(node: Option<&str>, pairs: &[Pair<'_>]) -> PathCause {
     let reporters = BTreeSet::from_iter(reporting.map(|end| end.node));
     let only_reporter = reporters.first().copied().filter(|_| reporters.len() == 1);
 
+    let fault = pairs.first().map(|pair| pair.worst.fault.clone());
     let total = if node.is_none() { total_loss(pairs) } else { None };
     PathCause {
         nodes: peers.into_keys().map(str::to_owned).collect(),
         losses: total.map_or_else(|| losses(&turned), |loss| vec![loss]),
-        spares_pods: pairs.iter().all(|pair| pair.worst.fault == PathFault::OverlayCut),
+        fault: fault.filter(|fault| pairs.iter().all(|pair| pair.worst.fault == *fault)),
         remedy: remedy(node, pairs),
         only_reporter: only_reporter.map(str::to_owned),
         is_tainted: false,

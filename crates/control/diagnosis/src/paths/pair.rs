@@ -48,7 +48,9 @@ pub(super) fn all<'r>(
     let pairs = names.into_iter().filter_map(|(first, second)| {
         let ends = [end(first, second), end(second, first)];
         let worst = ends.iter().filter_map(|end| end.path).min_by_key(|path| &path.fault)?;
-        Some(Pair { ends, worst })
+        let hearing = ends.map(|end| end.path.map(|path| path.hears_peer));
+        let is_confirmed = !hearing.contains(&None) && hearing.contains(&Some(Some(false)));
+        (worst.fault != PathFault::TunnelCut || is_confirmed).then_some(Pair { ends, worst })
     });
     pairs.collect()
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pontoon_model::paths::{BadPath, FirewallFinding, PathFault};
+use pontoon_model::paths::{BadPath, FirewallFinding};
 
 use super::*;
 
@@ -106,6 +106,16 @@ fn a_host_that_finds_its_own_fault_has_the_problem() {
 
     let misrouted = edited(reports(3, "ab"), "a", |path| path.routing = Some("A VPN".into()));
     assert_says(&misrouted, "a", "Node a reports: A VPN");
+}
+
+#[test]
+fn a_silent_tunnel_counts_only_with_both_ends_and_a_deaf_one() {
+    let mut silent = edited(reports(3, "ab"), "ab", |path| path.fault = PathFault::TunnelCut);
+    assert_says(&silent, "b", "Encrypted networks fail");
+
+    let drops_echoes = edited(silent.clone(), "b", |path| path.hears_peer = Some(true));
+    silent.remove("a");
+    assert_eq!([subjects(&drops_echoes), subjects(&silent)], ["", ""]);
 }
 
 #[test]

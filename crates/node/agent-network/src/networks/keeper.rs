@@ -156,6 +156,12 @@ impl NetworkKeeper {
         if state.segments.is_empty() {
             state.index = None;
         }
+
+        let is_plain = !assignments.is_encrypted();
+        let segments = state.segments.values().filter(|_| is_plain);
+        let partners = segments.flat_map(NetworkSegment::tunnel_partners).collect();
+        self.networks.tunnel_partners.send_replace(partners);
+
         let others = problems.len().saturating_sub(1);
         let first = problems.into_iter().next()?;
         Some(if others == 0 { first } else { format!("{first} (and {others} more)") })

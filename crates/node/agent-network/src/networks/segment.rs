@@ -79,6 +79,13 @@ impl NetworkSegment {
         self.settings.is_some() && self.members.is_some() && self.table.is_some()
     }
 
+    /// The addresses in the tunnel to which the segment sends.
+    pub(super) fn tunnel_partners(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let is_encrypted = self.settings.as_ref().is_some_and(|settings| settings.is_encrypted);
+        let members = self.members.as_ref().filter(|_| is_encrypted && self.unused_since.is_none());
+        members.into_iter().flat_map(RemoteMembers::values).copied()
+    }
+
     /// Whether the MTU has changed since the last call.
     pub(super) fn has_new_mtu(&mut self) -> bool {
         self.settings.as_ref().is_some_and(|new| self.pods_mtu.replace(new.mtu) != Some(new.mtu))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use pontoon_agent_state::Assignments;
-use pontoon_model::paths::{FirewallFinding, PathReport};
+use pontoon_model::paths::{FirewallFinding, PathFault, PathReport};
 
 use crate::network::NodeNetwork;
 
@@ -51,7 +51,12 @@ impl Reporter {
             let is_fresh = |known: &Evidence| known.found_at.elapsed() < EVIDENCE_LIFETIME;
             if !evidence.as_ref().is_some_and(is_fresh) && Instant::now() < deadline {
                 evidence = Some(Evidence {
-                    firewall: network.firewall_for(assignments, node).await,
+                    firewall: match path.fault {
+                        PathFault::TunnelCut => {
+                            network.firewall_at_tunnel_port(assignments, node).await
+                        }
+                        _ => network.firewall_for(assignments, node).await,
+                    },
                     routing: network.routing_fault(assignments, node).await,
                     found_at: Instant::now(),
                 });
