@@ -155,7 +155,9 @@ impl Joiner<'_> {
         };
         let mut outcome = check_ranges(plan.cluster_cidr, plan.service_cidr).await?;
         if self.check == NetworkCheck::All {
-            outcome.merge(trial.run(&plan).await?);
+            outcome.merge(
+                trial.run_with_ports(&plan, self.config.ports, self.address.is_some()).await?,
+            );
         }
 
         let warnings = outcome.verdict()?;

@@ -4,17 +4,21 @@
 //! 2. It compares the ranges and the manager's address with its own addresses and routes.
 //! 3. It sends datagrams to those nodes, on the port that pods will use. Meanwhile the manager has
 //!    each node listen, and send datagrams in the other direction.
+//! 4. In a join, the server and the manager also try each other's TCP ports.
 //!
 //! Only a node that has listened and sent can fail the trial, so a dead, busy or old one cannot. The
 //! datagrams are small, since members heal a narrow path. Nothing is stored on either side.
 
 pub mod addresses;
+pub mod closures;
+mod connections;
 mod diagnosis;
 pub mod knock;
 pub mod manager;
 pub mod member;
 mod messages;
 mod paths;
+pub mod ports;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -22,6 +26,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::rpc::{RpcError, client};
+use pontoon_config::Ports;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
@@ -64,6 +69,8 @@ pub(crate) struct Outcome {
     pub warnings: Vec<String>,
     /// The nodes with which datagrams pass in both directions.
     pub reached: Vec<String>,
+    /// Whether one of the faults is about a port.
+    pub has_closed_port: bool,
 }
 
 impl Outcome {
@@ -76,6 +83,7 @@ impl Outcome {
         self.faults.extend(other.faults);
         self.warnings.extend(other.warnings);
         self.reached.extend(other.reached);
+        self.has_closed_port |= other.has_closed_port;
     }
 
     /// The warnings, or the refusal of the join.
@@ -142,6 +150,29 @@ impl Trial<'_> {
         } else if outcome.faults.is_empty() {
             let tried = paths::try_all(self, plan).await;
             outcome.merge(tried.unwrap_or_else(|error| Outcome::untried(&error.message)));
+        }
+        Ok(outcome)
+    }
+
+    /// The same, and the TCP ports. `is_pinned` says whether the user has chosen the address.
+    pub(crate) async fn run_with_ports(
+        &self,
+        plan: &Plan,
+        own: Ports,
+        is_pinned: bool,
+    ) -> Result<Outcome, RpcError> {
+        let connections = Box::pin(connections::try_all(self, plan, own, is_pinned));
+        let (paths, connections) = tokio::join!(self.run(plan), connections);
+        let mut outcome = paths?;
+        match connections {
+            Ok(found) => outcome.merge(found),
+            Err(error) => {
+                outcome.warnings.push(format!("TCP ports were not tried: {}", error.message))
+            }
+        }
+
+        if outcome.has_closed_port {
+            outcome.warnings.push(connections::describe_all(plan, own, self.port(plan)));
         }
         Ok(outcome)
     }

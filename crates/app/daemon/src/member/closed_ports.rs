@@ -1,36 +1,41 @@
-//! Finds the cluster's ports that a firewall closes between members which are otherwise fine. Each
-//! manager tries the ports of a few nodes in turn, and has one of them try its own.
+//! Finds the cluster's ports that a firewall closes between members. Each manager tries the ports of
+//! a few nodes in turn, and has one of them try its own.
 
 mod ledger;
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use http::Response;
 use hyper::body::Incoming;
-use pontoon_cluster::identity::NodeRole;
+use pontoon_admin::RunningMember;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_gossip::GossipStatus;
 use pontoon_http::Body;
-use pontoon_join::trial::knock::{PortState, knock, knock_udp};
+use pontoon_join::trial::knock::knock_udp;
+use pontoon_join::trial::ports::{self, End, PORTS_MAX, Port, Purpose, Reading};
+use pontoon_metrics::usage::UsageSource;
 use pontoon_model::node_paths::current_report;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::paths::PathState;
+use serde::{Deserialize, Serialize};
 
 use super::ClusterMember;
 use super::manager::Manager;
-use ledger::{Ledger, Pair, Purpose, Reading};
+use ledger::{Ledger, Life, Pair};
 
 /// The path in the node API at which a manager has its ports tried.
 pub(super) const PATH: &str = "/knock";
-const PORTS_MAX: usize = 3;
-const INTERVAL: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(5);
 /// The interval while a port fails, but does not count as closed yet.
-const SHORT_INTERVAL: Duration = Duration::from_secs(3);
-const WITNESS_TIMEOUT: Duration = Duration::from_secs(6);
+const SHORT_INTERVAL: Duration = Duration::from_secs(2);
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many nodes are tried in a round without a suspicion.
 const TURN: usize = 8;
+/// With more paths, the last probe of a node that has died may be too old to show that.
+const FRESH_PATHS_MAX: usize = 64;
 
 /// Never returns.
 pub(super) async fn run(member: ClusterMember, manager: Manager) {
@@ -46,31 +51,50 @@ pub(super) async fn run(member: ClusterMember, manager: Manager) {
         pairs.extend(turn.map(|to| Pair { from: own.clone(), to }));
         pairs.extend(other(round).map(|from| Pair { from, to: own.clone() }));
 
-        let survey = Survey { member: &member, manager: &manager, own: &own, records: &records };
-        let reads: Vec<_> =
-            pairs.iter().map(|pair| survey.read(pair, ledger.is_suspect(pair))).collect();
+        let talkers = manager.usage.nodes().await.into_keys().collect();
+        let survey =
+            Survey { member: &member, manager: &manager, own: &own, records: &records, talkers };
+        let reads: Vec<_> = pairs.iter().map(|pair| survey.read(pair, &ledger)).collect();
         let results = join_all(reads).await;
         for (pair, readings) in pairs.into_iter().zip(results) {
-            if let Some(readings) = readings {
-                let is_alive = survey.is_alive(&pair.to);
-                ledger.record(pair, &readings, is_alive);
-            } else {
-                ledger.miss(&pair);
+            match readings {
+                Some(readings) => ledger.record(&pair, readings, survey.life_of(&pair.to)),
+                None => ledger.miss(&pair),
             }
         }
-        *member.inner.problems.closed_ports.lock() = ledger.describe();
+
+        let problem = ledger.describe();
+        let slot = &member.inner.problems.closed_ports;
+        let former = std::mem::replace(&mut *slot.lock(), problem.clone());
+        if former != problem {
+            member.publish_conditions();
+        }
     }
 }
 
-/// Tries the ports that a manager names.
-pub(super) async fn serve(body: Incoming) -> Response<Body> {
-    match read_json::<Vec<SocketAddr>, _>(body).await {
-        Ok(ports) if ports.len() > PORTS_MAX => {
-            RpcError::bad_request(format!("a node tries at most {PORTS_MAX} ports")).into_response()
+/// What a manager asks of a node.
+#[derive(Serialize, Deserialize)]
+enum Question {
+    Read(Vec<Port>),
+    Judge(Vec<Reading>, End),
+}
+
+impl Question {
+    async fn answer(self) -> Result<Vec<Reading>, RpcError> {
+        match self {
+            Self::Read(ports) if ports.len() <= PORTS_MAX => Ok(ports::read(ports).await),
+            Self::Judge(readings, end) if readings.len() <= PORTS_MAX => {
+                Ok(ports::judge(readings, end).await)
+            }
+            _ => Err(RpcError::bad_request(format!("a node tries at most {PORTS_MAX} ports"))),
         }
-        Ok(ports) => json(&join_all(ports.into_iter().map(knock)).await),
-        Err(error) => error.into_response(),
     }
+}
+
+/// Answers a manager's [`Question`].
+pub(super) async fn serve(body: Incoming) -> Response<Body> {
+    let readings = async { read_json::<Question, _>(body).await?.answer().await };
+    readings.await.map_or_else(RpcError::into_response, |readings| json(&readings))
 }
 
 struct Survey<'a> {
@@ -78,38 +102,56 @@ struct Survey<'a> {
     manager: &'a Manager,
     own: &'a str,
     records: &'a [NodeRecord],
+    /// The nodes that have recently reported their usage to any manager.
+    talkers: BTreeSet<String>,
 }
 
 impl Survey<'_> {
-    /// Empty if the pair has a greater problem, and `None` if the node that should try is busy or
-    /// too old.
-    async fn read(&self, pair: &Pair, is_suspect: bool) -> Option<Vec<Reading>> {
+    /// Empty if the pair has a greater problem, and `None` if a node takes no part.
+    async fn read(&self, pair: &Pair, ledger: &Ledger) -> Option<Vec<Reading>> {
         let nodes = self.record(&pair.from).zip(self.record(&pair.to));
         let Some((source, target)) = nodes.filter(|_| self.is_sound(pair)) else {
             return Some(Vec::new());
         };
-        let (purposes, addresses): (Vec<_>, Vec<_>) = tcp_ports(target).into_iter().unzip();
+        let is_inbound = pair.to == self.own;
+        if self.life_of(&pair.to).is_gone() || (is_inbound && ledger.lacks_node_api(&pair.from)) {
+            return None;
+        }
 
-        let states: Vec<PortState> = match pair.from == self.own {
-            true => join_all(addresses.clone().into_iter().map(knock)).await,
-            false => self
-                .manager
-                .dialer
-                .post(&pair.from, PATH, &addresses, WITNESS_TIMEOUT)
-                .await
-                .ok()?,
-        };
-        let ports = purposes.into_iter().zip(addresses).zip(states);
-        let mut readings: Vec<_> =
-            ports.map(|((purpose, address), state)| Reading { purpose, address, state }).collect();
+        let kube_port = self.member.inner.context.membership.cluster_ports.kube;
+        let question = Question::Read(Port::all_of(target, kube_port));
+        let mut readings = self.ask(&pair.from, question).await?;
+        let can_be_asked = is_inbound || ports::is_open(&readings, Purpose::NodeApi);
 
         // Gossip that works shows that its datagrams arrive.
-        let is_in_doubt = is_suspect || !self.is_alive(&pair.from) || !self.is_alive(&pair.to);
-        let can_be_asked = pair.to == self.own || readings.first()?.state == PortState::Open;
+        let is_in_doubt = ledger.is_suspect(pair)
+            || !ports::is_open(&readings, Purpose::Gossip)
+            || !self.gossips(&pair.from)
+            || !self.gossips(&pair.to);
         if is_in_doubt && can_be_asked && !source.is_behind_nat() && !target.is_behind_nat() {
             readings.extend(self.read_datagrams(source, target).await);
         }
+
+        if ledger.is_suspect(pair) {
+            readings = self.judge(&pair.from, readings, End::Sender).await;
+            if can_be_asked {
+                let end = End::ReceiverFrom(source.addresses().public);
+                readings = self.judge(&pair.to, readings, end).await;
+            }
+        }
         Some(readings)
+    }
+
+    async fn ask(&self, node: &str, question: Question) -> Option<Vec<Reading>> {
+        match node == self.own {
+            true => question.answer().await.ok(),
+            false => self.manager.dialer.post(node, PATH, &question, WITNESS_TIMEOUT).await.ok(),
+        }
+    }
+
+    /// Adds the findings of a node's firewall, if the node answers.
+    async fn judge(&self, node: &str, readings: Vec<Reading>, end: End) -> Vec<Reading> {
+        self.ask(node, Question::Judge(readings.clone(), end)).await.unwrap_or(readings)
     }
 
     async fn read_datagrams(&self, source: &NodeRecord, target: &NodeRecord) -> Option<Reading> {
@@ -123,40 +165,40 @@ impl Survey<'_> {
         )
         .await?;
 
-        let state = if is_outbound { outbound } else { inbound };
-        Some(Reading { purpose: Purpose::GossipDatagrams, address: target.gossip_address(), state })
+        let port = Port { purpose: Purpose::GossipDatagrams, address: target.gossip_address() };
+        Some(Reading::new(port, if is_outbound { outbound } else { inbound }))
     }
 
     fn record(&self, name: &str) -> Option<&NodeRecord> {
         self.records.iter().find(|node| node.name == name)
     }
 
-    /// Whether both nodes are ready, and their pods reach each other.
+    /// Whether the node that connects is ready, and neither reports a bad path to the other.
     fn is_sound(&self, Pair { from, to }: &Pair) -> bool {
         let view = self.manager.view.read();
         [(from, to), (to, from)].into_iter().all(|(name, other)| {
             view.node(name).is_some_and(|node| {
                 let report = current_report(node).unwrap_or_default();
-                node.is_ready() && !report.paths.contains_key(other)
+                (name == to || node.is_ready()) && !report.paths.contains_key(other)
             })
         })
     }
 
-    fn is_alive(&self, name: &str) -> bool {
+    fn life_of(&self, name: &str) -> Life {
+        let is_ready = self.manager.view.read().node(name).is_some_and(|node| node.is_ready());
+        let talks = self.talkers.contains(name);
+        if is_ready {
+            return Life::Ready { gossips: self.gossips(name), talks };
+        }
+
+        let answers_probes = self.records.len() <= FRESH_PATHS_MAX
+            && self.member.paths().get(name).is_some_and(|path| path.state == PathState::Up);
+        Life::Lost { answers_probes, talks }
+    }
+
+    fn gossips(&self, name: &str) -> bool {
         let members = self.member.gossip().members();
         let members = members.borrow();
         members.iter().any(|member| member.name == name && member.status == GossipStatus::Alive)
     }
-}
-
-/// The node API comes first.
-fn tcp_ports(node: &NodeRecord) -> Vec<(Purpose, SocketAddr)> {
-    let mut ports = vec![
-        (Purpose::NodeApi, SocketAddr::new(node.addresses().tunnel, node.ports.node_api)),
-        (Purpose::Gossip, node.gossip_address()),
-    ];
-    if node.role == NodeRole::Manager {
-        ports.push((Purpose::Manager, node.manager_address()));
-    }
-    ports
 }

@@ -87,7 +87,7 @@ impl ClusterMember {
     }
 
     /// Reads only memory, so that no broken disk or network can keep it from reporting them.
-    fn publish_conditions(&self) -> Conditions {
+    pub(super) fn publish_conditions(&self) -> Conditions {
         let inner = &self.inner;
         let mut conditions = of_daemon(Some(&inner.agent));
         conditions.add(Ailment::NotInCluster, self.problem());

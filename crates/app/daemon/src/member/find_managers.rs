@@ -1,6 +1,7 @@
 //! Finds managers that have all moved, by the name with which a worker has joined. Gossip cannot
 //! tell a worker behind NAT, because it goes through the tunnel.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,7 +15,16 @@ use pontoon_join::resolve;
 use super::{ClusterMember, advertise};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(3), Duration::from_secs(10));
-const ADVICE: &str = "if the managers have new addresses, run `pontoon join ADDRESS` here";
+
+/// What to do if no manager answers at these ports.
+fn advice(ports: &BTreeSet<u16>) -> String {
+    let ports: Vec<_> = ports.iter().map(|port| format!("{port}/tcp")).collect();
+    format!(
+        "if the managers are running, open {} to them, in the hosts' firewalls and at the \
+         provider; if they have new addresses, run `pontoon join ADDRESS` here",
+        ports.join(" and ")
+    )
+}
 
 impl ClusterMember {
     /// Looks the name up while no manager answers. Never returns.
@@ -24,7 +34,10 @@ impl ClusterMember {
             tokio::time::sleep(backoff.next_delay()).await;
             // An error with a reason has its own advice.
             let is_lost = self.inner.client.sender().await.is_err_and(|e| e.reason.is_none());
-            *self.inner.problems.lost_managers.lock() = is_lost.then(|| ADVICE.to_owned());
+            *self.inner.problems.lost_managers.lock() = is_lost.then(|| {
+                let managers = self.inner.client.managers();
+                advice(&managers.iter().map(|manager| manager.address.port()).collect())
+            });
 
             if !is_lost {
                 backoff.reset();

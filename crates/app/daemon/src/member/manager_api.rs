@@ -28,7 +28,7 @@ use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::shared;
 use pontoon_http::{Body, in_own_task};
 use pontoon_join::doctor::probe;
-use pontoon_join::trial::manager::{PLAN_PATH, ROUND_PATH, TrialHost};
+use pontoon_join::trial::manager::{PLAN_PATH, PORTS_PATH, ROUND_PATH, TrialHost};
 use pontoon_join::{Encryption, JoinRequest, admit};
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::path_survey::{PathSurveyor, SURVEY_PATH};
@@ -146,6 +146,7 @@ impl ManagerService {
             (&Method::POST, probe::PATH) => return self.probe(body, client_address).await,
             (&Method::POST, PLAN_PATH) => return self.plan_trial(body, client_address).await,
             (&Method::POST, ROUND_PATH) => return self.run_trial(body, client_address).await,
+            (&Method::POST, PORTS_PATH) => return self.try_ports(body, client_address).await,
             (&Method::POST, "/v1/revive") => return self.renew_expired(body).await,
             _ => {}
         }
@@ -341,6 +342,15 @@ impl ManagerService {
     ) -> Result<Response<Body>, RpcError> {
         let (permit, request) = self.read_unauthenticated(body).await?;
         Ok(json(&self.trials.round(request, from, permit).await?))
+    }
+
+    async fn try_ports(
+        &self,
+        body: Incoming,
+        from: Option<IpAddr>,
+    ) -> Result<Response<Body>, RpcError> {
+        let (permit, request) = self.read_unauthenticated(body).await?;
+        Ok(json(&self.trials.try_ports(request, from, permit).await?))
     }
 
     /// Admits a joining node.

@@ -5,7 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use pontoon_agent_state::Assignments;
 use pontoon_model::paths::FirewallFinding;
-use pontoon_network::{Opener, OverlayPeer, PortTraffic, RequiredTraffic, Ruling};
+use pontoon_network::{
+    Opener, OverlayPeer, PortTraffic, RequiredTraffic, Ruling, TransportProtocol,
+};
 
 use super::first_pod_address;
 use crate::network::NodeNetwork;
@@ -78,6 +80,7 @@ impl NodeNetwork {
 
         let is_called = is_behind_nat(node) && !is_behind_nat(&config.node_name);
         let traffic = PortTraffic {
+            protocol: TransportProtocol::Udp,
             // WireGuard leaves the source to the route.
             local: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, config.tunnel_port),
             remote,
@@ -104,6 +107,7 @@ impl NodeNetwork {
         };
 
         let port = PortTraffic {
+            protocol: TransportProtocol::Udp,
             local: SocketAddrV4::new(local, config.vxlan_port),
             remote: SocketAddrV4::new(underlay, config.vxlan_port),
             link: is_encrypted.then(|| config.tunnel.clone()),

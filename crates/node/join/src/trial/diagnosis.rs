@@ -11,7 +11,7 @@ use super::messages::{FirewallFindings, Observation};
 
 /// In how many rounds a direction must lose everything.
 pub(super) const ROUNDS: usize = 3;
-const SERVER: &str = "this server";
+pub(super) const SERVER: &str = "this server";
 
 /// What the server knows about its path to one node.
 pub(super) struct Path {
@@ -139,6 +139,7 @@ pub(super) fn diagnose(paths: &[Path], server: SocketAddr, is_encrypted: bool) -
         let (nodes, port) = (nodes.join(", "), server.port());
         outcome.faults.push(format!("packets from {nodes} to {own} on {port}/udp {fault}"));
     }
+    outcome.has_closed_port = !outcome.faults.is_empty();
     if outcome == Outcome::default() { Outcome::untried("no node has taken part") } else { outcome }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::select_ok;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_network::PortTap;
 use serde::{Deserialize, Serialize};
@@ -14,9 +15,11 @@ use tokio::time::{sleep, timeout};
 use super::member::{self, LATE_TICKS, NODE_TIMEOUT, TICK};
 use super::messages::{Exchange, Observation};
 
-const ATTEMPTS: usize = 3;
-/// Long enough for TCP's first retry.
-const TIMEOUT: Duration = Duration::from_millis(1200);
+/// When the attempts begin. They overlap, so neither losses nor a long round trip fail them all.
+const DELAYS_MS: [u64; 4] = [0, 400, 800, 1200];
+/// Long enough for TCP's first retry of the last attempt.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+const STEPS: u32 = 10;
 
 /// How a port has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,13 +33,20 @@ pub enum PortState {
 
 /// Connects, and closes the connection at once.
 pub async fn knock(address: SocketAddr) -> PortState {
-    for _ in 0..ATTEMPTS {
-        match timeout(TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => return PortState::Open,
-            Ok(Err(error)) if error.kind() != ErrorKind::HostUnreachable => {
-                return PortState::Failing;
-            }
-            _ => {}
+    let attempt = |delay| async move {
+        sleep(Duration::from_millis(delay)).await;
+        match TcpStream::connect(address).await {
+            Ok(_) => Ok(PortState::Open),
+            Err(error) if error.kind() == ErrorKind::HostUnreachable => Err(error),
+            Err(_) => Ok(PortState::Failing),
+        }
+    };
+    let mut attempts = select_ok(DELAYS_MS.map(attempt).map(Box::pin));
+
+    // Steps are counted, so a daemon that stalls waits for longer.
+    for _ in 0..STEPS {
+        if let Ok(result) = timeout(TIMEOUT / STEPS, &mut attempts).await {
+            return result.map_or(PortState::Blocked, |(state, _)| state);
         }
     }
     PortState::Blocked

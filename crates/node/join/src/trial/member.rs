@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pontoon_agent_network::firewall_finding;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_network::{Firewall, Opener, PortTap, PortTraffic};
+use pontoon_network::{Firewall, Opener, PortTap, PortTraffic, TransportProtocol};
 
 use super::addresses::{OWN_PREFIX, host_addresses};
 use super::messages::{Exchange, FirewallFindings, Observation};
@@ -64,7 +64,9 @@ pub async fn exchange(request: Exchange) -> Result<Observation, RpcError> {
     Ok(Observation {
         heard_from: source.map(|source| source.ip()),
         has_sent: target.is_some(),
-        firewall: judge_firewall(node, remote, opener).await.unwrap_or_default(),
+        firewall: judge_firewall(TransportProtocol::Udp, node, remote, opener)
+            .await
+            .unwrap_or_default(),
         other_addresses: match source {
             None if !is_symmetric => host_addresses(node.ip(), None).await?.offered,
             _ => Vec::new(),
@@ -79,6 +81,7 @@ pub(super) fn source_port(local: SocketAddr, is_symmetric: bool, mark: u64) -> u
 
 /// Evaluates this host's firewall; `None` for IPv6, or if the rules cannot be read.
 pub(super) async fn judge_firewall(
+    protocol: TransportProtocol,
     local: SocketAddr,
     remote: SocketAddr,
     opener: Opener,
@@ -86,7 +89,7 @@ pub(super) async fn judge_firewall(
     let (SocketAddr::V4(local), SocketAddr::V4(remote)) = (local, remote) else { return None };
     let (firewall, network) = (Firewall::new(OWN_PREFIX).ok()?, host::host_network().ok()?);
 
-    let traffic = PortTraffic { local, remote, link: None, opener };
+    let traffic = PortTraffic { protocol, local, remote, link: None, opener };
     let rulings = firewall.judge_port(&network, traffic).await.ok()?;
     Some(FirewallFindings {
         inbound: firewall_finding(rulings.inbound),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::Ipv4Net;
+use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_model::paths::FirewallFinding;
 use serde::{Deserialize, Serialize};
@@ -14,14 +15,29 @@ pub struct Plan {
     /// The manager that answers, and the address that it advertises.
     pub manager: String,
     pub manager_address: SocketAddr,
+    /// Its TCP ports that members use at that address.
+    pub manager_ports: Vec<(Purpose, u16)>,
+    /// The role that the token gives.
+    pub role: NodeRole,
     /// The server's address, as the manager sees it.
     pub seen_as: IpAddr,
     pub cluster_cidr: Ipv4Net,
     pub service_cidr: Ipv4Net,
     pub vxlan_port: u16,
+    pub kube_port: u16,
     pub is_encrypted: bool,
     /// The nodes to try, and where they receive pods' packets.
     pub nodes: BTreeMap<String, SocketAddr>,
+}
+
+/// What a port is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Purpose {
+    Manager,
+    Kube,
+    Gossip,
+    GossipDatagrams,
+    NodeApi,
 }
 
 /// Asks a manager to have nodes exchange datagrams with the server.

@@ -6,7 +6,7 @@ use std::pin::pin;
 use pontoon_agent_network::HostAddresses;
 use pontoon_cluster::address::unspecified;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_network::{Opener, PortTap};
+use pontoon_network::{Opener, PortTap, TransportProtocol};
 use tokio::time::{sleep, timeout};
 
 use super::addresses::host_addresses;
@@ -37,7 +37,8 @@ pub(super) async fn try_all(trial: &Trial<'_>, plan: &Plan) -> Result<Outcome, R
     let opener = if plan.is_encrypted { Opener::Local } else { Opener::Both };
     for path in &mut rounds.paths {
         if !path.is_complete() {
-            let findings = judge_firewall(source, path.endpoint, opener).await;
+            let findings =
+                judge_firewall(TransportProtocol::Udp, source, path.endpoint, opener).await;
             path.own_firewall = findings.unwrap_or_default();
         }
     }

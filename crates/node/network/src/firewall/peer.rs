@@ -25,9 +25,10 @@ pub enum Ruling {
     Drops(String),
 }
 
-/// The datagrams between a port of this host and one of another node.
+/// The packets between a port of this host and one of another node.
 #[derive(Debug, Clone)]
 pub struct PortTraffic {
+    pub protocol: TransportProtocol,
     /// If the host lacks this address, that of the route to the other node takes its place.
     pub local: SocketAddrV4,
     pub remote: SocketAddrV4,
@@ -36,7 +37,7 @@ pub struct PortTraffic {
     pub opener: Opener,
 }
 
-/// Whose datagrams open a connection, as a stateful firewall sees it. The other's are replies.
+/// Whose packets open a connection, as a stateful firewall sees it. The other's are replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opener {
     /// Each end sends from other ports than it receives at, as with VXLAN.
@@ -80,7 +81,7 @@ impl Firewall {
         .await
     }
 
-    /// The rulings on a UDP port. `host` must belong to the same namespace.
+    /// The rulings on a port. `host` must belong to the same namespace.
     pub async fn judge_port(&self, host: &Network, traffic: PortTraffic) -> Result<PortRulings> {
         let (addresses, links) = (host.addresses().await?, host.links().await?);
         let inner = Arc::clone(&self.0);
@@ -93,31 +94,33 @@ impl Firewall {
                 return Ok(PortRulings { inbound: Ruling::Uncertain, outbound: Ruling::Uncertain });
             };
 
-            let PortTraffic { local, remote, opener, .. } = traffic;
+            let PortTraffic { protocol, local, remote, opener, .. } = traffic;
             let local = SocketAddrV4::new(own.address.addr(), local.port());
-            let datagram = |source: SocketAddrV4, destination: SocketAddrV4, is_reply| Packet {
+            let packet = |source: SocketAddrV4, destination: SocketAddrV4, is_reply| Packet {
                 input: String::new(),
                 output: None,
                 indexes: DeviceIndexes::from([(link.name.clone(), link.index)]),
                 source: *source.ip(),
                 destination: *destination.ip(),
-                protocol: TransportProtocol::Udp,
+                protocol,
                 source_port: if opener == Opener::Both { CLIENT_PORT } else { source.port() },
                 destination_port: destination.port(),
                 is_reply,
             };
-            let received = datagram(remote, local, opener == Opener::Local);
-            let sent = datagram(local, remote, opener == Opener::Remote);
+            let received = packet(remote, local, opener == Opener::Local);
+            let sent = packet(local, remote, opener == Opener::Remote);
 
             let inbound = inner.judge(&Question {
                 packet: Packet { input: link.name.clone(), ..received },
-                what: format!("packets from {} to {}/udp", remote.ip(), local.port()),
-                command: &|tool, chain| remedy::open_port(tool, local.port(), chain),
+                what: format!("packets from {} to {}/{protocol}", remote.ip(), local.port()),
+                command: &|tool, chain| remedy::open_port(tool, local.port(), protocol, chain),
             })?;
             let outbound = inner.judge(&Question {
                 packet: Packet { output: Some(link.name.clone()), ..sent },
-                what: format!("its own packets to {} on {}/udp", remote.ip(), remote.port()),
-                command: &|tool, chain| remedy::open_outbound_port(tool, remote.port(), chain),
+                what: format!("its own packets to {} on {}/{protocol}", remote.ip(), remote.port()),
+                command: &|tool, chain| {
+                    remedy::open_outbound_port(tool, remote.port(), protocol, chain)
+                },
             })?;
             Ok(PortRulings { inbound, outbound })
         })

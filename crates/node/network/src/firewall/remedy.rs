@@ -1,6 +1,7 @@
 //! The commands that allow pods' traffic, for each program that manages a firewall.
 
 use super::RequiredTraffic;
+use crate::TransportProtocol;
 
 /// The program that manages a filter chain, as far as its table and rules tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +63,9 @@ pub(super) fn command(
     let (bridge, overlay, chain) = (&needs.bridge, &needs.overlay, base.chain);
     let tunnel = needs.tunnel.iter();
     match (tool, kind) {
-        (_, TrafficKind::Overlay) => open_port(tool, needs.overlay_port, base),
+        (_, TrafficKind::Overlay) => {
+            open_port(tool, needs.overlay_port, TransportProtocol::Udp, base)
+        }
         (Tool::Ufw, TrafficKind::Forward) => {
             let pods = [bridge, overlay].map(|device| {
                 format!("ufw route allow in on {device} && ufw route allow out on {device}")
@@ -97,28 +100,40 @@ pub(super) fn command(
     }
 }
 
-/// The command that admits datagrams to a port of this host.
-pub(super) fn open_port(tool: Tool, port: u16, base: ChainLocation<'_>) -> String {
-    let rule = format!("-I {} -p udp --dport {port} -j ACCEPT", base.chain);
+/// The command that admits packets to a port of this host.
+pub(super) fn open_port(
+    tool: Tool,
+    port: u16,
+    protocol: TransportProtocol,
+    base: ChainLocation<'_>,
+) -> String {
+    let rule = format!("-I {} -p {protocol} --dport {port} -j ACCEPT", base.chain);
     match tool {
-        Tool::Ufw => format!("ufw allow {port}/udp"),
+        Tool::Ufw => format!("ufw allow {port}/{protocol}"),
         Tool::Firewalld => {
-            format!("firewall-cmd --permanent --add-port={port}/udp && firewall-cmd --reload")
+            format!(
+                "firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload"
+            )
         }
         Tool::Iptables => format!("iptables {rule}"),
         Tool::Legacy { .. } => format!("iptables-legacy {rule}"),
-        Tool::Nftables => nft(base, &[format!("udp dport {port}")]),
+        Tool::Nftables => nft(base, &[format!("{protocol} dport {port}")]),
     }
 }
 
-/// The command that lets this host send datagrams to a port.
-pub(super) fn open_outbound_port(tool: Tool, port: u16, base: ChainLocation<'_>) -> String {
+/// The command that lets this host send packets to a port.
+pub(super) fn open_outbound_port(
+    tool: Tool,
+    port: u16,
+    protocol: TransportProtocol,
+    base: ChainLocation<'_>,
+) -> String {
     match tool {
-        Tool::Ufw => format!("ufw allow out {port}/udp"),
+        Tool::Ufw => format!("ufw allow out {port}/{protocol}"),
         Tool::Firewalld => format!(
-            "firewall-cmd --permanent --policy=YOUR_POLICY --add-port={port}/udp && firewall-cmd --reload"
+            "firewall-cmd --permanent --policy=YOUR_POLICY --add-port={port}/{protocol} && firewall-cmd --reload"
         ),
-        _ => open_port(tool, port, base),
+        _ => open_port(tool, port, protocol, base),
     }
 }
 

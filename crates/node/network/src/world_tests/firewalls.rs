@@ -8,6 +8,7 @@ use crate::world::{
 };
 use crate::{
     BlockedTraffic, DockerUser, Firewall, Network, Opener, PortTraffic, RequiredTraffic, Ruling,
+    TransportProtocol,
 };
 use pontoon_test_support::find_program;
 use std::net::SocketAddrV4;
@@ -60,7 +61,8 @@ impl FirewalledHost {
         let [local, remote] =
             [0, 1].map(|index| SocketAddrV4::new(self.world.nodes[index].underlay, 4789));
         let network = self.node().netns.run(|| Network::new("test").unwrap()).unwrap();
-        let traffic = PortTraffic { local, remote, link: None, opener };
+        let traffic =
+            PortTraffic { protocol: TransportProtocol::Udp, local, remote, link: None, opener };
         let port = self.firewall.judge_port(&network, traffic).await.unwrap();
         [port.inbound, port.outbound, self.firewall.judge_forwarding(self.needs()).await.unwrap()]
     }

@@ -1,20 +1,21 @@
-//! Decides when a port that does not answer counts as closed, and words the problem.
+//! Decides when a port that does not answer counts as closed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
+use pontoon_join::trial::closures::{self, Closure};
 use pontoon_join::trial::knock::PortState;
+use pontoon_join::trial::ports::{Purpose, Reading};
 use pontoon_model::tunnel::is_tunnel_address;
 
 /// In how many rounds in a row a port must be blocked.
 const BLOCKED_ROUNDS: u32 = 3;
-/// The same for other failures, which a daemon that starts slowly causes, too.
-const FAILING_ROUNDS: u32 = 20;
+/// The same for other failures, which a daemon that starts slowly causes, too. These rounds also
+/// outlast the time for which a node that has died still counts as talking.
+const FAILING_ROUNDS: u32 = 30;
 /// For how many rounds without a result a pair keeps its failures.
 const MISSES_MAX: u32 = 2;
-/// How many pairs are followed, and how many ports the message names.
+/// How many pairs are followed.
 const PAIRS_MAX: usize = 16;
-const NAMED_MAX: usize = 4;
 
 /// A node that connects, and the node whose ports it tries.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,139 +24,197 @@ pub(super) struct Pair {
     pub to: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Purpose {
-    Manager,
-    NodeApi,
-    Gossip,
-    GossipDatagrams,
+/// The signs of life of a node whose ports are tried.
+#[derive(Clone, Copy)]
+pub(super) enum Life {
+    Ready {
+        gossips: bool,
+        talks: bool,
+    },
+    /// Its kernel answers probes even if the daemon is down. Only a daemon talks to managers.
+    Lost {
+        answers_probes: bool,
+        talks: bool,
+    },
 }
 
-impl Purpose {
-    fn describe(self, port: u16) -> String {
-        match self {
-            Self::Manager => format!("{port}/tcp (requests to managers)"),
-            Self::NodeApi => format!("{port}/tcp (logs, exec and images)"),
-            Self::Gossip => format!("{port}/tcp (gossip)"),
-            Self::GossipDatagrams => format!("{port}/udp (gossip)"),
-        }
+impl Life {
+    pub(super) fn is_gone(self) -> bool {
+        matches!(self, Self::Lost { answers_probes: false, talks: false })
     }
 }
 
-/// How a port has answered in one round.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reading {
-    pub purpose: Purpose,
-    pub address: SocketAddr,
-    pub state: PortState,
-}
-
-impl Reading {
-    fn is_closed_after(self, rounds: u32) -> bool {
-        rounds >= if self.state == PortState::Blocked { BLOCKED_ROUNDS } else { FAILING_ROUNDS }
-    }
+/// A port that has failed in its last rounds.
+struct Failure {
+    reading: Reading,
+    rounds: u32,
+    /// How many of the last rounds in a row have pointed to a firewall.
+    blocked_rounds: u32,
+    is_closed: bool,
 }
 
 #[derive(Default)]
 struct Suspect {
-    /// The ports that have failed in their last rounds, with the number of those rounds.
-    failures: Vec<(Reading, u32)>,
+    failures: Vec<Failure>,
     misses: u32,
 }
 
 #[derive(Default)]
-pub(super) struct Ledger(BTreeMap<Pair, Suspect>);
+pub(super) struct Ledger {
+    suspects: BTreeMap<Pair, Suspect>,
+    /// Nodes that were lost with all ports open. A frozen daemon's ports look blocked later, when
+    /// their queues are full.
+    frozen: BTreeSet<String>,
+}
 
 impl Ledger {
-    pub(super) fn is_undecided(&self) -> bool {
-        let mut failures = self.0.values().flat_map(|suspect| &suspect.failures);
-        failures.any(|(reading, rounds)| !reading.is_closed_after(*rounds))
+    fn failures(&self) -> impl Iterator<Item = (&Pair, &Failure)> {
+        let suspects = self.suspects.iter();
+        suspects.flat_map(|(pair, suspect)| std::iter::repeat(pair).zip(&suspect.failures))
     }
 
-    /// Notes a round in which the node that should try has not answered.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.failures().any(|(_, failure)| !failure.is_closed)
+    }
+
+    /// Whether a question to this node would only wait for its timeout.
+    pub(super) fn lacks_node_api(&self, node: &str) -> bool {
+        self.failures().any(|(pair, failure)| {
+            pair.to == node && failure.reading.port.purpose == Purpose::NodeApi
+        })
+    }
+
+    /// Notes a round in which a node has taken no part.
     pub(super) fn miss(&mut self, pair: &Pair) {
-        match self.0.get_mut(pair) {
+        match self.suspects.get_mut(pair) {
             Some(suspect) if suspect.misses < MISSES_MAX => suspect.misses += 1,
-            _ => drop(self.0.remove(pair)),
+            _ => drop(self.suspects.remove(pair)),
         }
     }
 
     pub(super) fn suspects(&self) -> BTreeSet<Pair> {
-        self.0.keys().cloned().collect()
+        self.suspects.keys().cloned().collect()
     }
 
     pub(super) fn is_suspect(&self, pair: &Pair) -> bool {
-        self.0.contains_key(pair)
+        self.suspects.contains_key(pair)
     }
 
-    /// A failure counts only while the node shows life: by another port at the same address, or by
-    /// gossip, which says nothing about the tunnel.
-    pub(super) fn record(&mut self, pair: Pair, readings: &[Reading], is_alive: bool) {
-        let (open, failed): (Vec<Reading>, Vec<Reading>) =
-            readings.iter().partition(|reading| reading.state == PortState::Open);
-        let shows_life = |reading: &Reading| {
-            let host = reading.address.ip();
-            open.iter().any(|other| other.address.ip() == host)
-                || (is_alive && !is_tunnel_address(host))
+    /// A failure counts only while the node shows life. Gossip and talk say nothing about the tunnel.
+    pub(super) fn record(&mut self, pair: &Pair, readings: Vec<Reading>, life: Life) {
+        if life.is_gone() {
+            return self.miss(pair);
+        }
+
+        let (open, failed): (Vec<_>, Vec<_>) = readings.into_iter().partition(Reading::is_open);
+        if !matches!(life, Life::Lost { talks: false, .. }) {
+            self.frozen.remove(&pair.to);
+        } else if failed.is_empty() && !open.is_empty() {
+            self.frozen.insert(pair.to.clone());
+        }
+
+        let is_frozen = self.frozen.contains(&pair.to);
+        // `None` for a failure that does not count at all.
+        let is_surely_blocked = |reading: &Reading| {
+            let (host, is_blocked) =
+                (reading.port.address.ip(), reading.state == PortState::Blocked);
+            let has_open_port = open.iter().any(|other| other.port.address.ip() == host);
+            match life {
+                Life::Ready { gossips, .. }
+                    if has_open_port || (gossips && !is_tunnel_address(host)) =>
+                {
+                    Some(is_blocked)
+                }
+                Life::Lost { answers_probes: true, .. } if is_blocked && !is_frozen => Some(true),
+                // Behind closed ports, a node may be ready and lost in turn.
+                Life::Ready { talks: true, .. } | Life::Lost { talks: true, .. }
+                    if !is_tunnel_address(host) =>
+                {
+                    Some(false)
+                }
+                _ => None,
+            }
         };
 
-        let before = self.0.remove(&pair).unwrap_or_default().failures;
+        let before = self.suspects.remove(pair).unwrap_or_default().failures;
         let count = |reading: Reading| {
-            let earlier = before.iter().find(|(earlier, _)| *earlier == reading);
-            (reading, earlier.map_or(1, |(_, rounds)| rounds.saturating_add(1)))
+            // A firewall's refusals have a rate limit, so the state may change between rounds.
+            let earlier = before.iter().find(|earlier| earlier.reading.port == reading.port);
+            let rounds = earlier.map_or(1, |earlier| earlier.rounds.saturating_add(1));
+            let was_closed = earlier.is_some_and(|earlier| earlier.is_closed);
+            let blocked_rounds = match is_surely_blocked(&reading)? {
+                true => earlier.map_or(1, |earlier| earlier.blocked_rounds.saturating_add(1)),
+                false => 0,
+            };
+            let is_closed =
+                was_closed || blocked_rounds >= BLOCKED_ROUNDS || rounds >= FAILING_ROUNDS;
+            Some(Failure { reading, rounds, blocked_rounds, is_closed })
         };
-        let failures: Vec<_> = failed.into_iter().filter(shows_life).map(count).collect();
-        if !failures.is_empty() && self.0.len() < PAIRS_MAX {
-            self.0.insert(pair, Suspect { failures, misses: 0 });
+        let failures: Vec<_> = failed.into_iter().filter_map(count).collect();
+        if !failures.is_empty() && self.suspects.len() < PAIRS_MAX {
+            self.suspects.insert(pair.clone(), Suspect { failures, misses: 0 });
         }
     }
 
     pub(super) fn describe(&self) -> Option<String> {
-        let mut closed: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-        for (Pair { from, to }, suspect) in &self.0 {
-            for (reading, rounds) in &suspect.failures {
-                if reading.is_closed_after(*rounds) {
-                    closed.entry((to, reading.purpose, reading.address)).or_default().push(from);
-                }
-            }
-        }
-
-        let mut parts = Vec::new();
-        for ((node, purpose, address), callers) in closed.iter().take(NAMED_MAX) {
-            let (callers, port) = (callers.join(", "), purpose.describe(address.port()));
-            parts.push(format!("{callers} cannot reach {node} at {} on {port}", address.ip()));
-        }
-        if closed.len() > NAMED_MAX {
-            parts.push("and more".to_owned());
-        }
-        let advice = "open that between all nodes, in the hosts' firewalls and at the provider";
-        (!parts.is_empty()).then(|| format!("{}: {advice}", parts.join("; ")))
+        let closed = self.failures().filter(|(_, failure)| failure.is_closed);
+        let closed = closed.map(|(Pair { from, to }, Failure { reading, .. })| Closure {
+            from,
+            to,
+            reading,
+        });
+        closures::describe(&closed.collect::<Vec<_>>())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use PortState::{Blocked, Failing, Open};
+    use pontoon_join::trial::ports::Port;
 
     use super::*;
 
     const HOST: [u8; 4] = [192, 0, 2, 2];
 
     /// The problem after these rounds, each with the states of the node API and of gossip.
-    fn problem(host: [u8; 4], rounds: &[[PortState; 2]], is_alive: bool) -> Option<String> {
+    fn problem_with(host: [u8; 4], rounds: &[[PortState; 2]], life: Life) -> Option<String> {
         let mut ledger = Ledger::default();
         for &[node_api, gossip] in rounds {
-            let readings = [
-                Reading {
-                    purpose: Purpose::NodeApi,
-                    address: (host, 10250).into(),
-                    state: node_api,
-                },
-                Reading { purpose: Purpose::Gossip, address: (host, 7946).into(), state: gossip },
+            let readings = vec![
+                Reading::new(Port::new(Purpose::NodeApi, host.into(), 10250), node_api),
+                Reading::new(Port::new(Purpose::Gossip, host.into(), 7946), gossip),
             ];
-            ledger.record(Pair { from: "a".into(), to: "b".into() }, &readings, is_alive);
+            ledger.record(&Pair { from: "a".into(), to: "b".into() }, readings, life);
         }
         ledger.describe()
+    }
+
+    fn problem(host: [u8; 4], rounds: &[[PortState; 2]], gossips: bool) -> Option<String> {
+        problem_with(host, rounds, Life::Ready { gossips, talks: false })
+    }
+
+    #[test]
+    fn a_lost_node_that_answers_probes_has_closed_ports_unless_its_daemon_is_down() {
+        let life = Life::Lost { answers_probes: true, talks: false };
+        let message = problem_with(HOST, &[[Blocked; 2]; 3], life).unwrap();
+        assert!(message.contains("on 7946/tcp (gossip) and 10250/tcp"), "{message}");
+
+        assert_eq!(problem_with(HOST, &[[Failing; 2]; 40], life), None);
+        let freeze = [Open, Blocked, Blocked, Blocked].map(|state| [state; 2]);
+        assert_eq!(problem_with(HOST, &freeze, life), None);
+    }
+
+    #[test]
+    fn a_lost_node_that_only_talks_must_keep_talking() {
+        let life = |talks| Life::Lost { answers_probes: false, talks };
+        for state in [Blocked, Failing] {
+            assert_eq!(problem_with(HOST, &[[state; 2]; 29], life(true)), None);
+            assert!(problem_with(HOST, &[[state; 2]; 30], life(true)).is_some());
+            assert_eq!(problem_with(HOST, &[[state; 2]; 30], life(false)), None);
+
+            let returning = Life::Ready { gossips: false, talks: true };
+            assert!(problem_with(HOST, &[[state; 2]; 30], returning).is_some());
+        }
     }
 
     #[test]
@@ -171,10 +230,9 @@ mod tests {
     #[test]
     fn a_verdict_outlasts_a_busy_witness_but_not_a_silent_one() {
         let (mut ledger, pair) = (Ledger::default(), Pair { from: "b".into(), to: "a".into() });
-        let reading =
-            Reading { purpose: Purpose::Manager, address: (HOST, 2377).into(), state: Blocked };
+        let reading = Reading::new(Port::new(Purpose::Manager, HOST.into(), 2377), Blocked);
         for is_undecided in [true, true, false] {
-            ledger.record(pair.clone(), &[reading], true);
+            ledger.record(&pair, vec![reading.clone()], Life::Ready { gossips: true, talks: true });
             assert_eq!(ledger.is_undecided(), is_undecided);
         }
         for is_kept in [true, true, false] {
@@ -184,9 +242,16 @@ mod tests {
     }
 
     #[test]
+    fn refusals_and_silence_add_up() {
+        let rounds = [[Open, Failing], [Open, Blocked]].repeat(15);
+        assert_eq!(problem(HOST, &rounds[1..], true), None);
+        assert!(problem(HOST, &rounds, true).is_some());
+    }
+
+    #[test]
     fn a_daemon_has_time_to_open_its_ports() {
-        assert_eq!(problem(HOST, &[[Open, Failing]; 19], true), None);
-        assert!(problem(HOST, &[[Open, Failing]; 20], true).is_some());
+        assert_eq!(problem(HOST, &[[Open, Failing]; 29], true), None);
+        assert!(problem(HOST, &[[Open, Failing]; 30], true).is_some());
     }
 
     #[test]

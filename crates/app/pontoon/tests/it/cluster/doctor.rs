@@ -95,24 +95,36 @@ fn a_path_that_loses_large_packets_is_named(world: &World) {
 fn a_closed_port_refuses_a_join_unless_it_insists(world: &World) {
     let token = text(&world.json("a", &["join-token", "worker"])["token"]);
     let join = ["join", "--token", &token, &world.address("a").to_string()];
-    with_rule(world, "a", "input", "udp dport 4789 drop", || {
-        let refusal = world.pontoon("new", &join).expect_error();
-        let diagnosis = "on 4789/udp do not arrive; the other direction works. On a, the host's";
-        assert!(refusal.contains(diagnosis), "{refusal}");
-        assert_eq!(world.json("a", &["node", "ls"])["nodes"].as_array().unwrap().len(), 1);
-        assert!(!world.data_dir("new").join("joining.json").exists());
+    with_rule(
+        world,
+        "a",
+        "input",
+        "udp dport 4789 drop; iifname eth0 tcp dport 10250 reject",
+        || {
+            let refusal = world.pontoon("new", &join).expect_error();
+            let diagnosis =
+                "on 4789/udp do not arrive; the other direction works. On a, the host's";
+            assert!(refusal.contains(diagnosis), "{refusal}");
+            assert!(refusal.contains("insert rule ip test c tcp dport 10250 accept"), "{refusal}");
+            assert!(
+                refusal.contains("nodes need 7946/tcp+udp, 10250/tcp and 4789/udp"),
+                "{refusal}"
+            );
+            assert_eq!(world.json("a", &["node", "ls"])["nodes"].as_array().unwrap().len(), 1);
+            assert!(!world.data_dir("new").join("joining.json").exists());
 
-        world.pontoon("new", &[&join[..], &["--skip-network-check"]].concat()).expect_ok();
-    });
+            world.pontoon("new", &[&join[..], &["--skip-network-check"]].concat()).expect_ok();
+        },
+    );
 
     // Only the worker can see that the manager's port is closed.
     with_rule(
         world,
         "a",
         "input",
-        "iifname eth0 tcp dport 10250 reject with icmp type admin-prohibited",
+        "iifname eth0 tcp dport 6443 reject with icmp type admin-prohibited",
         || {
-            let problem = format!("new cannot reach a at {} on 10250/tcp", world.address("a"));
+            let problem = format!("new cannot reach a at {} on 6443/tcp", world.address("a"));
             wait_until("the closed port is a problem", || {
                 world.pontoon("a", &["problems", "-o", "json"]).out.contains(&problem).then_some(())
             });
