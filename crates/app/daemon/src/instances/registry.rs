@@ -103,6 +103,21 @@ impl NodeInstances {
 }
 
 impl InstanceRegistry {
+    /// Whether an instance of the node waits at this manager, and answers a challenge now.
+    pub(crate) async fn answers(&self, node_id: u64) -> bool {
+        let Some(node) = self.0.lock().get(&node_id).cloned() else { return false };
+        if node.borrow().sightings.iter().all(|seen| seen.at.elapsed() >= INSTANCE_LIFETIME) {
+            return false;
+        }
+
+        node.send_modify(|node| node.challenge += 1);
+        let challenge = node.borrow().challenge;
+        let mut changes = node.subscribe();
+        let answered =
+            changes.wait_for(|node| node.sightings.iter().any(|seen| seen.answer >= challenge));
+        timeout(CHALLENGE_TIMEOUT, answered).await.is_ok()
+    }
+
     pub(crate) async fn handle(&self, node_id: u64, request: InstanceRequest) -> InstanceResponse {
         let node = self.0.lock().entry(node_id).or_default().clone();
         match request {

@@ -2,6 +2,7 @@
 //! a few nodes in turn, and has one of them try its own.
 
 mod ledger;
+mod silent_tunnels;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::ClusterMember;
 use super::manager::Manager;
 use ledger::{Ledger, Life, Pair};
+use silent_tunnels::{SilentTunnel, SilentTunnels};
 
 /// The path in the node API at which a manager has its ports tried.
 pub(super) const PATH: &str = "/knock";
@@ -40,6 +42,7 @@ const FRESH_PATHS_MAX: usize = 64;
 /// Never returns.
 pub(super) async fn run(member: ClusterMember, manager: Manager) {
     let (own, mut ledger) = (member.membership().node, Ledger::default());
+    let mut tunnels = SilentTunnels::default();
     for round in 0_usize.. {
         let mut pairs = ledger.suspects();
         tokio::time::sleep(if ledger.is_undecided() { SHORT_INTERVAL } else { INTERVAL }).await;
@@ -55,7 +58,8 @@ pub(super) async fn run(member: ClusterMember, manager: Manager) {
         let survey =
             Survey { member: &member, manager: &manager, own: &own, records: &records, talkers };
         let reads: Vec<_> = pairs.iter().map(|pair| survey.read(pair, &ledger)).collect();
-        let results = join_all(reads).await;
+        let (results, blocked_tunnels) =
+            tokio::join!(join_all(reads), survey.check_tunnels(&mut tunnels));
         for (pair, readings) in pairs.into_iter().zip(results) {
             match readings {
                 Some(readings) => ledger.record(&pair, readings, survey.life_of(&pair.to)),
@@ -63,7 +67,8 @@ pub(super) async fn run(member: ClusterMember, manager: Manager) {
             }
         }
 
-        let problem = ledger.describe();
+        let findings = ledger.describe().into_iter().chain(blocked_tunnels);
+        let problem = findings.reduce(|ports, tunnels| format!("{ports}; {tunnels}"));
         let slot = &member.inner.problems.closed_ports;
         let former = std::mem::replace(&mut *slot.lock(), problem.clone());
         if former != problem {
@@ -140,6 +145,26 @@ impl Survey<'_> {
             }
         }
         Some(readings)
+    }
+
+    /// The problem of the lost nodes behind NAT that still run.
+    async fn check_tunnels(&self, tunnels: &mut SilentTunnels) -> Option<String> {
+        let port = self.record(self.own)?.tunnel.as_ref()?.offer.port;
+        let homes = self.records.iter().filter(|node| node.is_behind_nat());
+        let checks: Vec<_> = homes.map(|node| self.silent_tunnel(node)).collect();
+        let silent: Vec<_> = join_all(checks).await.into_iter().flatten().collect();
+        tunnels.record(&silent, self.own, port)
+    }
+
+    async fn silent_tunnel(&self, node: &NodeRecord) -> Option<SilentTunnel> {
+        let is_lost = self.manager.view.read().node(&node.name)?.is_recorded_lost();
+        let state = self.member.agent().tunnel();
+        let link = state.borrow().status.as_ref()?.links.get(&node.name)?.clone();
+        let is_silent = is_lost && link.round_trip_ms.is_none();
+
+        let is_heard = link.hears_peer == Some(true);
+        (is_silent && self.manager.instances.answers(node.node_id).await)
+            .then(|| SilentTunnel { node: node.name.clone(), is_heard })
     }
 
     async fn ask(&self, node: &str, question: Question) -> Option<Vec<Reading>> {

@@ -93,6 +93,8 @@ pub(crate) struct Manager {
     pub(super) recorder: Arc<Recorder>,
     /// The conditions of this node. Notifies of each check, also if nothing has changed.
     pub(super) conditions: watch::Sender<Conditions>,
+    /// The machines that run as nodes behind NAT.
+    pub(super) instances: Arc<InstanceRegistry>,
 }
 
 impl Manager {
@@ -125,8 +127,7 @@ impl Manager {
         let objects = pontoon_webhooks::start(&objects, Arc::new(proxy()), stop);
         let view = View::new(settings(config, membership, dialects));
         let recorder = Arc::new(Recorder::new(objects.clone()));
-        let reports =
-            ReportHandler::new(objects.clone(), view.clone(), recorder.clone(), ANNOTATIONS);
+        let reports = report_handler(&objects, &view, &recorder);
         let (contact_sender, leader_contact) = watch::channel(false);
         let (keys_sender, gossip_keys) = watch::channel(None);
         let (ca_bundle_sender, ca_bundle) = watch::channel(None);
@@ -172,6 +173,7 @@ impl Manager {
             snapshots: SnapshotSchedule::new(config, &membership.cluster),
             recorder,
             conditions: watch::Sender::default(),
+            instances: Arc::default(),
         };
         manager.follow_store(context, senders, contact_sender);
         manager.start_controllers(config, context, gossip_keys, token_keys);
@@ -300,7 +302,7 @@ impl Manager {
             stop: stop.clone(),
             raft_streams,
             trials: TrialHost::new(self.records, self.dialer, &membership.node, config.tunnel_port),
-            instances: InstanceRegistry::default(),
+            instances: self.instances,
             joins: Semaphore::new(JOINS_MAX),
         });
         let stop = stop.clone();
@@ -335,6 +337,10 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
         ..pontoon_apiserver::ServiceRanges::default()
     };
     Objects::with_config(store.clone(), config)
+}
+
+fn report_handler(objects: &Objects, view: &Arc<View>, recorder: &Arc<Recorder>) -> ReportHandler {
+    ReportHandler::new(objects.clone(), view.clone(), recorder.clone(), ANNOTATIONS)
 }
 
 /// The way to nodes, and to the pods behind proxies and webhooks.

@@ -85,7 +85,7 @@ pub(crate) struct ManagerService {
     pub tls: Tls,
     pub stop: CancellationToken,
     pub(super) raft_streams: RaftStreams,
-    pub instances: InstanceRegistry,
+    pub instances: Arc<InstanceRegistry>,
     pub trials: TrialHost,
     /// Limits concurrent requests of callers without a certificate.
     pub joins: Semaphore,

@@ -119,6 +119,13 @@ impl Faults {
         nodes.sort_unstable();
 
         let cause = text(&problem["cause"]);
+        if problem["topic"] == "ports" {
+            // A node behind NAT without any tunnel is lost, and only its manager tells of it.
+            let [sender, receiver] = if *is_mutual { [HOME, MANAGER] } else { [MANAGER, HOME] };
+            let words = format!("from {sender} to {receiver} on 51877/udp");
+            return self.has_nat && *to == HOME && from.len() == 2 && cause.contains(&words);
+        }
+
         let has_direction = match is_mutual {
             _ if problem["topic"] == "relays" => true,
             true => cause.contains("nor do those in the other direction"),
@@ -181,7 +188,10 @@ impl Network {
         let listed = self.mesh.world.pontoon(MANAGER, &["problems", "--output", "json"]);
         let listed: Value = serde_json::from_str(&listed.out).unwrap();
         let mut problems = listed["problems"].as_array().unwrap().clone();
-        problems.retain(|problem| problem["topic"] == "paths" || problem["topic"] == "relays");
+        problems.retain(|problem| {
+            let names_tunnel = text(&problem["cause"]).contains("51877/udp");
+            problem["topic"] == "paths" || problem["topic"] == "relays" || names_tunnel
+        });
         problems.retain(|problem| problem["isRecovering"] != true);
         problems
     }
@@ -242,7 +252,7 @@ fn a_drawn_fault_heals_or_is_named() {
                 _ => return None,
             };
             let is_settled = |pair: [&str; 2]| match problem["topic"].as_str() {
-                Some("paths") if faults.close(pair) => true,
+                Some("paths" | "ports") if faults.close(pair) => true,
                 // Only NAT excuses a relay without a warning.
                 None if faults.close(pair) && !(faults.has_nat && pair.contains(&HOME)) => false,
                 _ => network.transfer(pair).is_ok(),
