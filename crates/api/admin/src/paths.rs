@@ -41,7 +41,7 @@ async fn ask_manager(member: &Member) -> Result<PathSurvey, String> {
     }
 }
 
-/// Without a leader, nobody records that a node is lost. Its silence is no sign of a closed port.
+/// Without a leader, nobody records that a node is lost. Its silence does not mean a closed port.
 fn forget_silent_peers<'r>(member: &Member, reports: impl Iterator<Item = &'r mut PathReport>) {
     let members = member.context.gossip.members().borrow().clone();
     let alive =

@@ -12,7 +12,7 @@ use crate::paths::{PathReport, PathState, PathStatus, PathStatuses};
 /// The end of [`ANNOTATION_OWN_LABELS`] while a node's offer and report are current.
 ///
 /// A manager before 0.5.0 leaves those two as they are, also after its own rollback, when nothing
-/// answers probes. But it rewrites that list, and so removes the mark, which is no valid label.
+/// answers probes. But it rewrites that list, and so removes the mark, which is not a valid label.
 pub const CURRENT_MARK: &str = ",+paths";
 /// How many paths a node shows in its metrics, and to managers.
 pub const SHOWN_PATHS_MAX: usize = 32;

@@ -93,7 +93,7 @@ pub(crate) async fn check_ranges(pods: Ipv4Net, services: Ipv4Net) -> Result<Out
     Ok(outcome)
 }
 
-/// A wider route is no collision: clouds and VPNs often route all of 10.0.0.0/8. One through a
+/// A wider route does not collide: clouds and VPNs often route all of 10.0.0.0/8. One through a
 /// gateway may be how this server has reached the cluster's pods so far.
 fn judge_range(
     range: Ipv4Net,

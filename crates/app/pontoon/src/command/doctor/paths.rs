@@ -25,7 +25,7 @@ struct Path<'s> {
     status: &'s PathStatus,
 }
 
-/// An empty survey if the server is no member, or its daemon measures no paths.
+/// An empty survey if the server is not a member, or its daemon measures no paths.
 pub(super) async fn survey(client: &DaemonClient, status: &Value) -> PathSurvey {
     if status["paths"].as_object().is_none_or(serde_json::Map::is_empty) {
         return PathSurvey::default();

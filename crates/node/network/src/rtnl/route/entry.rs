@@ -113,7 +113,7 @@ impl RouteEntry {
         message
     }
 
-    /// Parses a message about a route. Entries of the kernel's cache of path MTUs are no routes.
+    /// Parses a message about a route. Entries of the kernel's cache of path MTUs are not routes.
     pub(crate) fn parse(payload: &[u8]) -> Option<Self> {
         let (info, rest) = payload.split_at_checked(INFO)?;
         let anywhere: IpAddr = match info[0] {
