@@ -26,6 +26,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install --yes --no-install-recommends rpm
       - run: packaging/build packages
+      - run: packaging/client linux packages
       - name: The tag names the version
         run: test -e "packages/pontoon-${GITHUB_REF_NAME#v}-linux-$(uname -m).tar.gz"
       - uses: actions/upload-artifact@v4
@@ -34,8 +35,11 @@ jobs:
           path: packages/pontoon*
           if-no-files-found: error
 
+  clients:
+    uses: ./.github/workflows/clients.yml
+
   draft:
-    needs: build
+    needs: [build, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use http::{Method, Response};
+use pontoon_backup::offsite::SetupRequest;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_volumes::VolumeCoordinator;
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::caller::Turn;
 use crate::daemon::Daemon;
@@ -53,7 +55,7 @@ pub(crate) async fn serve(
             read_files(&backups.volumes, form, query).await
         }
         (&Method::POST, ["setup"]) => {
-            let request = read_json(body).await?;
+            let request = setup_request(read_json(body).await?)?;
             Ok(stream_progress(|report| async move { backups.set_up(request, report).await }))
         }
         (&Method::POST, ["now"]) => back_up(member.manager()?, read_json(body).await?, None),
@@ -61,11 +63,7 @@ pub(crate) async fn serve(
             let CheckRequest { read_data } = read_json(body).await?;
             Ok(stream_progress(|report| async move { backups.check(read_data, report).await }))
         }
-        (&Method::POST, ["verify"]) => {
-            let NowRequest { namespace, volumes } = read_json(body).await?;
-            let verify = |report| async move { backups.verify(&namespace, &volumes, report).await };
-            Ok(stream_progress(verify))
-        }
+        (&Method::POST, ["verify"]) => verify(member.manager()?, read_json(body).await?, None),
         (&Method::POST, ["prune"]) => {
             Ok(stream_progress(|report| async move { backups.prune(report).await }))
         }
@@ -78,6 +76,25 @@ pub(crate) async fn serve(
         (&Method::POST, ["off"]) => backups.turn_off().await.map(|v| json(&v)),
         _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     }
+}
+
+/// Decoded from a value, an invalid target has an error without a position in the JSON.
+fn setup_request(body: Value) -> Result<SetupRequest, RpcError> {
+    serde_json::from_value(body).map_err(|error| RpcError::bad_request(error.to_string()))
+}
+
+/// Starts test restores, and streams their progress.
+pub(crate) fn verify(
+    manager: &Manager,
+    request: NowRequest,
+    tenant: Option<Turn>,
+) -> Result<Response<Body>, RpcError> {
+    let backups = manager.with_quorum()?.backups.clone();
+    Ok(stream_progress(|report| async move {
+        let result = backups.verify(&request.namespace, &request.volumes, report).await;
+        drop(tenant);
+        result
+    }))
 }
 
 /// Answers with a path of a volume's backup: its listing, its content, or an archive of it.

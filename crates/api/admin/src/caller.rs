@@ -1,5 +1,6 @@
 //! Who sends a request, and what their roles allow.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use http::StatusCode;
@@ -8,7 +9,8 @@ use k8s_openapi::api::core::v1::Namespace;
 use parking_lot::Mutex;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::KubernetesApi;
-use pontoon_model::resource::Resource;
+use pontoon_index::problem::Subject;
+use pontoon_model::resource::{self, Resource};
 use pontoon_rbac::{AccessRequest, Identity};
 
 use crate::member::Manager;
@@ -42,6 +44,31 @@ impl Caller<'_> {
         self.allows(verb, [resource.group, resource.plural, ""], namespace)
     }
 
+    /// The namespaces in which the caller may list a resource.
+    pub(crate) fn namespaces(self, resource: &Resource) -> BTreeSet<String> {
+        let mut names: BTreeSet<String> = {
+            let cache = self.manager.view.read();
+            cache
+                .list::<Namespace>(None)
+                .filter_map(|namespace| namespace.metadata.name.clone())
+                .collect()
+        };
+        names.retain(|name| self.may("list", resource, name));
+        names
+    }
+
+    /// Whether the caller may list a subject, and the resources that a finding was read from.
+    pub(crate) fn may_see(self, subject: &Subject, needs: &[String]) -> bool {
+        let named =
+            |plural: &String| resource::ALL.iter().copied().find(|kind| kind.plural == plural);
+        let mut kinds = needs.iter().map(named).chain([subject.resource()]);
+        kinds.all(|kind| kind.is_some_and(|kind| self.may("list", kind, &subject.namespace)))
+    }
+
+    pub(crate) fn is_administrator(self) -> bool {
+        self.allows("*", ["*", "*", ""], "")
+    }
+
     pub(crate) fn require(
         self,
         verb: &str,
@@ -67,25 +94,36 @@ impl Caller<'_> {
     pub(crate) fn require_everything(self) -> Result<(), RpcError> {
         let refusal =
             || RpcError::forbidden(format!("{} lacks the role cluster-admin", self.user.user));
-        self.allows("*", ["*", "*", ""], "").then_some(()).ok_or_else(refusal)
+        self.is_administrator().then_some(()).ok_or_else(refusal)
     }
 
     fn or_refuse(self, is_allowed: bool, action: &str, namespace: &str) -> Result<(), RpcError> {
-        let refusal =
-            || format!("{} cannot {action} in the namespace {namespace:.63}", self.user.user);
+        let refusal = || match namespace {
+            "" => format!("{} cannot {action} in all namespaces", self.user.user),
+            _ => format!("{} cannot {action} in the namespace {namespace:.63}", self.user.user),
+        };
         is_allowed.then_some(()).ok_or_else(|| RpcError::forbidden(refusal()))
     }
 
     /// Refuses a user who has `most` of these requests open, so that others get their turn.
     pub(crate) fn take_turn(self, what: &'static str, most: usize) -> Result<Turn, RpcError> {
-        let turn = Arc::new((self.user.user.clone(), what));
+        let refusal = format!("a user can run only {most} of these at a time: {what}");
+        self.enter(Arc::new((self.user.user.clone(), what)), most, refusal)
+    }
+
+    /// Refuses the request while any user has such a request open.
+    pub(crate) fn take_common_turn(self, what: &'static str) -> Result<Turn, RpcError> {
+        let refusal = format!("{what} run one at a time; try again later");
+        self.enter(Arc::new((String::new(), what)), 1, refusal)
+    }
+
+    fn enter(self, turn: Turn, most: usize, refusal: String) -> Result<Turn, RpcError> {
         let mut all = TURNS.lock();
         all.retain(|other| other.strong_count() > 0);
 
         let own = all.iter().filter_map(Weak::upgrade).filter(|other| *other == turn);
         if own.count() >= most && !self.user.is_master() {
-            let message = format!("a user can run only {most} of these at a time: {what}");
-            return Err(RpcError::new(StatusCode::TOO_MANY_REQUESTS, message));
+            return Err(RpcError::new(StatusCode::TOO_MANY_REQUESTS, refusal));
         }
         all.push(Arc::downgrade(&turn));
         Ok(turn)

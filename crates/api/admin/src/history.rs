@@ -7,7 +7,6 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
 use pontoon_index::problem::{Change, Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource;
 use pontoon_model::resource::{INGRESSES, SECRETS, SERVICES, STACK_DEPLOYMENTS};
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_notify::incident::{Incident, Incidents};
@@ -60,10 +59,7 @@ impl<'q> Selection<'q> {
     }
 
     fn may_see(&self, subject: &Subject, needs: &[String], at: Timestamp) -> bool {
-        let named = |plural: &String| resource::ALL.iter().copied().find(|it| it.plural == plural);
-        let mut resources = needs.iter().map(named).chain([subject.resource()]);
-        resources.all(|it| it.is_some_and(|it| self.caller.may("list", it, &subject.namespace)))
-            && at >= self.caller.past_begins(&subject.namespace)
+        self.caller.may_see(subject, needs) && at >= self.caller.past_begins(&subject.namespace)
     }
 }
 

@@ -23,11 +23,13 @@ mod member;
 mod network_problems;
 mod nodes;
 mod paths;
+mod pods;
 #[cfg(test)]
 mod reader_tests;
 mod restore;
 mod routes;
 mod shared;
+mod shared_data;
 mod status;
 mod store;
 mod tunnel_trial;

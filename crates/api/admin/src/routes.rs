@@ -8,6 +8,7 @@ use hyper::body::Incoming;
 use pontoon_audit::{AuditedClient, RequestAudit};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery, percent};
+use pontoon_model::stack_order::PROJECTS_PATH;
 use pontoon_rbac::Identity;
 use serde_json::Value;
 
@@ -32,7 +33,8 @@ async fn handle_audited(
     request: Request<Incoming>,
     audit: &mut RequestAudit,
 ) -> Response<Body> {
-    let response = match request.uri().path().strip_prefix(PREFIX) {
+    let path = request.uri().path();
+    let response = match path.strip_prefix(PREFIX).filter(|_| !path.starts_with(PROJECTS_PATH)) {
         Some(path) => {
             let path = path.to_owned();
             let (parts, body) = request.into_parts();
@@ -43,7 +45,7 @@ async fn handle_audited(
                 response => response,
             }
         }
-        // The Kubernetes API.
+        // The Kubernetes API, and the APIs beside it.
         None => match daemon.member().await.and_then(|member| member.manager) {
             Ok(manager) => Ok(manager.kube.handle(Identity::admin(), audit.attach(request)).await),
             Err(error) => Err(error),
@@ -184,7 +186,9 @@ async fn route_images(
             backups::serve(daemon, method, rest, query, boxed(body)).await
         }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
-        (_, ["volumes", rest @ ..]) => volumes::serve(daemon, parts, rest, query, Some(body)).await,
+        (_, ["volumes", rest @ ..]) => {
+            volumes::serve(daemon, parts, rest, query, boxed(body)).await
+        }
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; is the command of another version?",
             parts.uri.path(),

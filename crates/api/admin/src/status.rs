@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use pontoon_backup::offsite::partial_status;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::is_alive;
@@ -15,15 +16,20 @@ use pontoon_diagnosis::words::clause;
 use pontoon_dialect::ExtendedCommand;
 use pontoon_index::problem::{Problem, Subject};
 use pontoon_model::rehearsal::Rehearsal;
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PODS};
 use pontoon_proxy::ProxyPaths;
 use serde_json::{Value, json};
 
+use crate::caller::Caller;
 use crate::daemon::{Daemon, NodeStatus};
 use crate::member::Member;
 use crate::{ingress, network_problems, paths};
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
+/// The fields of the status for every user, and for those who may list nodes.
+const PUBLIC_FIELDS: [&str; 4] = ["version", "protocol", "cluster", "rehearsal"];
+const NODE_FIELDS: [&str; 5] = ["node", "role", "address", "leader", "managers"];
 pub(crate) const NOT_INDEXED: &str = "this manager has not diagnosed the cluster yet";
 
 /// The status of this node and, on a manager, of the cluster.
@@ -57,6 +63,38 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         status["networkProblems"] = selected.iter().map(describe).collect();
     }
     add_diagnosis(&mut status, &conditions, problems);
+    Ok(status)
+}
+
+/// As much of the status as a user's roles allow.
+pub(crate) async fn show_to(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+) -> Result<Value, RpcError> {
+    let mut whole = show(daemon).await?;
+    if caller.is_administrator() {
+        whole["user"] = json!(caller.user.user);
+        return Ok(whole);
+    }
+
+    let mut status = json!({"user": caller.user.user, "namespaces": caller.namespaces(PODS)});
+    let of_nodes = caller.may("list", NODES, "").then_some(NODE_FIELDS);
+    for field in PUBLIC_FIELDS.into_iter().chain(of_nodes.into_iter().flatten()) {
+        status[field] = whole[field].take();
+    }
+    let with_volumes = caller.namespaces(PERSISTENT_VOLUME_CLAIMS);
+    if !with_volumes.is_empty() {
+        status["backups"] = partial_status(&caller.manager.view.read(), &with_volumes, None);
+    }
+
+    let mut problems = caller.manager.problems().await;
+    if let Some(problems) = &mut problems {
+        problems.retain(|problem| caller.may_see(&problem.subject, &problem.needs));
+    }
+    add_diagnosis(&mut status, &Conditions::default(), problems);
+    if caller.manager.with_quorum().is_err() {
+        status["problem"] = json!("the managers have no quorum, so nothing can be changed");
+    }
     Ok(status)
 }
 

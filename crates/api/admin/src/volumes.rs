@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Method, Response, request};
-use hyper::body::Incoming;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore_choice::Moment;
@@ -26,7 +25,7 @@ pub(crate) async fn serve(
     parts: &request::Parts,
     path: &[&str],
     query: &UrlQuery,
-    body: Option<Incoming>,
+    body: Body,
 ) -> Result<Response<Body>, RpcError> {
     let volumes = daemon.member().await?.manager()?.with_quorum()?.volumes.clone();
     let option = |name: &str| query.first(name).cloned();
@@ -76,9 +75,7 @@ pub(crate) async fn serve(
             let (node, copy) = (required("node")?, required("copy")?);
             volumes.remove_copy(&claim, &node, &copy).await.map(|v| rpc::json(&v))
         }
-        "upload" if let Some(body) = body => {
-            volumes.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v))
-        }
+        "upload" => volumes.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v)),
         "restore" => {
             let from = match option("archive") {
                 Some(node) => RestoreSource::Archive { node, operation: required("operation")? },

@@ -26,8 +26,13 @@ use super::{AuditedClient, DOCKER, SOCKET, log_for, logs_reads};
 
 /// Larger bodies are left out, as in Kubernetes.
 const BODY_BYTES_MAX: usize = 100 << 10;
-/// Reads through the daemon's socket that count as writes.
-const SECRET_READS: [&str; 2] = ["/pontoon/v1/kubeconfig", "/pontoon/v1/store/snapshot"];
+/// Reads of the admin API that count as writes.
+const SECRET_READS: [&str; 4] = [
+    "/pontoon/v1/backups/archive",
+    "/pontoon/v1/backups/file",
+    "/pontoon/v1/kubeconfig",
+    "/pontoon/v1/store/snapshot",
+];
 
 /// The audit of a request. Logs the request when it is dropped, so clients cannot avoid the log by
 /// disconnecting. Does nothing for requests that are not logged.
@@ -239,7 +244,7 @@ fn write_verb<B>(request: &Request<B>) -> Option<&'static str> {
     }
 }
 
-/// Whether the response has a key of the cluster: one of [`SECRET_READS`], or `/v1.51/swarm` of
+/// Whether the response has keys or saved data: one of [`SECRET_READS`], or `/v1.51/swarm` of
 /// Docker's API, which has the join tokens.
 fn reads_secrets(path: &str) -> bool {
     let is_version = |text: &str| text.chars().all(|c| c == '.' || c.is_ascii_digit());

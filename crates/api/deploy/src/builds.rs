@@ -3,28 +3,28 @@
 mod access;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
-use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::TokioIo;
-use pontoon_builder::{Builder, STREAM_PROTOCOL, serve_build_with_logins};
+use http::{Request, Response, StatusCode};
+use pontoon_builder::{
+    BuildResult, BuildSummary, Builder, STREAM_PROTOCOL, serve_build_with_logins,
+};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_dialect::{ConnectionCancellation, KubernetesApi, MountedApi};
-use pontoon_http::{Body, full};
+use pontoon_dialect::{KubernetesApi, MountedApi};
+use pontoon_http::{Body, BoxedStream};
 use pontoon_manager::view::View;
+use pontoon_model::stack::Stack;
 use pontoon_rbac::Identity;
 use pontoon_services::logins;
 use tokio_util::sync::CancellationToken;
 
-use self::access::{BuildAccess, BuildTarget};
+use self::access::BuildAccess;
+pub(crate) use self::access::BuildTarget;
+use crate::upgrade;
 
-/// `/NAME` after it makes the build one for that stack, and `?namespace=NAME` one in that namespace.
-pub const BUILDS_PATH: &str = "/builds";
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Runs one build on a stream.
+pub(crate) type BuildServer =
+    Box<dyn FnOnce(BoxedStream) -> BoxFuture<'static, BuildResult<BuildSummary>> + Send>;
 
 pub(crate) struct RemoteBuilds {
     pub kube: Arc<dyn KubernetesApi>,
@@ -45,15 +45,21 @@ impl MountedApi for RemoteBuilds {
 }
 
 impl RemoteBuilds {
-    fn upgrade(
-        &self,
-        user: Identity,
-        mut request: Request<Body>,
-    ) -> Result<Response<Body>, RpcError> {
+    fn upgrade(&self, user: Identity, request: Request<Body>) -> Result<Response<Body>, RpcError> {
         if user.is_anonymous() {
             return Err(RpcError::new(StatusCode::UNAUTHORIZED, "Unauthorized"));
         }
         let target = BuildTarget::of(request.uri()).map_err(RpcError::bad_request)?;
+        let server = self.server(user, target).map_err(RpcError::forbidden)?;
+        upgrade::accept(request, STREAM_PROTOCOL, &self.stop, server)
+    }
+
+    /// The builder with a user's rights. Fails if the user may not build.
+    pub(crate) fn server(
+        &self,
+        user: Identity,
+        target: BuildTarget,
+    ) -> Result<BuildServer, String> {
         let (kube, is_master) = (Arc::clone(&self.kube), user.is_master());
         let access = BuildAccess {
             user: user.user.clone(),
@@ -61,38 +67,23 @@ impl RemoteBuilds {
             target,
             api_port: self.view.read().settings.api_port,
         };
-        access.check_build().map_err(RpcError::forbidden)?;
-
-        let is_wanted = request.method() == Method::POST
-            && request.headers().get(UPGRADE).is_some_and(|wanted| wanted == STREAM_PROTOCOL);
-        let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| is_wanted);
-        let upgrade = upgrade.ok_or_else(|| {
-            RpcError::bad_request(format!("a build is a POST with an upgrade to {STREAM_PROTOCOL}"))
-        })?;
+        access.check_build()?;
 
         let BuildTarget { namespace, stack } = &access.target;
         let logins = match is_master && stack.is_empty() {
             true => Default::default(),
             false => logins::keychain(&self.view.read(), namespace),
         };
-        let guest = (!is_master).then(|| access.into_guest());
-        let (builder, stop) = (self.builder.clone(), self.stop.clone());
-        // It also ends when the user's certificate is revoked.
-        let connection = request.extensions_mut().remove::<ConnectionCancellation>();
-        let revoked = connection.map_or_else(|| stop.clone(), |connection| connection.0);
-        let serving = async move {
-            if let Ok(Ok(stream)) = tokio::time::timeout(UPGRADE_TIMEOUT, upgrade).await {
-                let stream = Box::new(TokioIo::new(stream));
-                let building = serve_build_with_logins(builder, stream, guest, logins);
-                revoked.run_until_cancelled(building).await;
-            }
-        };
-        tokio::spawn(stop.run_until_cancelled_owned(serving).boxed());
+        // A preview shares no cache mount with production, whoever deploys both.
+        let found = self.view.read().get::<Stack>(Some(namespace), stack).cloned();
+        let is_preview = found.is_some_and(|found| found.preview().is_some());
+        let scope = is_preview.then(|| format!("preview {namespace}/{stack}"));
+        let mut guest = (is_preview || !is_master).then(|| access.into_guest());
+        if let Some((guest, scope)) = guest.as_mut().zip(scope) {
+            guest.scope = scope;
+        }
 
-        let mut response = Response::new(full(""));
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(STREAM_PROTOCOL));
-        Ok(response)
+        let builder = self.builder.clone();
+        Ok(Box::new(move |stream| serve_build_with_logins(builder, stream, guest, logins)))
     }
 }

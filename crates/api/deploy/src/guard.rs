@@ -2,18 +2,19 @@
 //! those may give them, change the stack, or enter its tasks. The [rules](rules) are pure.
 //! A write that deploys must also pass its [plan].
 
+mod entry;
+mod older;
 mod plan;
+mod previews;
 mod rules;
 
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Objects, Operation};
 use pontoon_dialect::KubernetesApi;
-use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
-use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_STACK, NAMESPACE_DEFAULT};
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
 use pontoon_model::stack::{
     AppSettings, GitSource, RESOURCE_BUILDS, STACK_SECRETS_PROTOCOL, STACKS_PROTOCOL, Stack,
@@ -64,6 +65,7 @@ impl StackGuard {
         let mut new = Stack::deserialize(&*value)
             .map_err(|error| Status::bad_request(format!("read the stack: {error}")))?;
         let (caller, mut old) = (self.caller(request)?, read_old(request)?);
+        self.complete_older(request, old.as_ref(), &mut new).await?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
         new.metadata.namespace = Some(name.namespace.clone());
@@ -83,6 +85,7 @@ impl StackGuard {
             old.as_ref().and_then(|old| old.spec.git.as_ref()),
             new.spec.git.as_ref(),
         )?;
+        self.admit_previews(&caller, old.as_ref(), &mut new).await?;
 
         let history = match old.as_ref().filter(|old| plan::is_deployment(Some(old), &new)) {
             Some(old) => read_history(&self.objects, old).await?,
@@ -99,7 +102,26 @@ impl StackGuard {
 
         value["spec"] = json!(new.spec);
         value["metadata"]["annotations"] = json!(new.metadata.annotations);
+        if new.preview().is_some() {
+            let metadata = &mut value["metadata"];
+            metadata["labels"] = json!(new.metadata.labels);
+            metadata["ownerReferences"] = json!(new.metadata.owner_references);
+        }
         Ok(())
+    }
+
+    async fn complete_older(
+        &self,
+        request: &AdmissionRequest<'_>,
+        old: Option<&Stack>,
+        new: &mut Stack,
+    ) -> Result<(), Status> {
+        let old = old.filter(|old| older::is_of_older_client(request.options, old, new));
+        let Some(old) = old else { return Ok(()) };
+
+        let history = read_history(&self.objects, old).await?;
+        older::complete(old, new, &history)
+            .map_err(|why| Status::forbidden(STACKS, request.name, &why))
     }
 
     /// A version that cannot be read needs nothing: its deployment fails.
@@ -131,9 +153,12 @@ impl StackGuard {
             !git.build_args.is_empty() || git.app.iter().any(AppSettings::has_new_features)
         };
         let is_new =
-            stack.spec.version.has_new_features() || stack.spec.git.iter().any(has_new_options);
+            stack.spec.previews.is_some() || stack.spec.version.has_new_features() || stack.spec.git.iter().any(has_new_options);
         let (protocol, what) = match name.namespace.as_str() {
-            _ if is_new => (STACK_SECRETS_PROTOCOL, "stacks with these options"),
+            _ if stack.spec.sleep_after_seconds.is_some() => {
+                (STACK_SECRETS_PROTOCOL, "stacks that sleep")
+            }
+            _ if is_new => (STACK_SECRETS_PROTOCOL, "generated Dockerfiles and stacks with these options"),
             NAMESPACE_DEFAULT if !has_ssh => (STACKS_PROTOCOL, "stacks"),
             NAMESPACE_DEFAULT => (STACK_SECRETS_PROTOCOL, "repositories over SSH"),
             _ => (STACK_SECRETS_PROTOCOL, "stacks outside of the namespace default"),
@@ -145,34 +170,6 @@ impl StackGuard {
             "{what} are served once all managers have run a version that supports them for an hour"
         );
         Err(Status::forbidden(STACKS, &name.name, &why))
-    }
-
-    /// A task has what its stack was granted, and so has whoever enters it.
-    async fn check_entry(&self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
-        let Some(name) = self.stack_of_pod(request).await? else { return Ok(()) };
-        let stack = match self.objects.get_as::<Stack>(request.namespace, &name.name).await {
-            Err(status) if status.is_not_found() => return Ok(()),
-            stack => stack?,
-        };
-        self.caller(request)?.check_holds(
-            &name,
-            &self.granted(&name, &stack).await,
-            "enter the tasks of",
-        )
-    }
-
-    async fn stack_of_pod(
-        &self,
-        request: &AdmissionRequest<'_>,
-    ) -> Result<Option<StackName>, Status> {
-        let pod = match self.objects.get_as::<Pod>(request.namespace, request.name).await {
-            Err(status) if status.is_not_found() => return Ok(None),
-            pod => pod?,
-        };
-        let settings: Option<ContainerSettings> =
-            docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER);
-        let label = settings.and_then(|mut settings| settings.labels.remove(LABEL_DOCKER_STACK));
-        Ok(label.and_then(|label| StackName::of_label(request.namespace?, &label)))
     }
 
     async fn granted(&self, name: &StackName, stack: &Stack) -> Grants {
@@ -230,6 +227,7 @@ impl AdmissionPlugin for StackGuard {
 
             let Some(stack) = read_old(request)? else { return Ok(()) };
             let name = StackName::of(&stack);
+            self.check_parent(&self.caller(request)?, &stack).await?;
             self.caller(request)?.check_holds(&name, &self.granted(&name, &stack).await, "change")
         })
     }

@@ -4,23 +4,27 @@
 mod builds;
 mod guard;
 mod logins;
+mod projects;
+mod tasks;
+mod upgrade;
 mod webhook;
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pontoon_build_wire::BUILDS_PATH;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
+use pontoon_model::one_off::TASKS_PATH;
 use pontoon_model::registry_logins::LOGINS_PATH;
+use pontoon_model::stack_order::PROJECTS_PATH;
 use pontoon_stacks::StackHost;
 
-pub use builds::BUILDS_PATH;
 pub use guard::StackGuard;
-pub use webhook::{KEY_WEBHOOK, webhook_path};
 
 /// Serves the requests beside the Kubernetes API, until the future is dropped.
 pub fn serve(
     manager: &ManagerContext,
-    guard: &StackGuard,
+    guard: &Arc<StackGuard>,
     host: Arc<StackHost>,
 ) -> BoxFuture<'static, ()> {
     let ManagerContext { kube, objects, view, .. } = manager.clone();
@@ -32,15 +36,23 @@ pub fn serve(
         builder: host.builder.clone(),
         stop: host.stop.clone(),
     });
+    let tasks = Arc::new(tasks::OneOffTasks {
+        kube: Arc::clone(&kube),
+        guard: Arc::clone(guard),
+        host: Arc::clone(&host),
+    });
+    let projects = Arc::new(projects::Projects::new(Arc::clone(&builds), Arc::clone(&host)));
     let registries = Arc::clone(&host.images.images().registries);
     let logins = Arc::new(logins::Logins { kube, objects, view, registries });
     let webhooks = Arc::new(webhook::Webhooks(manager.objects.clone()));
     manager.kube.mount(BUILDS_PATH, Arc::downgrade(&builds) as _);
     manager.kube.mount(LOGINS_PATH, Arc::downgrade(&logins) as _);
+    manager.kube.mount(TASKS_PATH, Arc::downgrade(&tasks) as _);
+    manager.kube.mount(PROJECTS_PATH, Arc::downgrade(&projects) as _);
     manager.kube.mount(WEBHOOKS_PATH, Arc::downgrade(&webhooks) as _);
 
     Box::pin(async move {
-        let _mounted = (builds, logins, webhooks, host);
+        let _mounted = (builds, logins, projects, tasks, webhooks, host);
         std::future::pending().await
     })
 }

@@ -16,24 +16,15 @@ use pontoon_dialect::{MountedApi, WEBHOOKS_PATH};
 use pontoon_http::Body;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{SECRETS, STACKS};
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::Stack;
+use pontoon_model::stack_git::KEY_WEBHOOK;
 use pontoon_rbac::Identity;
 use pontoon_stacks::patch_status;
 use serde_json::json;
 
 use self::signature::is_signed;
 
-/// The key of the webhook's secret, in the Secret of a repository.
-pub const KEY_WEBHOOK: &str = "webhook";
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-
-#[must_use]
-pub fn webhook_path(stack: &StackName) -> String {
-    match stack.namespace.as_str() {
-        NAMESPACE_DEFAULT => format!("{WEBHOOKS_PATH}git/{}", stack.name),
-        namespace => format!("{WEBHOOKS_PATH}git/{namespace}/{}", stack.name),
-    }
-}
 
 pub(crate) struct Webhooks(pub Objects);
 

@@ -20,7 +20,8 @@ pub use dialect::{
 };
 pub use leave::LeaveRequests;
 pub use open_port::OpenPort;
+pub use pontoon_model::stack_git::WEBHOOKS_PATH;
 pub use retrying_listener::RetryingListener;
 pub use shared_apis::{
-    CatalogApi, ClientAddress, ConnectionCancellation, KubernetesApi, MountedApi, WEBHOOKS_PATH,
+    CatalogApi, ClientAddress, ConnectionCancellation, KubernetesApi, MountedApi,
 };

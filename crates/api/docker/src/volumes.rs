@@ -31,6 +31,8 @@ use crate::system::record_prune;
 /// How long the removal of a volume waits for pods that are ending, and how often it looks.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(20);
+/// Stands for the containers that a volume gets again with the next request.
+const SLEEPING_USER: &str = "a sleeping stack";
 const DRIVER: &str = "local";
 /// The options of the driver, as `mount` has them.
 const OPTIONS: [&str; 3] = ["type", "device", "o"];
@@ -119,6 +121,9 @@ impl VolumeUsers {
         let mut users: Vec<String> = own.iter().map(|container| container.id.clone()).collect();
         let is_other = |pod: &String| !own.iter().any(|container| container.pod == *pod);
         users.extend(pods.into_iter().flatten().filter(is_other));
+        if users.is_empty() && self.agent.iter().any(|agent| agent.may_have_sleeping_user(volume)) {
+            users.push(SLEEPING_USER.to_owned());
+        }
         Ok(users)
     }
 

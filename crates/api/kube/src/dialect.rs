@@ -15,6 +15,7 @@ use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, allow_stalled_reader};
 use pontoon_dialect::{
     ClientAddress, ConnectionCancellation, Dialect, DialectContext, KubernetesApi, OpenPort, origin,
 };
+use pontoon_http::nested::{self, SharedHandler};
 use pontoon_rbac::Identity;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -60,8 +61,8 @@ struct Clients {
 }
 
 impl Clients {
-    /// Serves one connection until it ends, the client's certificate is revoked or the manager
-    /// stops.
+    /// Serves one connection until it ends, the client's certificate is revoked or expires, or the
+    /// manager stops.
     async fn serve(
         self,
         stream: TlsStream<TcpStream>,
@@ -72,8 +73,9 @@ impl Clients {
         allow_stalled_reader(socket);
         let address = socket.peer_addr().ok().map(|client| client.ip().to_canonical());
         let (peer, cancel) = self.admins.connect(peer).await;
+        let is_user = peer.as_ref().is_some_and(|peer| peer.role.is_none());
         let cancel_requests = cancel.clone();
-        let serving = listen::serve_http(stream, move |mut request| {
+        let handler: SharedHandler = Arc::new(move |mut request| {
             request.extensions_mut().insert(ConnectionCancellation(cancel_requests.clone()));
             if let Some(address) = address {
                 request.extensions_mut().insert(ClientAddress(address));
@@ -97,7 +99,7 @@ impl Clients {
             let checked = peer.as_ref().map_or(Ok(()), |_| origin::check_browser(&request));
             let response = checked.map(|()| self.api.serve(identity, audit.attach(request)));
             let limits = limits.clone();
-            async move {
+            Box::pin(async move {
                 let response = match response {
                     Ok(response) => response.await,
                     Err(refusal) => {
@@ -110,8 +112,13 @@ impl Clients {
                     limits.lift();
                 }
                 audit.finish(response)
-            }
+            })
         });
+
+        let serving = match is_user {
+            true => nested::serve(Box::new(stream), listen::HTTP_LIMITS, handler),
+            false => listen::serve_http(stream, move |request| handler(request)),
+        };
         cancel.run_until_cancelled(serving).await;
     }
 }

@@ -42,6 +42,7 @@ mod review_kinds;
 mod roles;
 mod server;
 mod signers;
+mod stack_entry;
 mod table;
 mod token_request;
 mod token_review;

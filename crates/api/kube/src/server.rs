@@ -48,6 +48,7 @@ use crate::resource_metrics;
 use crate::respond;
 use crate::review_kinds::Review;
 use crate::roles::Roles;
+use crate::stack_entry;
 use crate::{escalation, gzip, impersonation, node_restriction, token_request, unsupported, verbs};
 use routing::Routed;
 
@@ -494,6 +495,9 @@ async fn serve(call: ResourceCall) -> Result<Response<Body>, Status> {
         let (shared, identity) = (&call.shared, &call.identity);
         let decision = authorize::authorize_object(shared, identity, &attributes).await?;
         if decision != AccessDecision::Allowed {
+            if is_stream && Box::pin(stack_entry::is_allowed(&call)).await? {
+                break;
+            }
             let (resource, reason) = (Some(call.target.resource), decision.reason());
             return Err(authorize::denial(identity, &attributes, resource, reason));
         }

@@ -43,7 +43,11 @@ impl Ledger {
             Some(_) => record.ends,
             None => record.ends.min(now + KEY_SECONDS),
         };
-        (self.sign("key", &format!("{session}.{expires}")), expires)
+        (self.key_until(session, expires), expires)
+    }
+
+    pub(crate) fn key_until(&self, session: &str, expires: i64) -> String {
+        self.sign("key", &format!("{session}.{expires}"))
     }
 
     /// `SESSION.ID.EXPIRES.SIGNATURE`, which only this manager accepts.

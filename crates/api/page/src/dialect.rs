@@ -119,6 +119,8 @@ impl Dialect for PageDialect {
         let backend = ManagerBackend {
             manager: manager.clone(),
             gossip: context.gossip.clone(),
+            tls: context.tls.clone(),
+            api_port: context.membership.cluster_ports.kube,
             catalog: Arc::clone(&self.catalog),
         };
         let commands = Arc::new(PageCommands { sessions, backend: Arc::new(backend) });

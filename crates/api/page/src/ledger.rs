@@ -35,6 +35,9 @@ pub struct Ledger {
     /// By the digests of their secrets.
     links: BTreeMap<String, Link>,
     pub(crate) sessions: BTreeMap<String, SessionRecord>,
+    /// The serial numbers of the certificates that links were exchanged for, and when they expire.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) certificates: BTreeMap<String, i64>,
     /// Where browsers reach each manager that has opened a port for the page.
     pub addresses: BTreeMap<String, SocketAddr>,
     /// The name under which an Ingress publishes the page.
@@ -148,6 +151,18 @@ impl Ledger {
         Ok(())
     }
 
+    /// Records the certificate of a session, unless the session has been ended meanwhile.
+    pub(crate) fn add_certificate(
+        &mut self,
+        session: &str,
+        serial: &str,
+        now: i64,
+    ) -> Result<(), Status> {
+        let ends = self.session(session, now).ok_or_else(used_link)?.ends;
+        self.certificates.insert(serial.to_owned(), ends);
+        Ok(())
+    }
+
     /// Adds a session from the issuer. It displaces none from a link. `random` becomes the key that
     /// signs, if there is none.
     pub(crate) fn add_from_issuer(
@@ -251,6 +266,7 @@ impl Ledger {
     pub(crate) fn prune(&mut self, now: i64) {
         self.links.retain(|_, link| now < link.expires);
         self.sessions.retain(|_, record| now < record.ends);
+        self.certificates.retain(|_, expires| now < *expires);
         for record in self.sessions.values_mut() {
             record.used_tickets.retain(|_, expires| now < *expires);
         }
@@ -353,6 +369,19 @@ pub(crate) mod tests {
         assert_eq!(ledger.end_user("eve"), 2);
         assert!(ledger.session("eve", 1).is_none() && ledger.session("bob", 1).is_some());
         assert_eq!(ledger.use_link("x", "new", 1), Err(used_link()));
+    }
+
+    #[test]
+    fn a_certificate_needs_a_session_and_is_remembered_until_it_expires() {
+        let mut ledger = with_sessions(&["eve"], Some(60));
+        ledger.add_certificate("eve", "01", 0).unwrap();
+        ledger.end_all();
+        assert_eq!(ledger.add_certificate("eve", "02", 0), Err(used_link()));
+
+        for (now, remembered) in [(59, 1), (60, 0)] {
+            ledger.prune(now);
+            assert_eq!(ledger.certificates.len(), remembered);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod files;
 mod forward;
 pub mod ledger;
 pub mod live;
+mod login;
 pub mod objects;
 pub mod oidc;
 mod paths;

@@ -1,6 +1,8 @@
 //! Handles the requests on the page's port: files for everybody, and for those who are signed in
 //! the session, the endpoints and the APIs.
 
+mod command_line;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -67,6 +69,12 @@ pub trait PageBackend: Send + Sync + 'static {
 
     /// Audits a request that reaches neither API.
     fn audit(&self, client: PageClient<'_>, request: &OwnRequest<'_>);
+
+    /// The certificate of the CA that signs now, as this manager knows it (PEM).
+    fn ca(&self) -> String;
+
+    /// The port of the Kubernetes API.
+    fn api_port(&self) -> u16;
 
     /// The names of the managers that serve the page, and where browsers reach them.
     fn managers(&self, ledger: &Ledger) -> Vec<(String, SocketAddr)>;
@@ -167,6 +175,9 @@ impl PageServer {
             };
             return Ok(respond::json(body.to_string()));
         }
+        if request.uri().path() == command_line::LOGIN_PATH {
+            return self.serve_login(connection, request).await;
+        }
         let is_for_session = request.uri().path() == SESSION_PATH;
         if is_for_session && request.method() == Method::POST {
             return self.sign_in(connection, request).await;
@@ -216,7 +227,7 @@ impl PageServer {
             (Some("api" | "apis"), _) if self.backend.is_proxied(path) => Err(respond::forbidden(
                 "the page's port does not serve the subresource proxy, whose content could act as the page; use the port of the Kubernetes API",
             )),
-            (Some("api" | "apis" | "pontoon" | "logins"), _) => {
+            (Some("api" | "apis" | "pontoon" | "logins" | "builds" | "tasks" | "version"), _) => {
                 return self.backend.kubernetes(client, ended.clone(), request).await;
             }
             (Some("v1"), _) => {

@@ -14,7 +14,7 @@ use pontoon_store::{Compare, Put, Range, Read, Store, Txn};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::credentials::random;
+use crate::credentials::{digest, random};
 use crate::ledger::{Grant, Ledger, LedgerChange, SessionRecord, used_link};
 use crate::respond::unauthorized;
 
@@ -114,12 +114,18 @@ impl Sessions {
         Ok(Arc::clone(&state.ledger))
     }
 
-    /// Stores a link, and returns its secret.
+    /// Stores a link, and returns its secret. That ends with the digest of the CA's certificate, by
+    /// which `pontoon login` verifies a manager.
     ///
     /// # Errors
     /// When there are too many links, the lifetime is invalid, or the store fails.
-    pub async fn create_link(&self, grant: &Grant, seconds: i64) -> Result<String, Status> {
-        let (once, secret) = (random(), random() + &random());
+    pub async fn create_link(
+        &self,
+        grant: &Grant,
+        seconds: i64,
+        ca: &str,
+    ) -> Result<String, Status> {
+        let (once, secret) = (random() + &digest(ca), random() + &random());
         let add =
             |ledger: &mut Ledger| ledger.add_link(&once, grant.clone(), seconds, &secret, now());
         change(&self.store, add).await?;
@@ -133,6 +139,11 @@ impl Sessions {
             let find = |state: &mut SessionsState| self.use_ticket(state, once);
             return self.find(find).await?.ok_or_else(used_link);
         }
+        self.use_link(once).await
+    }
+
+    /// Uses up a link's secret.
+    pub(crate) async fn use_link(&self, once: &str) -> Result<Session, Status> {
         // Anybody can send a wrong link. It must not cost a transaction.
         let is_known = self.find(|state| state.ledger.has_link(once).then_some(())).await?;
         is_known.ok_or_else(used_link)?;
@@ -175,6 +186,10 @@ impl Sessions {
     pub(crate) async fn sign_out(&self, session: &str) -> bool {
         self.state().change(LedgerChange::SignOut { session: session.to_owned() });
         self.store_pending().await
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -2,15 +2,12 @@
 
 mod acme;
 mod audit;
-mod backup;
 mod build;
 mod ca;
 mod cert;
 mod compose;
 mod consul;
 mod daemon;
-mod deploy;
-pub(crate) mod environment;
 mod etcd;
 mod forwarding;
 mod hints;
@@ -19,21 +16,17 @@ mod ingress;
 mod install;
 mod local;
 mod machine;
-mod notify;
 mod page;
 mod policy;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
 mod released;
-mod restore;
 mod secrets_key;
 mod settings;
 mod store;
-mod top;
 mod user;
 mod values;
-mod volume;
 mod workload;
 
 use std::ffi::OsString;
@@ -41,8 +34,6 @@ use std::path::PathBuf;
 
 pub(crate) use acme::{AcmeCommand, AcmeOptions};
 pub(crate) use audit::{AuditLevelName, AuditLogOptions, AuditQuery};
-pub(crate) use backup::{BackupCommand, BackupLoad, BackupSetup, SavedVolumeOptions, TargetAccess};
-pub(crate) use build::{BuildOptions, SecretSource};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -54,10 +45,6 @@ pub(crate) use daemon::{
     DaemonOptions, DoctorOptions, InitOptions, JoinOptions, LeaveOptions, LogFormat, Registries,
     UpOptions,
 };
-pub(crate) use deploy::{
-    AppOptions, ClusterChoice, DeployOptions, GitOptions, KeptOption, PlanOptions, RegistryCommand,
-    RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand, TemplateOptions,
-};
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
 pub(crate) use ingress::{IngressCommand, IngressLogs};
@@ -66,20 +53,16 @@ pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
 };
-pub(crate) use notify::{
-    ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
-};
 pub(crate) use page::UiOptions;
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
-pub(crate) use restore::{BackupRestore, RehearsalCommand};
+use pontoon_client::cli::ClientCommand;
+pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
 pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
-pub(crate) use top::{Top, TopOrder, TopSubject};
 pub(crate) use user::{NewUserOptions, UserCommand};
-pub(crate) use volume::{EraseOptions, UndeleteOptions, VolumeCommand};
 pub(crate) use workload::{
-    DEMO_IMAGE, Exec, Logs, NamespaceOptions, PortMapping, Ps, RunOptions, ServiceCommand,
+    DEMO_IMAGE, PortMapping, RunOptions, ServiceCommand,
     WaitOptions,
 };
 
@@ -130,63 +113,11 @@ impl Cli {
     }
 }
 
-/// The default data directory.
-pub(crate) const DATA_DIR: &str = "/var/lib/pontoon";
-/// The default directory of sockets.
-pub(crate) const RUN_DIR: &str = "/run/pontoon";
-
-/// Options of every command.
-#[derive(Args, Clone)]
-pub(crate) struct Global {
-    /// Directory for persistent state: identity, raft log, images and local machines; or
-    /// $PONTOON_DATA_DIR
-    #[arg(
-        long,
-        global = true,
-        default_value_os_t = environment::dir("--data-dir", "PONTOON_DATA_DIR", DATA_DIR),
-        value_name = "DIR",
-        help_heading = "Global options"
-    )]
-    pub data_dir: PathBuf,
-    /// Directory for sockets and other runtime state; or $PONTOON_RUN_DIR
-    #[arg(
-        long,
-        global = true,
-        default_value_os_t = environment::dir("--run-dir", "PONTOON_RUN_DIR", RUN_DIR),
-        value_name = "DIR",
-        help_heading = "Global options"
-    )]
-    pub run_dir: PathBuf,
-    /// Output format
-    #[arg(
-        long,
-        short = 'o',
-        global = true,
-        value_enum,
-        default_value_t,
-        value_name = "FORMAT",
-        help_heading = "Global options"
-    )]
-    pub output: OutputFormat,
-}
-
-/// The output format of a command.
-#[derive(Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(crate) enum OutputFormat {
-    /// A table
-    #[default]
-    Table,
-    /// A table with more columns
-    Wide,
-    /// JSON
-    Json,
-    /// YAML
-    Yaml,
-}
-
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum CliCommand {
+    #[command(flatten)]
+    Client(ClientCommand),
     /// Run this node's daemon in the foreground, as the systemd unit does
     #[command(after_help = "Examples:\n  pontoon daemon --node-name a")]
     Daemon(DaemonOptions),
@@ -249,22 +180,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon members\n  pontoon members --format consul     in the format of `consul members`"
     )]
     Members(MembersOptions),
-    /// Show this node's role and health, the leader and the store's revision
-    #[command(after_help = "Examples:\n  pontoon status")]
-    Status,
-    /// List what is wrong in the cluster, or what was
-    #[command(after_help = "Examples:\n  pontoon problems\n  pontoon problems --since 7d -n shop")]
-    Problems(HistoryOptions),
-    /// List what has changed: rollouts, deployments, and nodes that came and went
-    #[command(
-        after_help = "Examples:\n  pontoon changes\n  pontoon changes cart --since 30d -n shop"
-    )]
-    Changes(HistoryOptions),
-    /// Be told when something breaks: by e-mail, ntfy, Slack, Discord, Telegram or a webhook
-    #[command(
-        after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"
-    )]
-    Notify(NotifyOptions),
     /// Show and change the settings of the whole cluster (on a manager)
     #[command(
         subcommand,
@@ -316,12 +231,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  eval \"$(pontoon etcd-env)\" && etcdctl get --prefix /registry/pods/"
     )]
     EtcdEnv(EtcdEnv),
-    /// Back up the cluster and all volumes to S3 or a directory, by a schedule (on a manager)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon backup setup s3:https://s3.example.com/backups\n  pontoon backup now\n  pontoon backup status"
-    )]
-    Backup(BackupCommand),
     /// Back up, restore and verify the store
     #[command(
         subcommand,
@@ -345,46 +254,12 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
     )]
     Image(ImageCommand),
-    /// Export, restore, undelete and move the data of volumes
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume export db-data --file db.tar\n  pontoon volume undelete db-data\n  pontoon volume move db-data b"
-    )]
-    Volume(VolumeCommand),
     /// Create a plain Deployment and Service; `deploy --image` also has a plan and a way back
     #[command(
         hide = true,
         after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application."
     )]
     Run(RunOptions),
-    /// Run or update an application, from its source or an image; goes back if it fails
-    #[command(
-        after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --image nginx --name blog --port 80 --host blog.example.com\n  pontoon deploy --dry-run                    only shows the plan\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main\n  pontoon deploy --template postgres --name db"
-    )]
-    Deploy(Box<DeployOptions>),
-    /// Go back to an earlier deployment of a stack
-    #[command(
-        after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7\n  pontoon rollback shop --restore-data   also the data from before the migration"
-    )]
-    Rollback(RollbackOptions),
-    /// Show and change the stacks that `deploy` has made
-    #[command(
-        after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack set shop MODE=live"
-    )]
-    Stack(StackOptions),
-    /// List and add the templates of `deploy --template`
-    #[command(after_help = "Examples:\n  pontoon template ls\n  pontoon template add ./templates")]
-    Template(TemplateOptions),
-    /// Keep logins to registries, for the private images of stacks
-    #[command(
-        after_help = "Examples:\n  pontoon registry login ghcr.io --username ci --password-stdin < token.txt\n  pontoon registry ls"
-    )]
-    Registry(RegistryOptions),
-    /// Build an image from a Dockerfile; on a manager, for all nodes
-    #[command(
-        after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc"
-    )]
-    Build(BuildOptions),
     /// Run the services of Compose files, as `docker stack deploy` does
     #[command(
         hide = true,
@@ -415,24 +290,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432"
     )]
     Policy(PolicyCommand),
-    /// List pods: all, or those of a stack or a service
-    #[command(
-        after_help = "Examples:\n  pontoon ps shop\n  pontoon ps shop_web -o wide\n  pontoon ps -A"
-    )]
-    Ps(Ps),
-    /// Show the CPU and memory that nodes or pods use (on a manager)
-    #[command(after_help = "Examples:\n  pontoon top\n  pontoon top pods -A --sort-by memory")]
-    Top(Top),
-    /// Print the log of a pod, or of all pods of an application
-    #[command(
-        after_help = "Examples:\n  pontoon logs -f shop_web\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     on all nodes, of deleted pods too"
-    )]
-    Logs(Logs),
-    /// Run a command in a container of a service or a pod
-    #[command(
-        after_help = "Examples:\n  pontoon exec -it shop_web -- sh\n  pontoon exec shop_db --kubeconfig me.yaml -- pg_dumpall -U postgres > all.sql"
-    )]
-    Exec(Exec),
     /// Manage machines: test nodes in namespaces of this computer, and servers that ssh reaches
     #[command(
         subcommand,
@@ -573,7 +430,24 @@ pub(crate) enum NodeCommand {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::CommandFactory;
+    use pontoon_client::program::{ClientProgram, SERVER_COMMANDS};
+
     use super::*;
+
+    #[test]
+    fn the_client_runs_each_command_or_refers_it_to_a_server() {
+        let (server, client) = (Cli::command(), ClientProgram::command());
+        let [of_server, of_client] = [&server, &client].map(|parser| {
+            BTreeSet::from_iter(parser.get_subcommands().map(clap::Command::get_name))
+        });
+
+        assert!(of_client.is_subset(&of_server));
+        assert_eq!(Vec::from_iter(&of_server - &of_client), SERVER_COMMANDS);
+        client.debug_assert();
+    }
 
     #[test]
     fn hello_has_its_own_parser() {

@@ -4,16 +4,16 @@
 mod arguments;
 mod binaries;
 mod cli;
-mod client;
 mod command;
 mod hello;
 mod logging;
-mod output;
-mod terminal;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use pontoon_client::command::git_head::{BUILT_IN_GIT, GitHead};
+use pontoon_client::{client, output};
 use pontoon_container::collect_free_memory;
 
 /// How long a thread for blocking calls waits for the next one. When many pods start or end at
@@ -33,6 +33,7 @@ pub fn main() -> ExitCode {
     pontoon_builder::run_if_download();
     pontoon_git::run_if_git();
     pontoon_machine::run_if_machine(hide_tokens);
+    BUILT_IN_GIT.get_or_init(|| git_head);
     let cli = cli::Cli::read();
     hide_tokens();
     // The built-in image's server has little load and is started often.
@@ -59,4 +60,9 @@ fn hide_tokens() {
     if let Err(error) = arguments::hide_tokens() {
         output::note(&format!("tokens on the command line stay visible to other users: {error}"));
     }
+}
+
+fn git_head(directory: &Path) -> Option<GitHead> {
+    let pontoon_git::LocalCommit { id, subject, branch, origin } = pontoon_git::head(directory)?;
+    Some(GitHead { id, subject, branch, origin })
 }

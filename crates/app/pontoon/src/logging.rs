@@ -12,14 +12,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::cli::LogFormat;
-
-/// Whether systemd has connected standard error to the journal. Processes with another standard
-/// error inherit the variable, too; see systemd.exec(5).
-pub(crate) fn is_journal() -> bool {
-    let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
-    rustix::fs::fstat(io::stderr())
-        .is_ok_and(|own| stream == format!("{}:{}", own.st_dev, own.st_ino))
-}
+use crate::output::is_journal;
 
 /// The format without `--log-format`.
 pub(crate) fn default_format(is_started_by_hand: bool) -> LogFormat {
@@ -61,7 +54,7 @@ fn default_targets(format: LogFormat, has_audit_log: bool) -> Targets {
 }
 
 /// The priority of syslog(3).
-pub(crate) fn priority(level: Level) -> u8 {
+fn priority(level: Level) -> u8 {
     match level {
         Level::ERROR => 3,
         Level::WARN => 4,

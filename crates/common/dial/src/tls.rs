@@ -153,6 +153,18 @@ pub async fn system_roots() -> io::Result<Arc<RootCertStore>> {
     Ok(Arc::clone(ROOTS.get_or_init(|| Arc::new(roots))))
 }
 
+/// The keychain would need Apple's SDK at build time.
+#[cfg(target_os = "macos")]
+fn read_system_roots() -> RootCertStore {
+    let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| "/etc/ssl/cert.pem".into());
+    let certificates = CertificateDer::pem_file_iter(file).into_iter().flatten();
+
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates.map_while(Result::ok));
+    roots
+}
+
+#[cfg(not(target_os = "macos"))]
 fn read_system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

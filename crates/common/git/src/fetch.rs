@@ -1,6 +1,7 @@
 //! Serves a request: the branch's commit, then its files in Git LFS, then its submodules in the
 //! same way.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use gix::ObjectId;
@@ -24,8 +25,12 @@ const SKIPPED_NAMED: usize = 20;
 pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Failure> {
     let access = Access::new(request, reach)?;
     let mut objects = request.wants_files.then(|| Objects::new(&request.directory)).transpose()?;
+    let mut branches = BTreeMap::new();
     let (id, moved) = remote::talk(&access, &access.home, |server| {
         let id = server.tip(&request.branch)?;
+        if request.wants_branches {
+            branches = server.other_branches(&request.branch)?;
+        }
         objects.as_mut().map_or(Ok(()), |objects| server.receive(id, objects))?;
         Ok(id)
     })?;
@@ -51,7 +56,7 @@ pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Fail
     }
 
     let (submodules, host_key) = (fetch.skipped, access.new_host_keys()?);
-    Ok(GitCommit { id: id.to_string(), subject, submodules, host_key })
+    Ok(GitCommit { id: id.to_string(), subject, submodules, host_key, branches })
 }
 
 /// A commit, and its empty directory in the work tree.
@@ -109,7 +114,7 @@ impl Fetch<'_> {
         let urls = settings::submodule_urls(&objects, gitmodules)?;
         for (path, id) in &found.submodules {
             let (url, path) = (urls.get(path), repository.path.join(path));
-            match url {
+            match url.filter(|_| !self.request.skips_submodules) {
                 Some(url) => self.add_submodule(repository, url, *id, &path).map_err(|error| {
                     GitError::during(&format!("the submodule {}", path.display()), &error)
                 })?,

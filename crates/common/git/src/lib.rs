@@ -22,12 +22,13 @@ mod tests;
 mod transport;
 mod web;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 pub use error::GitError;
-pub use local::{LocalCommit, head, project_name};
+pub use local::{LocalCommit, head};
 pub use process::{run, run_if_git};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -47,6 +48,10 @@ pub struct GitRequest {
     pub directory: PathBuf,
     /// Whether to fetch the files, and not only the commit's ID.
     pub wants_files: bool,
+    /// Whether to list the other branches.
+    pub wants_branches: bool,
+    /// Whether to leave submodules out. They can name any repository that the credentials open.
+    pub skips_submodules: bool,
 }
 
 impl GitRequest {
@@ -66,6 +71,8 @@ pub struct GitCommit {
     pub submodules: Vec<String>,
     /// What to pass as [`GitRequest::known_hosts`] from now on, if that was empty and SSH was used.
     pub host_key: String,
+    /// The newest commit of each other branch, if those were wanted.
+    pub branches: BTreeMap<String, String>,
 }
 
 /// The longest subject that is kept, in characters.

@@ -1,6 +1,7 @@
 //! Git's protocol, in versions 0 to 2, for a client that has no objects yet.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -22,6 +23,9 @@ use crate::{Failure, pack};
 pub(crate) const TRACES_PACKETS: bool = false;
 /// Some servers tell a client of Git by this beginning.
 const AGENT: &str = concat!("git/pontoon-", env!("CARGO_PKG_VERSION"));
+const HEADS: &str = "refs/heads/";
+/// The most branches in a listing.
+const BRANCHES_MAX: usize = 5_000;
 
 pub(crate) struct Conversation {
     transport: Box<dyn Transport>,
@@ -62,16 +66,7 @@ impl Conversation {
     pub(crate) fn tip(&mut self, branch: &str) -> Result<ObjectId, Failure> {
         let name =
             if branch.is_empty() { "HEAD".to_owned() } else { format!("refs/heads/{branch}") };
-        let references = match self.greeting.references.clone() {
-            Some(references) => references,
-            None => {
-                let mut prefixes = RefPrefixes::new();
-                prefixes.extend([name.as_str().into()]);
-                let agent = ("agent", Some(AGENT.to_owned()));
-                LsRefsCommand::new(Some(prefixes), &self.greeting.capabilities, agent)
-                    .invoke_blocking(&mut self.transport, &mut Discard, TRACES_PACKETS)?
-            }
-        };
+        let references = self.references(&[name.as_str()])?;
 
         let found = references.iter().map(Ref::unpack).find(|(each, ..)| *each == name.as_str());
         let id = found.and_then(|(_, id, _)| id).ok_or_else(|| match branch {
@@ -79,6 +74,41 @@ impl Conversation {
             branch => format!("branch {branch} not found; `--branch ''` follows the default one"),
         })?;
         Ok(id.to_owned())
+    }
+
+    /// The newest commit of each branch but this one, which is the default if the name is empty.
+    pub(crate) fn other_branches(
+        &mut self,
+        own: &str,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let references = self.references(&["HEAD", HEADS])?;
+        let short = |name: &[u8]| Some(str::from_utf8(name).ok()?.strip_prefix(HEADS)?.to_owned());
+        let all = references.iter().map(Ref::unpack);
+        let mut branches: BTreeMap<String, String> =
+            all.filter_map(|(name, id, _)| Some((short(name)?, id?.to_string()))).collect();
+        if branches.len() > BRANCHES_MAX {
+            return Err(format!("the repository has more than {BRANCHES_MAX} branches").into());
+        }
+
+        let default = references.iter().find_map(|reference| match reference {
+            Ref::Symbolic { full_ref_name, target, .. } if full_ref_name == "HEAD" => short(target),
+            _ => None,
+        });
+        branches.remove(default.as_deref().filter(|_| own.is_empty()).unwrap_or(own));
+        Ok(branches)
+    }
+
+    /// At least the references whose names begin with one of these.
+    fn references(&mut self, beginnings: &[&str]) -> Result<Vec<Ref>, Failure> {
+        if let Some(all) = &self.greeting.references {
+            return Ok(all.clone());
+        }
+
+        let mut prefixes = RefPrefixes::new();
+        prefixes.extend(beginnings.iter().map(|&beginning| beginning.into()));
+        let agent = ("agent", Some(AGENT.to_owned()));
+        let command = LsRefsCommand::new(Some(prefixes), &self.greeting.capabilities, agent);
+        Ok(command.invoke_blocking(&mut self.transport, &mut Discard, TRACES_PACKETS)?)
     }
 
     /// Gets a commit with its files.

@@ -6,8 +6,11 @@ pub mod client;
 mod connection;
 mod frames;
 mod linger;
+#[cfg(target_os = "linux")]
 mod loopback;
+#[cfg(target_os = "linux")]
 mod node_proxy;
+pub mod nested;
 pub mod percent;
 mod query;
 pub mod server;
@@ -16,7 +19,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use body::{Body, full};
 pub use connection::{HttpConnection, NewRequests, in_own_task};
+#[cfg(target_os = "linux")]
 pub use loopback::LoopbackConnection;
+#[cfg(target_os = "linux")]
 pub use node_proxy::NodeProxy;
 pub use query::UrlQuery;
 

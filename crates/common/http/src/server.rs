@@ -84,17 +84,34 @@ where
     F: Future<Output = Response<B>> + Send + 'static,
     H: Fn(Request<Incoming>) -> F + Send + 'static,
 {
+    serve_with_window(Box::new(stream), limits, None, handler)
+}
+
+/// [`serve`] with another window of flow control for the whole of an HTTP/2 connection.
+pub(crate) fn serve_with_window<B, F, H>(
+    stream: Box<dyn ByteStream>,
+    limits: ConnectionLimits,
+    window: Option<u32>,
+    handler: H,
+) -> BoxFuture<'static, ()>
+where
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    F: Future<Output = Response<B>> + Send + 'static,
+    H: Fn(Request<Incoming>) -> F + Send + 'static,
+{
     let handler = move |request| -> BoxFuture<'static, Response<AnyBody>> {
         let response = handler(request);
         Box::pin(async move { response.await.map(|body| body.map_err(Into::into).boxed_unsync()) })
     };
-    Box::pin(serve_boxed(Box::new(stream), limits, Box::new(handler)))
+    Box::pin(serve_boxed(stream, limits, window, Box::new(handler)))
 }
 
 /// Not generic, so that the HTTP server is compiled only once.
 async fn serve_boxed(
     stream: Box<dyn ByteStream>,
     limits: ConnectionLimits,
+    window: Option<u32>,
     handler: RequestHandler,
 ) {
     let may_upload = Arc::new(AtomicBool::new(false));
@@ -116,7 +133,8 @@ async fn serve_boxed(
     });
     let new_requests = NewRequests::default();
     let io = TokioIo::new(FrameGatherer::new(stream));
-    let builder = limits.builder(new_requests.clone());
+    let mut builder = limits.builder(new_requests.clone());
+    builder.http2().initial_connection_window_size(window);
     let result = match limits.http2 {
         Some(_) => {
             let io = builder.serve_connection_with_upgrades(io, service);

@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, FutureExt};
 use http::{HeaderMap, Response};
 use pontoon_http::ByteStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::BLOCK_BYTES;
@@ -32,13 +33,24 @@ pub trait ConnectPort: Send + Sync + 'static {
 enum ForwardTransport {
     /// Two channels for each port that the request names: one connection to each.
     Channels(ChannelEncoding),
+    /// The same, but an empty message says that the pod has closed its half of the connection. The
+    /// client can go on sending, which no protocol of Kubernetes allows.
+    ChannelsWithHalves,
     /// Two streams for each connection. They name the port.
     Spdy,
     SpdyInWebSocket,
 }
 
+/// What the end of a pod's data does to its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PodEnd {
+    Closes,
+    IsAnnounced,
+}
+
 const WEBSOCKET: &Subprotocols<ForwardTransport> = &[
     ("SPDY/3.1+portforward.k8s.io", ForwardTransport::SpdyInWebSocket),
+    ("v1.portforward.pontoon.io", ForwardTransport::ChannelsWithHalves),
     ("v4.channel.k8s.io", ForwardTransport::Channels(ChannelEncoding::Binary)),
     ("v4.base64.channel.k8s.io", ForwardTransport::Channels(ChannelEncoding::Base64)),
     ("", ForwardTransport::Channels(ChannelEncoding::Binary)),
@@ -64,8 +76,10 @@ impl ForwardHandshake {
         ports: Vec<u16>,
     ) -> Result<(Self, Response<()>), HandshakeError> {
         let (transport, response) = negotiate(headers, WEBSOCKET, SPDY)?;
+        let is_spdy =
+            matches!(transport, ForwardTransport::Spdy | ForwardTransport::SpdyInWebSocket);
         match ports.len() {
-            0 if matches!(transport, ForwardTransport::Channels(_)) => Err(HandshakeError::NoPorts),
+            0 if !is_spdy => Err(HandshakeError::NoPorts),
             0..=MAX_PORTS => Ok((Self { transport, ports }, response)),
             _ => Err(HandshakeError::TooManyPorts),
         }
@@ -82,7 +96,11 @@ impl ForwardHandshake {
     ) -> io::Result<()> {
         let client = match self.transport {
             ForwardTransport::Channels(encoding) => {
-                return forward_channels(stream, encoding, &self.ports, pod).await;
+                return forward_channels(stream, encoding, PodEnd::Closes, &self.ports, pod).await;
+            }
+            ForwardTransport::ChannelsWithHalves => {
+                let (encoding, end) = (ChannelEncoding::Binary, PodEnd::IsAnnounced);
+                return forward_channels(stream, encoding, end, &self.ports, pod).await;
             }
             ForwardTransport::Spdy => SpdyConnection::open(stream)?,
             ForwardTransport::SpdyInWebSocket => SpdyConnection::open_in_websocket(stream).await?,
@@ -94,6 +112,7 @@ impl ForwardHandshake {
 async fn forward_channels(
     stream: Box<dyn ByteStream>,
     encoding: ChannelEncoding,
+    end: PodEnd,
     ports: &[u16],
     pod: Arc<dyn ConnectPort>,
 ) -> io::Result<()> {
@@ -110,7 +129,7 @@ async fn forward_channels(
             writer.send(&port.to_le_bytes()).await?;
         }
         let connection = ForwardedConnection { port: *port, from_client, to_client, errors };
-        connections.spawn(connection.run(pod.clone()).boxed());
+        connections.spawn(connection.run(pod.clone(), end).boxed());
     }
     // As with kubelet, the first connection that ends is the end of all: a channel cannot be closed
     // alone.
@@ -131,7 +150,7 @@ async fn forward_streams(mut client: SpdyConnection, pod: Arc<dyn ConnectPort>) 
             stream = client.next_stream() => {
                 let Some(stream) = stream else { return Ok(()) };
                 if let Some(connection) = pair(&mut unpaired, stream)? {
-                    connections.spawn(connection.run(pod.clone()).boxed());
+                    connections.spawn(connection.run(pod.clone(), PodEnd::Closes).boxed());
                 }
             }
             Some(_) = connections.join_next() => {}
@@ -185,10 +204,10 @@ struct ForwardedConnection {
 }
 
 impl ForwardedConnection {
-    async fn run(self, pod: Arc<dyn ConnectPort>) {
+    async fn run(self, pod: Arc<dyn ConnectPort>, end: PodEnd) {
         let Self { port, from_client, to_client, errors } = self;
         match pod.connect(port).await {
-            Ok(stream) => copy(stream, from_client, &to_client).await,
+            Ok(stream) => copy(stream, from_client, &to_client, end).await,
             Err(error) => {
                 let message = format!("error forwarding port {port}: {error}");
                 // The client may have disconnected already.
@@ -200,12 +219,14 @@ impl ForwardedConnection {
     }
 }
 
-/// Copies data in both directions until the pod has sent everything, or the client gives up.
+/// Copies data in both directions until the connection ends, or the client gives up.
 async fn copy(
     stream: Box<dyn ByteStream>,
     mut from_client: ChannelReader,
     to_client: &ChannelWriter,
+    end: PodEnd,
 ) {
+    let client_done = Notify::new();
     let (mut reader, mut writer) = tokio::io::split(stream);
     let to_pod = async {
         while let Some(data) = from_client.next().await {
@@ -217,14 +238,19 @@ async fn copy(
         drop(from_client);
         // The pod may still have something to send, unless it has closed the connection.
         drop(writer.shutdown().await);
+        client_done.notify_one();
         std::future::pending::<()>().await;
     };
     let from_pod = async {
         let mut buffer = vec![0; BLOCK_BYTES];
         // A read error ends the connection.
-        while let Ok(length @ 1..) = reader.read(&mut buffer).await {
-            if to_client.send(&buffer[..length]).await.is_err() {
+        while let Ok(length) = reader.read(&mut buffer).await {
+            let is_closed = length == 0 && end == PodEnd::Closes;
+            if is_closed || to_client.send(&buffer[..length]).await.is_err() {
                 break;
+            }
+            if length == 0 {
+                return client_done.notified().await;
             }
         }
     };

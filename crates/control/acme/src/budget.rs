@@ -1,18 +1,22 @@
 //! Keeps the account within the CA's limit of new orders. Each purpose has its own share of it, and
 //! a namespace gets only a part of each share, so that neither new hosts nor one tenant can block
-//! the renewals of others.
+//! the renewals of others. Previews also have a share of the new certificates of a week.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::state::later;
+use crate::state::{is_awaited, later};
 
 /// The time in which the CA counts orders.
 const WINDOW: Duration = Duration::from_hours(3);
 /// The limit is divided into so many parts.
 pub(crate) const PARTS: u32 = 15;
+/// The new certificates that previews may have in a week. Let's Encrypt allows 50 for a domain.
+pub const PREVIEWS_MAX: usize = 30;
+const WEEK: Duration = Duration::from_hours(7 * 24);
 
 /// Why a certificate is ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +53,9 @@ struct BegunOrder {
 pub struct Budget {
     /// From the oldest on.
     orders: Vec<BegunOrder>,
+    /// When each new certificate of a preview was last ordered, by its hosts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    previews: BTreeMap<String, Timestamp>,
 }
 
 impl Budget {
@@ -88,7 +95,34 @@ impl Budget {
         let mut orders = Vec::from_iter(self.recent(now).cloned());
         orders.push(BegunOrder { at: now, namespace: namespace.to_owned(), purpose });
         orders.sort_by_key(|order| order.at);
-        Self { orders }
+        let previews = self.recent_previews(now).map(|(hosts, at)| (hosts.clone(), *at));
+        Self { orders, previews: previews.collect() }
+    }
+
+    /// How many certificates count against [`PREVIEWS_MAX`].
+    #[must_use]
+    pub fn used_by_previews(&self, now: Timestamp) -> usize {
+        self.recent_previews(now).count()
+    }
+
+    fn recent_previews(&self, now: Timestamp) -> impl Iterator<Item = (&String, &Timestamp)> {
+        self.previews.iter().filter(move |(_, at)| is_awaited(later(**at, WEEK), now))
+    }
+
+    /// Until when a preview with these hosts has to wait. A repeated order counts once.
+    pub(crate) fn closed_to_preview_until(
+        &self,
+        hosts: &[String],
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let own = hosts.join(",");
+        let others = self.recent_previews(now).filter(|(hosts, _)| **hosts != own);
+        let ends = Vec::from_iter(others.map(|(_, at)| later(*at, WEEK)));
+        ends.iter().copied().min().filter(|_| ends.len() >= PREVIEWS_MAX)
+    }
+
+    pub(crate) fn add_preview(&mut self, hosts: &[String], now: Timestamp) {
+        self.previews.insert(hosts.join(","), now);
     }
 }
 

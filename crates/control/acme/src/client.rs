@@ -32,6 +32,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde_json::Value;
 
 use crate::config::Config;
+use crate::dns::DnsUpdater;
 use crate::failure::{Failure, FailureKind};
 use crate::state::{Account, RenewalWindow};
 use crate::transport::Transport;
@@ -73,6 +74,10 @@ pub async fn terms_of_service(config: &Config) -> Result<Option<String>, Failure
 /// When the CA refuses the account, or lacks the profile.
 pub async fn register(config: &Config, stored: &Account) -> Result<Account, Failure> {
     let transport = Transport::new(config).await?;
+    // Once the options are accepted, a bad token must not stop the orders by HTTP-01.
+    if let Some(dns) = config.dns.as_ref().filter(|_| config.trial.is_some()) {
+        DnsUpdater::new(dns).check_login().await?;
+    }
     check_profile(&transport, config, stored).await?;
     let failed = |error: Error| failure(&transport, "register the account", &error);
     let contact = config.email.as_ref().map(|email| format!("mailto:{email}"));

@@ -20,6 +20,8 @@ pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 pub const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
 /// The new orders that it allows an account in three hours.
 const LETS_ENCRYPT_ORDERS: u32 = 300;
+/// The URL of Cloudflare's API.
+pub const CLOUDFLARE: &str = "https://api.cloudflare.com/client/v4";
 /// The highest limit of orders. All orders that count are in one Secret.
 const ORDER_LIMIT_MAX: u32 = 3000;
 
@@ -65,13 +67,50 @@ pub struct ExternalAccount {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DnsConfig {
-    /// `HOST` or `HOST:PORT`.
+    /// `HOST` or `HOST:PORT`; for Cloudflare, the URL of its API.
     pub server: String,
-    pub key: TsigKey,
+    #[serde(flatten)]
+    pub login: DnsLogin,
     /// The time that secondary servers get to copy a record.
     pub wait_seconds: u32,
     /// Whether DNS-01 is for all names, and not only for wildcards.
     pub all_names: bool,
+}
+
+/// What allows changes of the zone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DnsLogin {
+    /// For dynamic updates (RFC 2136).
+    Key(TsigKey),
+    Cloudflare(CloudflareLogin),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CloudflareLogin {
+    /// An API token.
+    pub token: String,
+    /// The certificates (PEM) that verify the API, instead of the machine's roots.
+    pub roots: Option<String>,
+}
+
+impl DnsConfig {
+    fn check(&self) -> Result<(), String> {
+        let DnsLogin::Cloudflare(CloudflareLogin { token, .. }) = &self.login else {
+            return crate::dns::host_and_port(&self.server).map(drop);
+        };
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("the file of --cloudflare-token-file must have only the token".to_owned());
+        }
+        check_url(&self.server)
+    }
+}
+
+fn check_url(server: &str) -> Result<(), String> {
+    match server.parse::<Uri>().is_ok_and(|url| url.scheme_str() == Some("https")) {
+        true => Ok(()),
+        false => Err(format!("the server {server:?} is not an https:// URL")),
+    }
 }
 
 impl Config {
@@ -102,10 +141,7 @@ impl Config {
     /// # Errors
     /// What is wrong.
     pub fn check(&self) -> Result<(), String> {
-        let url = self.server.parse::<Uri>().ok();
-        if url.is_none_or(|url| url.scheme_str() != Some("https")) {
-            return Err(format!("the server {:?} is not an https:// URL", self.server));
-        }
+        check_url(&self.server)?;
         if let Some(email) = self.email.as_ref().filter(|email| !email.contains('@')) {
             return Err(format!("{email:?} is not an email address"));
         }
@@ -114,7 +150,7 @@ impl Config {
         }
         self.own_trust()?;
         self.external_account.as_ref().map(ExternalAccount::decoded_key).transpose()?;
-        self.dns.as_ref().map_or(Ok(()), |dns| crate::dns::host_and_port(&dns.server).map(drop))
+        self.dns.as_ref().map_or(Ok(()), DnsConfig::check)
     }
 
     /// What verifies the server, unless the machine's roots do.
@@ -162,6 +198,15 @@ mod tests {
         assert_eq!(limit(LETS_ENCRYPT, None), Some(300));
         assert_eq!(limit(LETS_ENCRYPT, Some(900)), Some(900));
         assert_eq!(limit("https://ca.test", None), None);
+    }
+
+    #[test]
+    fn a_tsig_key_is_stored_as_earlier_versions_read_it() {
+        let stored = serde_json::json!({
+            "server": "ns.test", "waitSeconds": 30, "allNames": false,
+            "key": {"name": "acme", "algorithm": "hmac-sha256", "secret": "a2V5"},
+        });
+        assert_eq!(serde_json::json!(DnsConfig::deserialize(&stored).unwrap()), stored);
     }
 
     #[test]

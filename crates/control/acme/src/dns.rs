@@ -1,5 +1,7 @@
-//! The TXT records of DNS-01, by dynamic updates (RFC 2136) that are signed with TSIG.
+//! The TXT records of DNS-01, by dynamic updates (RFC 2136) that are signed with TSIG, or at
+//! [Cloudflare](cloudflare).
 
+mod cloudflare;
 mod key;
 #[cfg(test)]
 mod tests;
@@ -16,8 +18,9 @@ use pontoon_dial::resolver::{DnsTransport, Upstream};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::config::DnsConfig;
+use crate::config::{CloudflareLogin, DnsConfig, DnsLogin};
 use crate::failure::Failure;
+use cloudflare::Cloudflare;
 pub use key::TsigKey;
 
 const PORT: u16 = 53;
@@ -50,6 +53,18 @@ impl<'a> DnsUpdater<'a> {
         Self { config, resolvers: Upstream::from_resolv_conf(&text, &[]) }
     }
 
+    /// Checks the login, as far as that changes no record.
+    pub(crate) async fn check_login(&self) -> Result<(), Failure> {
+        match &self.config.login {
+            DnsLogin::Key(_) => Ok(()),
+            DnsLogin::Cloudflare(login) => self.cloudflare(login).await?.check_token().await,
+        }
+    }
+
+    async fn cloudflare(&self, login: &'a CloudflareLogin) -> Result<Cloudflare<'a>, Failure> {
+        Cloudflare::connect(&self.config.server, login).await
+    }
+
     /// Finds the place of a host's record: `_acme-challenge.HOST`, or where its CNAMEs lead.
     pub(crate) async fn locate(&self, host: &str, text: String) -> Result<TxtRecord, Failure> {
         let first = parse(&format!("_acme-challenge.{}.", host.trim_start_matches("*.")))?;
@@ -73,8 +88,11 @@ impl<'a> DnsUpdater<'a> {
 
     /// Adds records. Those that exist stay as they are.
     pub(crate) async fn add(&self, records: &[TxtRecord]) -> Result<(), Failure> {
-        self.update(records, "add", |set, zone| update_message::append(set, zone, false, false))
-            .await
+        let message = |set, zone| update_message::append(set, zone, false, false);
+        match &self.config.login {
+            DnsLogin::Key(key) => self.update(key, records, "add", message).await,
+            DnsLogin::Cloudflare(login) => self.cloudflare(login).await?.add(records).await,
+        }
     }
 
     /// Removes these records, and no others of their names.
@@ -83,11 +101,15 @@ impl<'a> DnsUpdater<'a> {
     /// When the server refuses that, or does not answer.
     pub async fn remove(&self, records: &[TxtRecord]) -> Result<(), Failure> {
         let message = |set, zone| update_message::delete_by_rdata(set, zone, false);
-        self.update(records, "remove", message).await
+        match &self.config.login {
+            DnsLogin::Key(key) => self.update(key, records, "remove", message).await,
+            DnsLogin::Cloudflare(login) => self.cloudflare(login).await?.remove(records).await,
+        }
     }
 
     async fn update(
         &self,
+        key: &TsigKey,
         records: &[TxtRecord],
         verb: &str,
         message: fn(RecordSet, Name) -> Message,
@@ -99,7 +121,7 @@ impl<'a> DnsUpdater<'a> {
             }
             let mut set = RecordSet::with_ttl(name, RecordType::TXT, TTL);
             set.add_rdata(RData::TXT(TXT::new(vec![record.text.clone()])));
-            self.send_signed(message(set, zone)).await.map_err(|why| {
+            self.send_signed(key, message(set, zone)).await.map_err(|why| {
                 let (name, server) = (&record.name, &self.config.server);
                 Failure::unavailable(format!(
                     "cannot {verb} the TXT record {name} at {server}: {why}"
@@ -109,11 +131,11 @@ impl<'a> DnsUpdater<'a> {
         Ok(())
     }
 
-    async fn send_signed(&self, mut update: Message) -> Result<(), String> {
-        let (signer, now) = (self.config.key.signer()?, Timestamp::now().as_second());
+    async fn send_signed(&self, key: &TsigKey, mut update: Message) -> Result<(), String> {
+        let (signer, now) = (key.signer()?, Timestamp::now().as_second());
         let verifier = update.finalize(&signer, now.unsigned_abs()).map_err(|e| e.to_string())?;
         let (reply, bytes) = self.exchange(&update).await?;
-        let key = &self.config.key.name;
+        let key = &key.name;
         match reply.metadata.response_code {
             ResponseCode::NoError => {}
             code @ (ResponseCode::NotAuth | ResponseCode::Refused) => {
@@ -130,23 +152,41 @@ impl<'a> DnsUpdater<'a> {
     /// The target of a name's CNAME. The server is asked first, since the machine's resolvers may
     /// see other zones than the CA, or old answers.
     async fn alias(&self, name: &Name) -> Result<Option<Name>, Failure> {
-        let mut reply = self.ask(name, RecordType::CNAME).await?;
-        if !reply.metadata.authoritative {
-            let mut query = query(name, RecordType::CNAME);
-            query.metadata.recursion_desired = true;
-            let Ok(query) = query.to_vec() else { return Ok(None) };
-            let resolved = self.resolvers.forward(&query, DnsTransport::Tcp).await.ok();
-            let resolved = resolved.and_then(|bytes| Message::from_vec(&bytes).ok());
-            reply = resolved.unwrap_or(reply);
+        let mut reply = None;
+        if let DnsLogin::Cloudflare(login) = &self.config.login {
+            if let Some((_, alias)) =
+                self.cloudflare(login).await?.look_up(&name.to_ascii()).await?
+            {
+                return alias.as_deref().map(parse).transpose();
+            }
+        } else {
+            reply = Some(self.ask(name, RecordType::CNAME).await?);
         }
-        Ok(reply.answers.iter().find_map(|record| match &record.data {
+        if reply.as_ref().is_none_or(|reply| !reply.metadata.authoritative) {
+            reply = self.resolve_alias(name).await.or(reply);
+        }
+
+        let mut answers = reply.iter().flat_map(|reply| &reply.answers);
+        Ok(answers.find_map(|record| match &record.data {
             RData::CNAME(target) if record.name == *name => Some(target.0.clone()),
             _ => None,
         }))
     }
 
+    async fn resolve_alias(&self, name: &Name) -> Option<Message> {
+        let mut query = query(name, RecordType::CNAME);
+        query.metadata.recursion_desired = true;
+        let query = query.to_vec().ok()?;
+        Message::from_vec(&self.resolvers.forward(&query, DnsTransport::Tcp).await.ok()?).ok()
+    }
+
     /// The server's zone that has this name.
     async fn zone(&self, name: &Name) -> Result<Option<Name>, Failure> {
+        if let DnsLogin::Cloudflare(login) = &self.config.login {
+            let found = self.cloudflare(login).await?.look_up(&name.to_ascii()).await?;
+            return found.map(|(zone, _)| parse(&zone)).transpose();
+        }
+
         let mut candidate = name.clone();
         while !candidate.is_root() {
             let reply = self.ask(&candidate, RecordType::SOA).await?;

@@ -53,7 +53,7 @@ impl fmt::Display for Obstacle<'_> {
             Self::WildcardWithoutDns(host) => write!(
                 f,
                 "{host} is a wildcard, which needs DNS-01: run `pontoon acme enable` with \
-                 --dns-server and --dns-key-file"
+                 --cloudflare-token-file, or --dns-server and --dns-key-file"
             ),
             Self::PrivateName(host) => write!(
                 f,

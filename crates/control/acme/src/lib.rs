@@ -16,14 +16,18 @@ mod self_check;
 mod state;
 mod transport;
 
-pub use budget::Budget;
+pub use budget::{Budget, PREVIEWS_MAX};
 pub use client::{Client, Progress, register, terms_of_service};
-pub use config::{Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Trial};
+pub use config::{
+    CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin, ExternalAccount, LETS_ENCRYPT,
+    LETS_ENCRYPT_TERMS, Trial,
+};
 pub use dns::{DnsUpdater, TsigKey, TxtRecord};
 pub use failure::{Failure, FailureKind};
 pub use keys::{certificate_id, new_account_key, new_certificate_key, self_signed};
 pub use plan::{Certificate, RenewalCheck, SecretState, Situation, Step, plan};
 pub use self_check::wait_for_answers;
 pub use state::{
-    Account, Backoff, Issued, Leftover, Order, Record, RenewalWindow, Request, STATE_KEY, Stored,
+    Account, Backoff, Issued, Leftover, Order, PreviewUse, Record, RenewalWindow, Request,
+    STATE_KEY, Stored,
 };

@@ -1,5 +1,6 @@
 //! Decides the next step for one certificate. Pure: the time is an argument.
 
+mod previews;
 #[cfg(test)]
 mod tests;
 
@@ -79,6 +80,8 @@ pub struct Situation {
     pub hosts: Option<Vec<String>>,
     /// Whether cert-manager is asked to fill the Secret. Then `hosts` is `None`.
     pub is_left_to_cert_manager: bool,
+    /// Whether only previews name the Secret; `None` if nothing that is served does.
+    pub is_for_previews: Option<bool>,
     pub secret: SecretState,
     pub record: Record,
     /// `None` until a CA's terms are accepted.
@@ -187,13 +190,20 @@ impl Situation {
     #[must_use]
     pub fn budget_with(&self, request: &Request) -> Option<Budget> {
         self.config.as_ref()?.orders_max()?;
-        Some(self.budget.with(&self.record.namespace, self.purpose(request), self.now))
+        let mut budget = self.budget.with(&self.record.namespace, self.purpose(request), self.now);
+        if self.is_new_preview(request) {
+            budget.add_preview(&request.hosts, self.now);
+        }
+        Some(budget)
     }
 
     /// Until when the budget has no room for an order for this request.
     fn exhausted_until(&self, request: &Request) -> Option<Timestamp> {
         let (limit, purpose) = (self.config.as_ref()?.orders_max()?, self.purpose(request));
-        self.budget.exhausted_until(limit, &self.record.namespace, purpose, self.now)
+        // Previews leave half of each share to production.
+        let limit = if self.is_of_preview() { limit / 2 } else { limit };
+        let until = self.budget.exhausted_until(limit, &self.record.namespace, purpose, self.now);
+        until.max(self.closed_to_preview_until(request))
     }
 
     fn purpose(&self, request: &Request) -> Purpose {
@@ -267,7 +277,8 @@ impl Situation {
         let Some(hosts) = self.wanted_hosts() else {
             // A CA's certificate stays: the Ingress may come back, and the CA limits orders.
             let is_ours = matches!(self.secret, SecretState::Managed { is_labelled: true, .. });
-            let is_useful = self.valid_ca_certificate().is_some();
+            let is_useful = self.valid_ca_certificate().is_some()
+                && self.kept_after_preview().is_none_or(|until| self.now < until);
             return (is_ours && !is_useful).then_some(Step::DeleteSecret);
         };
         let problem = self.problem(hosts, due);
@@ -317,7 +328,8 @@ impl Situation {
         obstacles.dedup();
         let waiting = due.filter(|request| self.waits_for_budget(request));
         let of_order = failure.map(|backoff| backoff.problem.clone());
-        let of_order = of_order.or(waiting.map(|_| WAITS_FOR_BUDGET.to_owned()));
+        let of_order = of_order.or(waiting
+            .map(|request| self.why_preview_waits(request).unwrap_or(WAITS_FOR_BUDGET.to_owned())));
         let expiry = self.ca_certificate().filter(|c| c.not_after <= self.now).map(|c| {
             format!(
                 "the certificate has expired at {}, if the leader's clock is right",
@@ -366,6 +378,7 @@ impl Situation {
         });
         let id = self.certificate().and_then(|certificate| certificate.id.as_ref());
         record.window = record.window.take().filter(|window| Some(&window.certificate) == id);
+        record.preview = self.preview_use();
         record
     }
 
@@ -419,6 +432,7 @@ impl Situation {
             record.backoff.as_ref().map(|backoff| backoff.until),
             record.order.as_ref().and_then(|order| order.records_ready_at),
             self.renewal_check.as_ref().map(|check| check.next_at),
+            self.kept_after_preview(),
         ];
         let removals = record.leftovers.iter().map(|leftover| leftover.remove_at);
         let times = of_certificate.chain(others.into_iter().flatten()).chain(removals);

@@ -229,6 +229,17 @@ pub struct Record {
     pub backoff: Option<Backoff>,
     pub window: Option<RenewalWindow>,
     pub leftovers: Vec<Leftover>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<PreviewUse>,
+}
+
+/// The state of a certificate that only a preview has wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PreviewUse {
+    Wanted,
+    /// The preview has ended, and its branch may return.
+    KeptUntil(Timestamp),
 }
 
 impl Record {
@@ -242,7 +253,7 @@ impl Record {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let has_state = self.order.is_some() || self.backoff.is_some() || self.window.is_some();
-        !has_state && self.leftovers.is_empty()
+        !has_state && self.leftovers.is_empty() && self.preview.is_none()
     }
 
     /// Notes that a step of the order has failed.

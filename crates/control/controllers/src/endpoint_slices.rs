@@ -24,6 +24,9 @@ const MANAGER: &str = "endpointslice-controller.k8s.io";
 
 /// The Services whose slices a change affects.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    if change.key.is(resource::DEPLOYMENTS) {
+        return service_backends::keys_of_sleep(change, cache);
+    }
     if !change.key.is(resource::ENDPOINT_SLICES) {
         return service_backends::keys(change, cache);
     }
@@ -53,7 +56,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
             .collect();
         let backends: Vec<_> =
             by_family.iter().flat_map(|(_, by_ports)| by_ports.values().flatten()).collect();
-        let handover = Handover::of(now, &backends, &existing, cache);
+        let handover = Handover::of(now, service, &backends, &existing, cache);
         if let Some(remaining) = handover.remaining(now) {
             plan.requeue_in(remaining);
         }

@@ -12,6 +12,7 @@ mod site;
 mod tests;
 mod traefik;
 mod unread;
+mod wildcards;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -30,13 +31,19 @@ use neighbours::Neighbours;
 use objects::RouteObjects;
 use site::Sites;
 pub use unread::{TRAEFIK_HINT, with_unread_traefik_labels};
-use workload::{WORKLOADS, names_traefik, own_labels, pod_selector, traefik_labels};
+use workload::{
+    WORKLOADS, names_traefik, own_labels, pod_selector, previewed_stack, traefik_labels,
+};
 
 type Labels = BTreeMap<String, String>;
 
+pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    [keys_by_labels(change, cache), wildcards::keys(change, cache)].concat()
+}
+
 /// The changed workload and those that may name it, the owner of a changed Service or Ingress, or
 /// all workloads with Traefik's labels if the setting has changed.
-pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+fn keys_by_labels(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     if change.key.is(resource::NAMESPACES) {
         let is_on = |state: &Option<Arc<CachedObject>>| {
             INGRESS_TRAEFIK_LABELS.is_on(state.as_ref().map(|entry| &entry.meta().annotations))
@@ -87,5 +94,6 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     neighbours.link(&mut wanted);
 
     let selector = pod_selector(workload).unwrap_or_default();
-    RouteObjects { key, uid: &workload.meta().uid, selector, cache }.plan(wanted)
+    let preview_of = previewed_stack(workload);
+    RouteObjects { key, uid: &workload.meta().uid, selector, preview_of, cache }.plan(wanted)
 }

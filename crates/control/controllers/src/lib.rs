@@ -184,6 +184,7 @@ pub const ALL: &[Controller] = &[
             resource::SERVICES,
             resource::INGRESSES,
             resource::NAMESPACES,
+            resource::SECRETS,
         ],
         keys: label_routes::keys,
         reconcile: label_routes::reconcile,
@@ -202,7 +203,13 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "endpointslice-controller",
-        watches: &[resource::SERVICES, resource::PODS, resource::NODES, resource::ENDPOINT_SLICES],
+        watches: &[
+            resource::SERVICES,
+            resource::PODS,
+            resource::NODES,
+            resource::ENDPOINT_SLICES,
+            resource::DEPLOYMENTS,
+        ],
         keys: endpoint_slices::keys,
         reconcile: endpoint_slices::reconcile,
     },

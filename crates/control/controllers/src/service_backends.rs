@@ -4,15 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_ip_family::IpFamily;
 use pontoon_model::ip_families::pod_address;
-use pontoon_model::names::LABEL_ZONE;
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_ZONE};
 use pontoon_model::pod_resources::lasting_containers;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
-use pontoon_model::{drain, resource};
+use pontoon_model::{drain, resource, sleep};
 
 use crate::failover;
 use crate::fencing;
@@ -65,6 +66,37 @@ impl ServiceBackend {
 /// Backends by their ports. These differ if a Service refers to a container port by name, which may
 /// have another number in each pod.
 pub(crate) type BackendsByPorts = BTreeMap<Vec<BackendPort>, Vec<ServiceBackend>>;
+
+/// The Deployment of the Docker service whose tasks a Service selects.
+#[must_use]
+pub fn selected_workload<'c>(service: &Service, cache: &'c Cache) -> Option<&'c Arc<Deployment>> {
+    cache.get(service.metadata.namespace.as_deref(), selector(service)?.get(LABEL_DOCKER_SERVICE)?)
+}
+
+/// Whether the tasks of a Service belong to a stack that is not fully awake.
+#[must_use]
+pub fn is_asleep(service: &Service, cache: &Cache) -> bool {
+    selected_workload(service, cache).is_some_and(|workload| sleep::is_marked(workload))
+}
+
+/// The Services for which a change of a Deployment alters [`is_asleep`].
+#[must_use]
+pub fn keys_of_sleep(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    let [was_marked, is_marked] = [&change.old, &change.new].map(|state| {
+        let workload = state.as_ref().and_then(|state| state.get::<Deployment>());
+        workload.is_some_and(|workload| sleep::is_marked(workload))
+    });
+    if was_marked == is_marked {
+        return Vec::new();
+    }
+
+    let services = cache.entries(resource::SERVICES, Some(change.key.namespace()));
+    let selecting = services.filter(|(_, entry)| {
+        let labels = entry.get::<Service>().and_then(|service| selector(service));
+        labels.and_then(|labels| labels.get(LABEL_DOCKER_SERVICE)) == Some(&change.key.name)
+    });
+    selecting.map(|(key, _)| key.clone()).collect()
+}
 
 /// The Services that a change affects.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_cache::Cache;
-use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary};
-use pontoon_controllers::service_backends::{has_target_port, selector};
+use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary, RouteSummary};
+use pontoon_controllers::service_backends::{has_target_port, is_asleep, selector};
 use pontoon_model::certificate_problem::CertificateProblemKind;
 use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
 use pontoon_model::names::ANNOTATION_AWAITS_SUCCESSOR;
@@ -76,7 +76,7 @@ pub fn findings(
         });
     }
 
-    let idle = host.routes.iter().filter(|route| route.endpoints == Some(0));
+    let idle = host.routes.iter().filter(|route| lacks_endpoints(cache, route));
     let idle =
         idle.map(|route| (route.port.as_ref().is_some_and(|port| is_held(cache, port)), route));
     if let Some((is_held, route)) = idle.min_by_key(|(is_held, _)| *is_held) {
@@ -96,6 +96,14 @@ pub fn findings(
     };
     findings.extend(of_certificate.map(|finding| finding.read_from(SECRETS)));
     findings
+}
+
+/// A sleeping backend lacks nothing: a request wakes it.
+fn lacks_endpoints(cache: &Cache, route: &RouteSummary) -> bool {
+    let sleeps = |ServicePort { service: (namespace, name), .. }: &ServicePort| {
+        cache.get::<Service>(Some(namespace), name).is_some_and(|found| is_asleep(found, cache))
+    };
+    route.endpoints == Some(0) && !route.port.as_ref().is_some_and(sleeps)
 }
 
 /// Whether the proxies hold a backend's requests while its last task is replaced. That has a time
@@ -128,7 +136,7 @@ pub fn server_errors(
 /// tell of Services and pods, so they are for administrators.
 pub fn idle_backends(cache: &Cache, host: &HostSummary) -> Vec<HostCause> {
     let mut causes = Vec::new();
-    for route in host.routes.iter().filter(|route| route.endpoints == Some(0)) {
+    for route in host.routes.iter().filter(|route| lacks_endpoints(cache, route)) {
         let Some(port) = &route.port else { continue };
         let (namespace, name) = &port.service;
         let Some(service) = cache.get::<Service>(Some(namespace), name) else { continue };
@@ -220,7 +228,6 @@ fn finding(state: State, show: Show, cause: HostCause) -> Finding {
 mod tests {
     use jiff::Timestamp;
     use pontoon_cache::ClusterSettings;
-    use pontoon_controllers::ingress::RouteSummary;
     use pontoon_model::object::Object;
     use pontoon_model::resource::{PODS, Resource, SERVICES};
     use serde_json::{Value, json};

@@ -21,6 +21,7 @@ pub mod host;
 pub mod node;
 pub mod paths;
 pub mod pod;
+pub mod pod_reason;
 pub mod service;
 mod sight;
 pub mod stack;

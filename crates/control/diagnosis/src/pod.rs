@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodSpec};
 use pontoon_cache::Key;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names::{LABEL_BACKUP_CLONE, LABEL_DOCKER_SERVICE};
+use pontoon_model::one_off::is_one_off;
 use pontoon_model::pod_state::{NODE_NOT_READY, PodConditionType, PodExt, PodPhase};
 use pontoon_model::resource::{EVENTS, PODS};
 use pontoon_scheduler::{NoRoom, Resources};
@@ -64,6 +65,8 @@ impl<'c> PodCase<'c> {
 
     pub fn findings(&self) -> Vec<Finding> {
         let mut findings = match self.pod.phase() {
+            // Its client is told what goes wrong.
+            _ if is_one_off(self.pod) => Vec::new(),
             PodPhase::Succeeded => Vec::new(),
             PodPhase::Failed => vec![self.failed()],
             _ if self.lost_at().is_some() => vec![self.stranded()],

@@ -41,6 +41,13 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
             all.push(finding(what, &git.build_error, git.since));
         }
     }
+    if let Some(previews) = &status.previews
+        && status.git.as_ref().is_none_or(|git| git.fetch_error.is_empty())
+    {
+        let causes = [&previews.fetch_error, &previews.refusal];
+        let why = causes.into_iter().find(|why| !why.is_empty());
+        all.extend(why.map(|why| finding("Previews are not up to date".to_owned(), why, None)));
+    }
     if !status.refusal.is_empty() {
         all.push(finding("The next deployment is refused".to_owned(), &status.refusal, None));
     }

@@ -98,7 +98,10 @@ impl MountedPath {
     /// Like [`Self::of_pod`], with the `VOLUME`s of each container's image.
     #[must_use]
     pub fn with_images(pod: &Pod, volumes_of: &dyn Fn(&Container) -> Vec<String>) -> Vec<Self> {
-        let Some(spec) = &pod.spec else { return Vec::new() };
+        // A one-off task only visits the paths of its service.
+        let Some(spec) = pod.spec.as_ref().filter(|_| !crate::one_off::is_one_off(pod)) else {
+            return Vec::new();
+        };
         let annotations = pod.metadata.annotations.as_ref();
         let docker: ContainerSettings =
             annotation(annotations, ANNOTATION_CONTAINER).unwrap_or_default();

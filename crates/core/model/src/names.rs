@@ -209,6 +209,8 @@ pub const ANNOTATION_CERTIFICATE_PROBLEM: &str = "pontoon.io/certificate-problem
 pub const ANNOTATION_CERTIFICATE_PROBLEM_KIND: &str = "pontoon.io/certificate-problem-kind";
 /// The thumbprint of the ACME account's key, on the namespace `kube-system`.
 pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
+/// `true` on that namespace while DNS-01 is set up, so that the cluster can order wildcards.
+pub const ANNOTATION_ACME_WILDCARDS: &str = "pontoon.io/acme-wildcards";
 /// `true` on a node whose version serves Ingresses, load balancers and NetworkPolicies.
 pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
 /// `true` on a node whose version can encrypt its traffic.
@@ -429,8 +431,8 @@ pub const ANNOTATION_STOP_FIRST: &str = "pontoon.io/stop-first";
 pub const ANNOTATION_DRAIN_TIMEOUT: &str = "pontoon.io/drain-timeout";
 /// On an EndpointSlice: the addresses of its pods that are draining, separated by commas.
 pub const ANNOTATION_DRAINING: &str = "pontoon.io/draining";
-/// On the EndpointSlices of a Service whose last ready pod is being replaced: nodes let new
-/// requests wait. Only the controller reads the value.
+/// On the EndpointSlices of a Service that sleeps, or whose last ready pod is being replaced: nodes
+/// let new requests wait. Only the controller reads the value.
 pub const ANNOTATION_AWAITS_SUCCESSOR: &str = "pontoon.io/awaits-successor";
 /// When a pod that an update has created began to run, or `failed` if it ended too soon after that.
 pub const ANNOTATION_UPDATE_TASK: &str = "pontoon.io/update-task";
@@ -440,6 +442,8 @@ pub const ANNOTATION_RUN_TO_COMPLETION: &str = "pontoon.io/run-to-completion";
 pub const ANNOTATION_JOB_ITERATION: &str = "pontoon.io/job-iteration";
 /// `true` on a pod without a controller: it is deleted soon after its end.
 pub const ANNOTATION_AUTO_REMOVE: &str = "pontoon.io/auto-remove";
+/// On the pod of a [one-off task](crate::one_off): when its lease ends.
+pub const ANNOTATION_ONE_OFF_UNTIL: &str = "pontoon.io/one-off-until";
 /// `false` on a Docker service's workload: its tasks leave a lost node without their volumes.
 pub const ANNOTATION_WAIT_FOR_NODE: &str = "pontoon.io/wait-for-node";
 /// Docker's name of the volume that a PersistentVolume and its claim record.

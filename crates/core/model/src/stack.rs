@@ -11,6 +11,7 @@ use crate::grant::{self, Grants};
 use crate::names::NAMESPACE_DEFAULT;
 use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 use crate::stack_plan::{DeploymentPlan, Harm};
+use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
 
 /// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
 pub const STACKS_PROTOCOL: u32 = 8;
@@ -29,6 +30,8 @@ pub const ANNOTATION_VARIABLES_SET_BY: &str = "pontoon.io/variables-set-by";
 pub const ANNOTATION_CHANGED_BY: &str = "pontoon.io/changed-by";
 /// The label of a deployment with the name of its stack.
 pub const LABEL_STACK: &str = "pontoon.io/stack";
+/// The label of a preview's stack, services and Ingresses, with the name of its parent.
+pub const LABEL_PREVIEW_OF: &str = "pontoon.io/preview-of";
 /// The label of a ConfigMap whose keys are templates of stacks.
 pub const LABEL_TEMPLATES: &str = "pontoon.io/templates";
 /// Keeps a deleted stack until its services are removed.
@@ -51,6 +54,22 @@ pub const POLL_SECONDS_DEFAULT: u32 = 60;
 
 pub type Stack = ObjectWithStatus<StackSpec, StackStatus>;
 pub type StackDeployment = ObjectWithStatus<DeploymentSpec, DeploymentStatus>;
+
+impl Stack {
+    /// `None` for an ordinary stack.
+    #[must_use]
+    pub fn preview(&self) -> Option<&Preview> {
+        self.spec.version.preview.as_ref()
+    }
+
+    /// When it has last had a commit or a deployment, or else was created.
+    #[must_use]
+    pub fn changed_at(&self) -> Timestamp {
+        let created = self.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let built = self.status.git.as_ref().and_then(|git| git.since);
+        created.max(built).max(self.status.since).unwrap_or_default()
+    }
+}
 
 impl PontoonSpec for StackSpec {
     const KIND: &'static str = "Stack";
@@ -161,6 +180,9 @@ pub struct StackSpec {
     pub rollback_to: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
     pub timeout_seconds: Option<u32>,
+    /// After this time without a request, its tasks stop until the next one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sleep_after_seconds: Option<u32>,
     /// The branch whose commits become the version.
     #[serde(skip_serializing_if = "is_default")]
     pub git: Option<GitSource>,
@@ -168,6 +190,8 @@ pub struct StackSpec {
     /// none until the leader has given it what it uses.
     #[serde(skip_serializing_if = "is_default")]
     pub grants: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub previews: Option<PreviewSettings>,
 }
 
 impl StackSpec {
@@ -229,6 +253,9 @@ pub struct StackVersion {
     /// Whether no task is to run.
     #[serde(skip_serializing_if = "is_default")]
     pub stopped: bool,
+    /// Set if the stack is a preview. Later versions inherit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub preview: Option<Preview>,
 }
 
 /// Where a version comes from, which tells two projects of one name apart.
@@ -254,8 +281,10 @@ impl StackVersion {
     #[must_use]
     pub fn has_new_features(&self) -> bool {
         self.stopped
+            || self.preview.is_some()
             || !self.build_args.is_empty()
             || !self.file_modes.is_empty()
+            || self.builds.values().any(|built| !built.recipe.is_empty())
             || self.app.as_ref().is_some_and(AppSettings::has_new_features)
     }
 
@@ -263,7 +292,7 @@ impl StackVersion {
     #[must_use]
     pub fn inheriting(&self, earlier: &Self) -> Self {
         let (variables, domains) = (earlier.variables.clone(), earlier.domains.clone());
-        Self { variables, domains, ..self.clone() }
+        Self { variables, domains, preview: earlier.preview.clone(), ..self.clone() }
     }
 
     /// See [`VERSION_BYTES_MAX`].
@@ -340,6 +369,9 @@ pub struct ServiceImage {
     /// The commit that has last changed the image.
     #[serde(skip_serializing_if = "is_default")]
     pub commit: String,
+    /// What its Dockerfile was generated for, such as `node 24`. Later builds keep to that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recipe: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -414,9 +446,23 @@ pub struct StackStatus {
     /// Whether its workloads have the values of variables, as those of an older version do.
     #[serde(skip_serializing_if = "is_default")]
     pub has_plain_variables: bool,
+    /// Set from when it begins to fall asleep until it is awake again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub asleep_since: Option<Timestamp>,
+    /// Why it stays awake even if it is idle.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sleep_obstacle: String,
+    /// The [request to wake](crate::sleep::ANNOTATION_WAKE) that was last answered.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wake_request: String,
     /// The key that the repository's SSH server has shown at first.
     #[serde(skip_serializing_if = "is_default")]
     pub host_key: Option<HostKey>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub previews: Option<PreviewsStatus>,
+    /// The uids of a preview's claims that have their first data.
+    #[serde(skip_serializing_if = "is_default")]
+    pub filled_claims: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -93,3 +93,16 @@ impl Harm {
         Self { id, message, is_conflict: true }
     }
 }
+
+/// The most harms in a refusal.
+const HARMS_NAMED_MAX: usize = 10;
+
+/// Says why a deployment is refused, with this advice if the harms can be accepted.
+#[must_use]
+pub fn refusal(harms: &[Harm], advice: &str) -> String {
+    let mut lines = Vec::from_iter(harms.iter().take(HARMS_NAMED_MAX).map(|harm| &*harm.message));
+    if !harms.iter().any(|harm| harm.is_conflict) {
+        lines.push(advice);
+    }
+    lines.join("\n")
+}

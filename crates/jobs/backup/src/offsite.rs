@@ -35,4 +35,4 @@ pub use requests::PREFIX;
 pub use schedule::run as run_schedule;
 pub use setup::SetupRequest;
 pub use staging::remove_cache;
-pub use status::summarize;
+pub use status::{partial_status, summarize};

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pontoon_docker_types::spec::LABEL_SIDECARS;
 use pontoon_http::percent::{encode, encode_path};
 use pontoon_model::stack::{ServiceImage, VARIABLE_COMMIT};
+use pontoon_recipe::BuildInputs;
 use serde_json::{Value, json};
 
 use crate::engine::DockerEngine;
@@ -25,6 +26,28 @@ pub struct ImageBuild {
     pub image: String,
     /// It has no [`BuildSource::Service`].
     pub build: ServiceBuild,
+    pub inputs: BuildInputs,
+    /// The paths in the context that have variables or secrets of any service.
+    pub private_files: Vec<String>,
+}
+
+fn inputs_of(service: &StackService) -> BuildInputs {
+    let items = |pointer: &str| service.spec.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
+    let lines = items("/TaskTemplate/ContainerSpec/Env");
+    let variables = lines.filter_map(|line| line.as_str()?.split_once('='));
+    let mounts = items("/TaskTemplate/ContainerSpec/Mounts");
+    let volumes = mounts.filter(|mount| mount["Type"] == "volume");
+
+    let published = match Vec::from_iter(items("/EndpointSpec/Ports"))[..] {
+        [only] => only["TargetPort"].as_u64().and_then(|port| port.try_into().ok()),
+        _ => None,
+    };
+    let routed = service.routes().first().map(|route| route.port);
+    BuildInputs {
+        port: routed.or(published).or(service.exposed_port),
+        volumes: volumes.filter_map(|mount| mount["Target"].as_str()).map(str::to_owned).collect(),
+        variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+    }
 }
 
 fn image_of(service: &StackService) -> &str {
@@ -161,10 +184,15 @@ impl Stack {
             self.add_build(other, builds, depth_left)?;
             *source = BuildSource::Image(image_of(other).to_owned());
         }
+
+        let inside = self.private_files.iter().flat_map(|path| path.strip_prefix(&build.context));
+        let private_files = inside.map(|path| path.display().to_string()).collect();
         builds.push(ImageBuild {
             service: service.name.clone(),
             image: image_of(service).to_owned(),
             build,
+            inputs: inputs_of(service),
+            private_files,
         });
         Ok(())
     }

@@ -10,9 +10,9 @@ use pontoon_model::stack::StackName;
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
-use crate::listing::{self, FileListing};
+use crate::listing::FileListing;
 use crate::pasted::IS_ALONE;
-use crate::variables::{ComposeVariables, Expander};
+use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
 
 /// The largest file. A config has a megabyte at most.
@@ -37,6 +37,19 @@ pub trait ProjectFiles {
     fn list(&self, _directory: &Path, _skipped: &[PathBuf]) -> io::Result<FileListing> {
         Err(ErrorKind::NotFound.into())
     }
+
+    /// The names in a directory, sorted. Those of directories end with `/`.
+    ///
+    /// # Errors
+    /// If it cannot be read, or is too large.
+    fn names(&self, _directory: &Path) -> io::Result<Vec<String>> {
+        Err(ErrorKind::NotFound.into())
+    }
+
+    /// Set if the shell is on another computer, which is asked only for what the files use.
+    fn lookups(&self) -> Option<VariableLookups> {
+        None
+    }
 }
 
 /// The files of this machine.
@@ -55,7 +68,11 @@ impl ProjectFiles for LocalFiles {
     }
 
     fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        listing::list(directory, skipped)
+        pontoon_build_wire::list_files(directory, skipped)
+    }
+
+    fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
+        pontoon_build_wire::list_names(directory).map(Vec::from_iter)
     }
 }
 
@@ -74,6 +91,8 @@ pub(crate) struct FileLoader<'l> {
     pub is_pasted: bool,
     /// Set if the cluster keeps the project, and so has only the files that it reads.
     pub kept: Option<KeptProject>,
+    /// The files that were read for variables or secrets.
+    pub private_files: RefCell<BTreeSet<PathBuf>>,
 }
 
 /// How a project that the cluster keeps is read.
@@ -83,6 +102,8 @@ pub(crate) struct KeptProject {
     pub hides_variables: bool,
     /// Whether its Compose file is generated, so that all values in `environment` are variables.
     pub is_app: bool,
+    /// Whether it runs beside another stack of the same files.
+    pub is_preview: bool,
     /// The working directory.
     pub directory: PathBuf,
     /// The stack's own variables.
@@ -94,7 +115,8 @@ pub(crate) struct KeptProject {
 }
 
 impl<'l> FileLoader<'l> {
-    pub(crate) fn new(files: &'l dyn ProjectFiles, variables: ComposeVariables) -> Self {
+    pub(crate) fn new(files: &'l dyn ProjectFiles, mut variables: ComposeVariables) -> Self {
+        variables.lookups = files.lookups();
         let (unset, notices) = (BTreeSet::new(), Vec::new());
         Self {
             files,
@@ -105,6 +127,7 @@ impl<'l> FileLoader<'l> {
             budget: Budget::default(),
             is_pasted: false,
             kept: None,
+            private_files: RefCell::default(),
         }
     }
 
@@ -183,6 +206,7 @@ impl<'l> FileLoader<'l> {
         others: &BTreeMap<String, Option<String>>,
         read: &mut VariableFile,
     ) -> ComposeResult<()> {
+        self.private_files.borrow_mut().insert(normal(path));
         let other = |name: &str| others.get(name).cloned().flatten();
         let find = |name: &str| self.variables.get(name).map(str::to_owned).or_else(|| other(name));
         let parsed = read.parse(&self.text(path)?, format, &find, &self.budget);
@@ -299,10 +323,10 @@ pub(crate) mod tests {
         /// Scripts are executable.
         fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
             let files = self.0.iter().map(|(path, content)| match content.starts_with(b"#!") {
-                true => (path.clone(), listing::EXECUTABLE_MODE),
-                false => (path.clone(), listing::PLAIN_MODE),
+                true => (path.clone(), 0o755),
+                false => (path.clone(), 0o644),
             });
-            Ok(listing::select(files, directory, skipped))
+            Ok(crate::listing::select(files, directory, skipped))
         }
     }
 

@@ -10,6 +10,7 @@ mod env_files;
 mod notices;
 mod outline;
 mod prepare;
+mod preview_files;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,21 +23,25 @@ use k8s_openapi::ByteString;
 use pontoon_model::stack::{AppSettings, StackName, StackVersion, VERSION_BYTES_MAX};
 use serde_json::{Value, json};
 
+pub use self::app::APP_SERVICE;
 use self::app::AppFiles;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
 pub use self::prepare::{DEPLOYMENT_LABEL, STEP_LABEL};
+use self::preview_files::PreviewFiles;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal};
 use crate::lifetime;
 use crate::listing::{self, FileListing};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
 use crate::stack::Stack;
-use crate::variables::ComposeVariables;
+use crate::variables::{ComposeVariables, VariableLookups};
+
+const DOCKERFILES: [&str; 2] = ["Dockerfile", "dockerfile"];
 
 /// Whether a project has a Compose file. Unlike Compose, this does not look above its directory.
 ///
 /// # Errors
-/// If it has no Dockerfile either.
+/// If it has neither a Dockerfile, nor files for which one could be generated.
 pub fn has_compose_file(
     options: &ProjectOptions,
     files: &dyn ProjectFiles,
@@ -47,14 +52,20 @@ pub fn has_compose_file(
     if is_named || has_any(&DEFAULT_FILES) {
         return Ok(true);
     }
-    has_any(&["Dockerfile", "dockerfile"]).then_some(false).ok_or_else(|| {
+
+    let is_project = || match files.names(&options.directory) {
+        Ok(names) => pontoon_recipe::is_project(&names),
+        // The build reports why the directory cannot be listed.
+        Err(error) => ![ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()),
+    };
+    (has_any(&DOCKERFILES) || is_project()).then_some(false).ok_or_else(|| {
         let directory = match options.directory.parent() {
             Some(_) => options.directory.display().to_string(),
             None => "the top directory".to_owned(),
         };
         ComposeError::new(format!(
-            "{directory} has neither a compose.yaml nor a Dockerfile; name one with --file or \
-             --dockerfile, or an image with --image"
+            "{directory} has neither a compose.yaml nor a Dockerfile, nor a Node, Python, Go or \
+             static project; name a file with --file or --dockerfile, or an image with --image"
         ))
     })
 }
@@ -88,14 +99,15 @@ pub fn snapshot(
     if options.files.iter().any(|path| path == Path::new(STDIN)) {
         return Err(ComposeError::new("a stack cannot be kept from the standard input"));
     }
+    let files: &dyn ProjectFiles = &PreviewFiles::of(files, options, earlier);
     let options = &with_earlier_shell(options, files, earlier);
-    let is_app = earlier.app.as_ref().is_some_and(AppSettings::names_source)
-        || !has_compose_file(options, files)?;
+    let is_app = is_app(options, files, earlier)?;
     let mut version = StackVersion {
         profiles: options.profiles.clone(),
         build_args: earlier.build_args.clone(),
         variables: earlier.variables.clone(),
         domains: earlier.domains.clone(),
+        preview: earlier.preview.clone(),
         app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
         ..StackVersion::default()
     };
@@ -106,6 +118,7 @@ pub fn snapshot(
     version.environment.clone_from(&options.environment);
     version.environment.retain(|name, _| variables.was_read(name));
     version.environment.retain(|name, _| !earlier.variables.contains_key(name));
+    preview_files::check_shell(&version)?;
 
     let (mut read, listed) = (recorder.read.into_inner(), recorder.listed.into_inner());
     for secret in take_build_secrets(&mut stack) {
@@ -142,6 +155,31 @@ pub fn snapshot(
         )));
     }
     Ok((stack, kept))
+}
+
+/// Whether settings stand for the project's Compose file.
+fn is_app(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+    earlier: &StackVersion,
+) -> ComposeResult<bool> {
+    if earlier.app.as_ref().is_some_and(AppSettings::names_source) {
+        return Ok(true);
+    }
+    if has_compose_file(options, files)? {
+        return Ok(false);
+    }
+
+    // A file that was moved must not cost the stack its other services.
+    let is_default = |path: &String| DEFAULT_FILES.iter().any(|name| Path::new(path).ends_with(name));
+    let had_file = !earlier.compose_files.is_empty() || earlier.files.keys().any(is_default);
+    if had_file && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err()) {
+        return Err(ComposeError::new(
+            "the last deployment had a Compose file, which is missing; name it with --file, or run \
+             `pontoon dockerfile --write` to deploy a single service",
+        ));
+    }
+    Ok(true)
 }
 
 fn with_earlier_shell(
@@ -270,6 +308,7 @@ fn load_with(
         name: name.clone(),
         hides_variables,
         is_app: app.is_some(),
+        is_preview: version.preview.is_some(),
         directory: options.directory.clone(),
         variables: version.variables.clone(),
         // A version from before that rule has no origin, and keeps its meaning.
@@ -277,6 +316,7 @@ fn load_with(
         replaced_files: RefCell::default(),
     });
     let mut stack = project::load_by(&options, &mut loader)?;
+    stack.private_files = loader.private_files.take();
     stack.replaced_files = loader.kept.map(|kept| kept.replaced_files.take()).unwrap_or_default();
     domains::add(&mut stack, &version.domains)?;
     Ok((stack, loader.variables))
@@ -323,6 +363,10 @@ impl ProjectFiles for Recorder<'_> {
         let files = listing.iter().map(|(path, mode)| (directory.join(path), *mode));
         self.listed.borrow_mut().extend(files);
         Ok(listing)
+    }
+
+    fn lookups(&self) -> Option<VariableLookups> {
+        self.files.lookups()
     }
 }
 

@@ -49,7 +49,7 @@ pub use error::{ComposeError, plain_message};
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
-    DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, STEP_LABEL,
+    APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, STEP_LABEL,
     has_compose_file, kept_name, load_kept, snapshot,
 };
 pub use lifetime::Lifetime;
@@ -60,3 +60,4 @@ pub use service::{BuildSource, DependencyCondition, IMAGE_LABEL, ServiceBuild, S
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
 pub use template::{Template, TemplateVariable, VariableKind, templates};
+pub use variables::VariableLookups;

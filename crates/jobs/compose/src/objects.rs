@@ -70,7 +70,13 @@ impl ProjectScope<'_> {
 
     /// Whether the project's volumes are claims: Docker's named volumes belong to `default`.
     fn has_claims(&self) -> bool {
-        self.loader.kept.as_ref().is_some_and(|kept| kept.name.namespace != NAMESPACE_DEFAULT)
+        let kept = self.loader.kept.as_ref();
+        kept.is_some_and(|kept| kept.is_preview || kept.name.namespace != NAMESPACE_DEFAULT)
+    }
+
+    /// The names and subnets that the files of a preview choose are those of its parent.
+    fn is_preview(&self) -> bool {
+        self.loader.kept.as_ref().is_some_and(|kept| kept.is_preview)
     }
 }
 
@@ -205,6 +211,8 @@ fn read_common(
     };
     if is_external {
         fields.refuse_others("cannot be combined with `external`")?;
+    } else if scope.is_preview() {
+        own_name = None;
     }
     let labels = fields.read("labels", ComposeField::labels)?.unwrap_or_default();
     let default = || if is_external { name.to_owned() } else { scope.scoped(name) };
@@ -257,7 +265,7 @@ fn read_network(
     if fields.read("enable_ipv4", ComposeField::flag)? == Some(false) {
         request.insert("EnableIPv4".to_owned(), json!(false));
     }
-    if let Some(field) = fields.take("ipam") {
+    if let Some(field) = fields.take("ipam").filter(|_| !scope.is_preview()) {
         put(&mut request, "IPAM", read_addresses(&field)?);
     }
     fields.finish(&[], notices)?;
@@ -395,6 +403,9 @@ fn read_content(
     let mut has_variable = false;
     let content = if let Some(file) = fields.take("file") {
         let path = scope.loader.host_path(file.node.place.directory(), &file.text()?);
+        if field.path.starts_with("secrets.") {
+            scope.loader.private_files.borrow_mut().insert(path.clone().into());
+        }
         scope.loader.bytes(Path::new(&path)).map_err(|error| file.error(error))
     } else if let Some(variable) = fields.take("environment") {
         let name = variable.text()?;

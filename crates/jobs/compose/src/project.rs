@@ -106,6 +106,8 @@ pub(crate) fn unset_among(
         drop(open(options, &mut loader));
     }
 
+    // The load asks the shell for those that the files still use.
+    loader.variables.lookups = None;
     unset.retain(|name, _| loader.variables.get(name).is_none());
     unset
 }

@@ -48,6 +48,8 @@ pub struct Stack {
     pub(crate) places: BTreeMap<(&'static str, String), String>,
     /// The missing env files for which the variables of a kept stack stand in.
     pub(crate) replaced_files: BTreeSet<PathBuf>,
+    /// The files from which a kept stack has variables or secrets.
+    pub(crate) private_files: BTreeSet<PathBuf>,
 }
 
 impl Stack {

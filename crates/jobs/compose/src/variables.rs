@@ -3,28 +3,39 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The maximum nesting of variables in defaults.
 const DEPTH_MAX: usize = 16;
 /// The longest string after the expansion.
 const BYTES_MAX: usize = 4 << 20;
 
+/// Gets the name of each variable that a project looks up, whether it is set or not.
+pub type VariableLookups = Arc<Mutex<BTreeSet<String>>>;
+
 /// The variables of a project.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ComposeVariables {
     values: BTreeMap<String, String>,
     /// The names that were looked up, also in clones.
     read: Rc<RefCell<BTreeSet<String>>>,
+    pub lookups: Option<VariableLookups>,
 }
 
 impl ComposeVariables {
     /// The variables of the shell, which take precedence over those of files.
     pub(crate) fn new(environment: BTreeMap<String, String>) -> Self {
-        Self { values: environment, read: Rc::default() }
+        Self { values: environment, ..Self::default() }
     }
 
     /// The value of a variable; `None` if it is not set.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        if let Some(lookups) = &self.lookups {
+            lookups.lock().insert(name.to_owned());
+        }
+
         let value = self.values.get(name)?;
         self.read.borrow_mut().insert(name.to_owned());
         Some(value)

@@ -28,6 +28,12 @@ const GROUP: &str = "system:stacks";
 const ATTEMPTS: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// The user as which a stack writes.
+#[must_use]
+pub fn account_of(stack: &StackName) -> Identity {
+    Identity::new(stack.account(), [GROUP.to_owned()])
+}
+
 /// A write for the audit log.
 pub struct StackWrite<'w> {
     /// Who has asked for the deployment; `git` for a commit.
@@ -51,7 +57,7 @@ pub(crate) struct Account<'a> {
 impl<'a> Account<'a> {
     /// An account that only deletes, until it is [`Self::limited_to`] its grants.
     pub(crate) fn new(host: &'a StackHost, stack: &'a StackName, person: &'a str) -> Self {
-        let identity = Arc::new(Identity::new(stack.account(), [GROUP.to_owned()]));
+        let identity = Arc::new(account_of(stack));
         let admission = Arc::new(ClientRequest::refusing_templates());
         let objects = host.objects.as_user(Arc::clone(&identity));
         let access = ClusterAccess { objects, view: Arc::clone(&host.view) }.guard(&admission);

@@ -16,6 +16,7 @@ use pontoon_model::stack::{
     StackVersion, TIMEOUT_SECONDS_DEFAULT,
 };
 use pontoon_model::stack_plan::ACCEPT_ALL;
+use pontoon_model::stack_plan::refusal;
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
@@ -23,7 +24,8 @@ use tokio::sync::{OnceCell, watch};
 use crate::account::Account;
 use crate::keeper::{Keeper, patch_status};
 use crate::needs::{Scope, advice};
-use crate::plan::{obstacles, refusal};
+use crate::plan::obstacles;
+use crate::previews::Provision;
 use crate::reader::StackReader;
 use crate::rollout::{self, Rollout};
 use crate::site::{self, RunningService};
@@ -175,7 +177,7 @@ impl Run<'_> {
     /// The account that writes the objects of a version.
     fn account_for(&self, desired: &DesiredStack) -> Account<'_> {
         let host = &self.keeper.host;
-        if !host.reader.enforces_grants() {
+        if !host.reader.enforces_grants() && !desired.is_preview {
             return self.account();
         }
         let scope = Scope::new(desired, host.reader.names.clone(), &host.view.read());
@@ -256,7 +258,10 @@ impl Run<'_> {
         }
 
         self.check_plan(&desired).await?;
-        self.copy_volumes(&desired, report).await?;
+        match desired.is_preview {
+            true => self.provide_volumes(&desired, report).await?,
+            false => self.copy_volumes(&desired, report).await?,
+        }
 
         let mut services = history::services(self.earlier);
         services.extend(desired.declared.iter().map(String::as_str));
@@ -282,6 +287,16 @@ impl Run<'_> {
             Some(conflicts) => Err(refusal(&conflicts, "")),
             None => Ok(()),
         }
+    }
+
+    async fn provide_volumes(
+        &self,
+        desired: &DesiredStack,
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        let stack = &self.keeper.retry(|| self.keeper.newest()).await;
+        let is_resumed = self.deployment.status != DeploymentStatus::default();
+        Provision { account: &self.account(), stack, desired, report }.run(is_resumed).await
     }
 
     /// The copies are recorded before a step begins, so a new leader copies no half-migrated data.

@@ -7,6 +7,7 @@ mod fetch;
 mod publish;
 mod setback;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -19,16 +20,15 @@ use pontoon_model::grant;
 use pontoon_model::stack::{
     GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackName, StackVersion,
 };
+use pontoon_model::stack_git::project_name;
 use pontoon_model::stack_plan::ANNOTATION_ACCEPT;
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::watch;
 
 use self::builder::OwnBuilder;
-use self::fetch::fetch;
-pub use self::fetch::{
-    KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, git_request,
-};
+pub use self::fetch::git_request;
+use self::fetch::{Wanted, fetch};
 use self::publish::Publication;
 use self::setback::Setback;
 use crate::keeper::Keeper;
@@ -38,6 +38,8 @@ use crate::source::{Source, SourceBuilder, SourceTree};
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(300));
 /// How often a rehearsal checks whether Git is allowed by now.
 const REHEARSAL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a preview checks whether its parent's build has ended.
+const PARENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows whichever branch the stack names. Never returns.
 pub(crate) async fn run(keeper: &Keeper) {
@@ -213,10 +215,13 @@ async fn deploy(
     stack: &Stack,
     status: &watch::Sender<GitStatus>,
 ) -> Result<(), Setback> {
+    while is_parent_building(keeper, stack) {
+        tokio::time::sleep(PARENT_INTERVAL).await;
+    }
     let _turn = keeper.builds.acquire().await;
     let version = loop {
         let notified_at = keeper.stack.borrow().status.notified_at;
-        let (commit, checkout) = fetch(keeper, git, true).await?;
+        let (commit, checkout) = fetch(keeper, git, Wanted::Files).await?;
         status.send_modify(|status| status.commit.clone_from(&commit.id));
 
         let mut builder = OwnBuilder::new(keeper, status);
@@ -266,7 +271,23 @@ async fn overtaken(
 
 async fn newest_commit(keeper: &Keeper, git: &GitSource) -> Result<GitCommit, Setback> {
     let _turn = keeper.polls.acquire().await;
-    Ok(fetch(keeper, git, false).await?.0)
+    Ok(fetch(keeper, git, Wanted::Commit).await?.0)
+}
+
+/// The newest commit of each branch but the one that the stack follows.
+pub(crate) async fn list_branches(
+    keeper: &Keeper,
+    git: &GitSource,
+) -> Result<BTreeMap<String, String>, Setback> {
+    let _turn = keeper.polls.acquire().await;
+    Ok(fetch(keeper, git, Wanted::Branches).await?.0.branches)
+}
+
+fn is_parent_building(keeper: &Keeper, stack: &Stack) -> bool {
+    let Some(preview) = stack.preview() else { return false };
+    let cache = keeper.host.view.read();
+    let parent = cache.get::<Stack>(keeper.namespace(), &preview.parent);
+    parent.and_then(|parent| parent.status.git.as_ref()).is_some_and(|git| git.is_building)
 }
 
 /// Makes a version of a commit, whose files are in a directory without a symlink in its path.
@@ -305,7 +326,7 @@ pub async fn build_commit(
         builder.note("warning: the commit has a Compose file, which replaces the options of `pontoon deploy`");
     }
     let origin = ProjectOrigin {
-        project: pontoon_git::project_name(&git.url, Path::new(&git.directory)),
+        project: project_name(&git.url, Path::new(&git.directory)),
         branch: if git.branch.is_empty() { "HEAD".to_owned() } else { git.branch.clone() },
     };
     Ok(StackVersion { message: commit.subject.clone(), origin: Some(origin), ..version })

@@ -7,9 +7,9 @@ use pontoon_model::stack::{
     ANNOTATION_CHANGED_BY, DeploymentPhase, DeploymentSpec, LABEL_STACK, Stack, StackDeployment,
     StackVersion, deployment_name,
 };
+pub(crate) use pontoon_model::stack_rollback::current;
+use pontoon_model::stack_rollback::{has_same_source, rollback_target};
 use serde_json::{Value, json};
-
-use crate::version::has_same_source;
 
 /// How many deployments are kept, besides those that a rollback needs.
 const KEPT: usize = 10;
@@ -17,11 +17,6 @@ const KEPT: usize = 10;
 /// Whether a deployment is the one that the stack asks for.
 pub(crate) fn is_wanted(stack: &Stack, deployment: &DeploymentSpec) -> bool {
     stack.spec.request == deployment.request && stack.spec.version == deployment.version
-}
-
-/// The newest deployment that has succeeded.
-pub(crate) fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
-    history.iter().rfind(|one| one.status.phase == DeploymentPhase::Succeeded)
 }
 
 /// Whether no workload and no revision has the value of a variable, as far as the history shows.
@@ -37,55 +32,6 @@ pub(crate) fn hides_variables(history: &[StackDeployment]) -> bool {
 pub(crate) fn services(history: &[StackDeployment]) -> BTreeSet<&str> {
     let records = history.iter().flat_map(|deployment| deployment.status.services.iter().flatten());
     records.map(|record| record.name.as_str()).collect()
-}
-
-/// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
-/// is the last good one with another version before it, so that each rollback goes further back.
-/// Unless the rollback is exact, what it would leave to the stack makes no other version.
-#[must_use]
-pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&StackDeployment> {
-    let (newest, current) = (history.last()?, current(history)?);
-    // A version that has only been stopped has proven nothing.
-    let has_run = |deployment: &&StackDeployment| {
-        deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped
-    };
-    if current.spec.version.stopped {
-        return history.iter().rfind(has_run);
-    }
-    if newest.spec.number != current.spec.number {
-        return Some(current);
-    }
-
-    let follow = |origin, one: &StackDeployment| {
-        one.spec.rollback_to.filter(|_| one.spec.number == origin).unwrap_or(origin)
-    };
-    let origin = history.iter().rev().fold(current.spec.number, follow);
-    // Only the first rollback after a change of variables undoes that.
-    let has_other_variables = |version: &StackVersion| {
-        current.spec.rollback_to.is_none() && version.variables != current.spec.version.variables
-    };
-    history.iter().rfind(|one| {
-        one.spec.number < origin
-            && has_run(one)
-            && (!has_same_source(&one.spec.version, &current.spec.version)
-                || (is_exact && one.spec.version != current.spec.version)
-                || has_other_variables(&one.spec.version)
-                || one.status.images != current.status.images)
-    })
-}
-
-/// Whether the last deployment has changed only domains or options that outlast a rollback. That
-/// is then likely meant to undo them, which it would not.
-#[must_use]
-pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
-    let Some((last, earlier)) = history.split_last() else { return false };
-    let Some(before) = current(earlier) else { return false };
-    let (old, new) = (&before.spec.version, &last.spec.version);
-
-    last.status.phase == DeploymentPhase::Succeeded
-        && has_same_source(old, new)
-        && (&old.variables, &before.status.images) == (&new.variables, &last.status.images)
-        && (&old.domains, &old.app) != (&new.domains, &new.app)
 }
 
 /// The deployment that a version goes back to. It gets that one's images, without asking their
@@ -201,52 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_skips_failures_and_repetitions() {
-        for (letters, expected) in [
-            ("ab", Some(1)),
-            ("aBcc", Some(1)),
-            ("abC", Some(2)),
-            ("abB", Some(2)),
-            ("aa", None),
-            ("Ab", None),
-        ] {
-            let target = rollback_target(&history(letters), false).map(|one| one.spec.number);
-            assert_eq!(target, expected, "{letters}");
-        }
-    }
-
-    #[test]
     fn only_a_good_deployment_is_the_origin_of_a_rollback() {
         let mut stack = stack('a');
         stack.spec.rollback_to = Some(1);
         for (letters, origin) in [("ab", Some(1)), ("Ab", None)] {
             assert_eq!(next(&stack, &history(letters)).unwrap().spec.rollback_to, origin);
         }
-    }
-
-    #[test]
-    fn only_an_exact_rollback_undoes_a_domain() {
-        let mut history = history("abb");
-        assert!(!has_only_lasting_changes(&history));
-        history[2].spec.version.domains.insert("typo.test".to_owned(), Default::default());
-
-        let target = |is_exact| rollback_target(&history, is_exact).unwrap().spec.number;
-        assert!(has_only_lasting_changes(&history));
-        assert_eq!([target(true), target(false)], [2, 1]);
-    }
-
-    #[test]
-    fn a_failed_start_goes_back_to_what_has_run() {
-        let mut history = history("aabB");
-        history[1..3].iter_mut().for_each(|deployment| deployment.spec.version.stopped = true);
-        assert_eq!(rollback_target(&history, false).unwrap().spec.number, 1);
-    }
-
-    #[test]
-    fn each_rollback_goes_further_back() {
-        let mut history = history("abcb");
-        history[3].spec.rollback_to = Some(2);
-        assert_eq!(rollback_target(&history, false).map(|one| one.spec.number), Some(1));
     }
 
     #[test]

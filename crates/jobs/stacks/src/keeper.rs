@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use parking_lot::Mutex;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
@@ -27,8 +26,9 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::account::Account;
 use crate::needs::workloads_of;
 use crate::reader::StackReader;
+use crate::sleep::{self, SleepState};
 use crate::strays::remove_build;
-use crate::{StackHost, deployment, follow, history, rollout};
+use crate::{StackHost, deployment, follow, history, previews, rollout};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 /// How long a build waits for its deployment, as while the next service is built.
@@ -44,6 +44,7 @@ pub(crate) struct Keeper {
     /// Shared by all keepers.
     pub polls: Arc<Semaphore>,
     pub builds: Arc<Semaphore>,
+    pub sleep: SleepState,
     /// The builds that nothing uses, and since when that is known.
     pub unused: Mutex<BTreeMap<String, Instant>>,
 }
@@ -104,13 +105,15 @@ impl Keeper {
                     biased;
                     _ = tokio::time::timeout(BUILD_LIFETIME, changed) => {}
                     () = self.report_drift(&records) => {}
+                    () = sleep::run(&self) => {}
                 }
             }
         };
+        let following = futures::future::join(follow::run(&self), previews::run(&self));
         tokio::select! {
             biased;
             () = self.wait_for(|stack| stack.metadata.deletion_timestamp.is_some()) => {}
-            _ = futures::future::join(deploying, follow::run(&self)) => {}
+            _ = futures::future::join(deploying, following) => {}
         }
         self.retry(|| self.remove()).await;
     }
@@ -180,7 +183,9 @@ impl Keeper {
             if let Some((last, earlier)) =
                 history.split_last().filter(|(last, _)| !last.status.phase.is_final())
             {
+                sleep::wake_for(self, &stack, last).await?;
                 deployment::carry_out(self, &stack, last, earlier).await?;
+                self.sleep.note_use();
             } else if let Some(next) = history::next(&stack, &history) {
                 self.create(&stack, next).await?;
             } else {
@@ -200,13 +205,7 @@ impl Keeper {
     }
 
     async fn create(&self, stack: &Stack, mut next: StackDeployment) -> Result<(), Status> {
-        next.metadata.owner_references = Some(vec![OwnerReference {
-            api_version: STACKS.api_version(),
-            kind: STACKS.kind.to_owned(),
-            name: self.name.name.clone(),
-            uid: stack.metadata.uid.clone().unwrap_or_default(),
-            ..OwnerReference::default()
-        }]);
+        next.metadata.owner_references = Some(vec![previews::owner_reference(stack)]);
         let created = self.objects().create_as(&next).await.map(drop);
 
         // A quota or a policy may refuse it for good, which the user must learn.
@@ -277,7 +276,8 @@ impl Keeper {
         Ok(builds.iter().map(|build| build.reference.to_string()).collect())
     }
 
-    /// Removes the services and builds of a deleted stack, and lets it go. Volumes stay.
+    /// Removes the services and builds of a deleted stack, and lets it go. Volumes stay, unless it
+    /// is a preview.
     async fn remove(&self) -> Result<(), Status> {
         let mut stack = match self.newest().await {
             Err(status) if status.is_not_found() => return Ok(()),
@@ -298,6 +298,7 @@ impl Keeper {
             }
         }
         if !has(FINALIZER_ORPHAN) {
+            previews::remove(self, &stack).await?;
             for name in self.images().await? {
                 remove_build(&self.host, &name).await;
             }

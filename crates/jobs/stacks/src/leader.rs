@@ -16,11 +16,14 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::keeper::Keeper;
+use crate::sleep::{WakeSignals, SleepState};
 use crate::{StackHost, strays};
 
 /// How many repositories are asked for their newest commit at once, and how many are built.
 const POLLS_MAX: usize = 8;
 const BUILDS_MAX: usize = 4;
+/// Previews take turns among themselves, which leaves the builder room for the other stacks.
+const PREVIEW_BUILDS_MAX: usize = 1;
 
 struct RunningKeeper {
     stack: watch::Sender<Stack>,
@@ -32,6 +35,8 @@ struct Keepers {
     host: Arc<StackHost>,
     polls: Arc<Semaphore>,
     builds: Arc<Semaphore>,
+    preview_builds: Arc<Semaphore>,
+    signals: Arc<WakeSignals>,
     running: HashMap<StackName, RunningKeeper>,
 }
 
@@ -40,10 +45,14 @@ pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let mut changes = host.view.subscribe();
     let mut sweep = strays::sweep(&host).boxed();
+    let signals = WakeSignals::new();
+    let mut listening = signals.run(&host).boxed();
     let mut keepers = Keepers {
         host: Arc::clone(&host),
         polls: Arc::new(Semaphore::new(POLLS_MAX)),
         builds: Arc::new(Semaphore::new(BUILDS_MAX)),
+        preview_builds: Arc::new(Semaphore::new(PREVIEW_BUILDS_MAX)),
+        signals: Arc::clone(&signals),
         running: HashMap::new(),
     };
 
@@ -58,6 +67,7 @@ pub async fn run(host: Arc<StackHost>) {
                 None => return,
             },
             never = &mut sweep => match never {},
+            never = &mut listening => match never {},
             change = changes.recv() => match change {
                 Ok(change) => keepers.wake(&change),
                 Err(RecvError::Lagged(_)) => keepers.running.values().for_each(|keeper| keeper.touched.notify_one()),
@@ -81,6 +91,7 @@ impl Keepers {
             return;
         }
 
+        let builds = if stack.preview().is_some() { &self.preview_builds } else { &self.builds };
         let (sender, stack) = watch::channel(stack);
         let touched = Arc::new(Notify::new());
         let keeper = Keeper {
@@ -89,7 +100,8 @@ impl Keepers {
             stack,
             touched: Arc::clone(&touched),
             polls: Arc::clone(&self.polls),
-            builds: Arc::clone(&self.builds),
+            builds: Arc::clone(builds),
+            sleep: SleepState::new(&self.signals),
             unused: Default::default(),
         };
         let task = AbortOnDropHandle::new(tokio::spawn(keeper.run().boxed()));

@@ -2,21 +2,27 @@
 //! built and deployed.
 
 mod account;
+mod checkout;
 mod deployment;
 mod drift;
 mod follow;
 mod history;
 mod images;
+mod isolation;
 mod keeper;
 mod leader;
 mod log;
 mod needs;
+pub mod one_off;
 mod plan;
-mod preview;
+mod planner;
+mod previews;
 mod reader;
 mod rollout;
 mod site;
+mod sleep;
 mod source;
+mod source_tree;
 mod strays;
 mod version;
 mod volumes;
@@ -33,19 +39,18 @@ use pontoon_services::tasks::Task;
 use pontoon_volumes::VolumeCoordinator;
 use tokio_util::sync::CancellationToken;
 
-pub use account::StackWrite;
-pub use follow::{
-    KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, build_commit, git_request,
-};
-pub use history::{has_only_lasting_changes, rollback_target};
+pub use account::{StackWrite, account_of};
+pub use checkout::{Checkout, build_checkout};
+pub use follow::{build_commit, git_request};
 pub use keeper::{patch_status, read_history};
 pub use leader::run;
-pub use log::BuildLines;
 pub use needs::{ImageNames, advice};
-pub use plan::{obstacles, refusal};
-pub use preview::Preview;
-pub use reader::StackReader;
-pub use source::{Source, SourceBuilder, SourceTree, build_of, read_dockerfile};
+pub use plan::obstacles;
+pub use planner::Planner;
+pub use previews::{NewPreview, labels_in_use, new_password, read_previews};
+pub use reader::{StackReader, off_runtime};
+pub use source::{Generated, Source, SourceBuilder, build_of};
+pub use source_tree::{ClientTree, SourceTree};
 pub use version::{complete_rollback, drop_descriptions};
 
 /// What stacks use of a manager.

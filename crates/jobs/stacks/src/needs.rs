@@ -126,7 +126,7 @@ impl Scope {
     }
 
     /// That of the services which exist, whichever version they are of.
-    fn of_existing(stack: &StackName, names: ImageNames, cache: &Cache) -> Self {
+    pub(crate) fn of_existing(stack: &StackName, names: ImageNames, cache: &Cache) -> Self {
         let label = stack.label();
         let objects_of = |kind: ReferenceKind| {
             let all = cache.entries(kind.resource(), Some(&stack.namespace));

@@ -28,8 +28,6 @@ use crate::volumes;
 /// A plan has at most this many lines of one action and kind, and then one that counts the rest.
 const LINES_MAX: usize = 30;
 const TEXT_BYTES_MAX: usize = 120;
-/// The most harms in a refusal.
-const HARMS_NAMED_MAX: usize = 10;
 
 /// Specifications by their names in Docker.
 type Specs<'s> = BTreeMap<&'s str, &'s DockerServiceSpec>;
@@ -166,14 +164,4 @@ pub fn obstacles(plan: &DeploymentPlan, accepted: &str) -> Vec<Harm> {
         !harm.is_conflict && accepted.split(',').any(|id| id == harm.id || id == ACCEPT_ALL)
     };
     plan.harms.iter().filter(|harm| !is_accepted(harm)).cloned().collect()
-}
-
-/// Says why a deployment is refused, with this advice if the harms can be accepted.
-#[must_use]
-pub fn refusal(harms: &[Harm], advice: &str) -> String {
-    let mut lines = Vec::from_iter(harms.iter().take(HARMS_NAMED_MAX).map(|harm| &*harm.message));
-    if !harms.iter().any(|harm| harm.is_conflict) {
-        lines.push(advice);
-    }
-    lines.join("\n")
 }

@@ -10,6 +10,7 @@ use pontoon_model::settings::STACK_GRANTS;
 use pontoon_model::stack::{StackName, StackVersion};
 use tokio::sync::Semaphore;
 
+use crate::isolation::{check_needs, isolate};
 use crate::needs::{self, ImageNames, Scope};
 use crate::version::stop;
 
@@ -17,10 +18,13 @@ use crate::version::stop;
 static TURNS: Semaphore = Semaphore::const_new(2);
 
 /// Runs work on a project.
-pub(crate) async fn off_runtime<T: Send + 'static>(
+///
+/// # Errors
+/// That of the work, or its panic.
+pub async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    let turn = TURNS.acquire().await.expect("the semaphore is never closed");
+    let turn = TURNS.acquire().await.map_err(|error| error.to_string())?;
     let work = tokio::task::spawn_blocking(move || {
         // The thread goes on if the caller leaves.
         let _turn = turn;
@@ -44,7 +48,8 @@ impl StackReader {
     }
 
     /// False in a rehearsal that does not allow Git.
-    pub(crate) fn may_fetch(&self) -> bool {
+    #[must_use]
+    pub fn may_fetch(&self) -> bool {
         !Outlet::Git.is_closed(self.view.read().setting_annotations())
     }
 
@@ -57,6 +62,9 @@ impl StackReader {
         off_runtime(move || {
             let mut desired =
                 DesiredStack::of(&name, &version, &inputs).map_err(|why| why.to_string())?;
+            if let Some(preview) = &version.preview {
+                isolate(&mut desired, preview);
+            }
             if version.stopped {
                 stop(&mut desired);
             }
@@ -68,7 +76,7 @@ impl StackReader {
     /// The grants that a version needs.
     ///
     /// # Errors
-    /// If its files are invalid.
+    /// If its files are invalid, or it is a preview that needs more than its sites.
     pub async fn needs(&self, name: &StackName, version: &StackVersion) -> Result<Grants, String> {
         let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
         self.needs_of(Arc::new(Self::desired(name, version, inputs).await?)).await
@@ -80,7 +88,12 @@ impl StackReader {
             let scope = Scope::new(&desired, names, &view.read());
             // The view is locked for one service at a time.
             let services = desired.services.iter().chain(&desired.steps);
-            Ok(services.flat_map(|service| scope.of_service(service, &view.read())).collect())
+            let needs: Grants =
+                services.flat_map(|service| scope.of_service(service, &view.read())).collect();
+            if desired.is_preview {
+                check_needs(&needs)?;
+            }
+            Ok(needs)
         })
         .await
     }

@@ -1,23 +1,24 @@
-//! Makes a version of a stack from its source. The command line does that for a directory, and the
-//! leader for a commit.
+//! Makes a version of a stack from its source. A manager does that for a client's directory, and
+//! the leader for a commit.
+
+mod generated;
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read};
-use std::path::{Component, Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::Path;
 
 use futures::future::BoxFuture;
 use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
-use pontoon_compose::{
-    BuildSource, ComposeError, FileListing, ImageBuild, LocalFiles, ProjectFiles, ProjectOptions,
-};
+use pontoon_compose::{BuildSource, ComposeError, ImageBuild, ProjectOptions};
 use pontoon_model::stack::{ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix};
+use pontoon_recipe::ARGUMENT_PORT;
 
+pub use self::generated::Generated;
 use crate::reader::off_runtime;
+pub(crate) use crate::source_tree::SourceTree;
 
 /// The name of the context among a build's directories.
 const CONTEXT: &str = "";
-/// More than a builder accepts, so that its error names the limit.
-const DOCKERFILE_BYTES_MAX: u64 = 7 << 20;
 
 fn repository(stack: &StackName, service: &str) -> String {
     let words = service.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
@@ -25,75 +26,8 @@ fn repository(stack: &StackName, service: &str) -> String {
     build_prefix(&stack.namespace, &stack.name) + if name.is_empty() { "service" } else { &name }
 }
 
-/// Where the paths of a project lead.
-#[derive(Clone)]
-pub enum SourceTree {
-    /// To this computer's files.
-    Local,
-    /// To the files in this directory, whose path has no symlink, and never out of it. Nothing
-    /// changes them meanwhile.
-    Confined(PathBuf),
-}
-
-impl SourceTree {
-    fn locate(&self, path: &Path) -> io::Result<PathBuf> {
-        let Self::Confined(root) = self else { return Ok(path.to_owned()) };
-        let parts = path.components().filter(|part| *part != Component::RootDir);
-        let place = std::fs::canonicalize(root.join(PathBuf::from_iter(parts)))?;
-        // The same error as for a missing file, which tells nothing about this machine.
-        place.starts_with(root).then_some(place).ok_or_else(|| io::Error::from_raw_os_error(2))
-    }
-
-    /// A path for messages. Users name those of a repository without a leading slash.
-    fn shown<'p>(&self, path: &'p Path) -> std::path::Display<'p> {
-        match self {
-            Self::Local => path.display(),
-            Self::Confined(_) => path.strip_prefix("/").unwrap_or(path).display(),
-        }
-    }
-
-    fn read_text(&self, path: &Path) -> io::Result<String> {
-        let mut bytes = Vec::new();
-        std::fs::File::open(self.locate(path)?)?
-            .take(DOCKERFILE_BYTES_MAX)
-            .read_to_end(&mut bytes)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
-    }
-
-    /// The directory of a build's context, whose `.dockerignore` the builder's client reads itself.
-    fn context(&self, path: &Path) -> Result<PathBuf, String> {
-        let place =
-            self.locate(path).map_err(|error| format!("open {}: {error}", self.shown(path)))?;
-        let ignored = path.join(".dockerignore");
-        if place.join(".dockerignore").is_symlink() && self.locate(&ignored).is_err() {
-            return Err(format!(
-                "{} is a symlink to no file of the repository",
-                self.shown(&ignored)
-            ));
-        }
-        Ok(place)
-    }
-}
-
-impl ProjectFiles for SourceTree {
-    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        LocalFiles.read(&self.locate(path)?)
-    }
-
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        LocalFiles.list(&self.locate(directory)?, skipped)
-    }
-}
-
 /// Reads a Dockerfile, and its own list of ignored files if it has one.
-///
-/// # Errors
-/// If it cannot be read.
-pub fn read_dockerfile(
-    tree: &SourceTree,
-    path: &Path,
-    build: &mut LocalBuild,
-) -> Result<(), String> {
+fn read_dockerfile(tree: &SourceTree, path: &Path, build: &mut LocalBuild) -> Result<(), String> {
     let text = tree.read_text(path).or_else(|error| match error.kind() {
         ErrorKind::NotFound if path.ends_with("Dockerfile") => {
             tree.read_text(&path.with_file_name("dockerfile"))
@@ -101,7 +35,15 @@ pub fn read_dockerfile(
         _ => Err(error),
     });
     build.order.dockerfile = text.map_err(|error| format!("read {}: {error}", tree.shown(path)))?;
-    build.ignored = tree.read_text(&path.with_added_extension("dockerignore")).ok();
+
+    let list = path.with_added_extension("dockerignore");
+    build.ignored = match tree.read_text(&list) {
+        // Without its list, the image would get the files that it hides.
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            return Err(format!("read {}: {error}", tree.shown(&list)));
+        }
+        text => text.ok(),
+    };
     Ok(())
 }
 
@@ -123,6 +65,7 @@ pub fn build_of(tree: &SourceTree, wanted: &ImageBuild) -> Result<LocalBuild, St
             ..BuildOrder::default()
         },
         directories: [(CONTEXT.to_owned(), tree.context(&from.context)?)].into(),
+        ignored: from.ignored,
         secrets: from.secrets,
         is_temporary: matches!(tree, SourceTree::Confined(_)),
         ..LocalBuild::default()
@@ -177,9 +120,10 @@ impl Source<'_> {
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
 
-        for wanted in builds {
-            let service = &wanted.service;
+        for mut wanted in builds {
+            let service = &wanted.service.clone();
             builder.note(&format!("building {service}"));
+            let recipe = self.complete(&mut wanted, builder).await?;
             wanted
                 .build
                 .notices
@@ -192,7 +136,8 @@ impl Source<'_> {
             }
 
             let failed = |why: String| format!("build {service}: {why}");
-            let mut build = build_of(self.tree, &wanted).map_err(failed)?;
+            let alias = wanted.image.clone();
+            let mut build = self.prepare(wanted).await.map_err(failed)?;
             build.order.repository = Some(repository(self.stack, service));
             self.add_arguments(&mut build.order);
             let mut aliases = built.clone();
@@ -202,21 +147,40 @@ impl Source<'_> {
             aliases.retain(|name, _| !build.directories.contains_key(name));
             build.order.aliases = aliases;
 
+            let port = build.order.arguments.get(ARGUMENT_PORT).and_then(|port| port.parse().ok());
             let BuildSummary { names, architecture, ports, .. } =
                 builder.build(build).await.map_err(failed)?;
+            // The base image of a generated Dockerfile may expose another port.
+            let ports = port.filter(|port| ports.contains(port)).map_or(ports, |port| vec![port]);
             let image = names.last().map(ToString::to_string).unwrap_or_default();
-            built.insert(wanted.image, image.clone());
+            built.insert(alias, image.clone());
             // The commit alone must not replace the tasks of a service that it has not changed.
             let same = self.earlier.builds.get(service).filter(|earlier| earlier.image == image);
             let commit = same.map_or(self.commit, |same| &same.commit).to_owned();
-            version
-                .builds
-                .insert(wanted.service, ServiceImage { image, architecture, ports, commit });
+            version.builds.insert(
+                service.clone(),
+                ServiceImage { image, architecture, ports, commit, recipe },
+            );
         }
 
         let stack = self.stack.clone();
         let check = move || pontoon_compose::load_kept(&stack, &version).map(|_| version);
         off_runtime(move || check().map_err(|why| why.to_string())).await
+    }
+
+    /// A directory's files of variables may be those of production, so its previews lack them.
+    async fn prepare(&self, wanted: ImageBuild) -> Result<LocalBuild, String> {
+        let hides = self.earlier.preview.as_ref().is_some_and(|preview| !preview.is_of_branch);
+        self.with_files(move |_, tree| {
+            let mut build = build_of(tree, &wanted)?;
+            if hides {
+                let shared = || tree.read_text(&wanted.build.context.join(".dockerignore")).ok();
+                let list = build.ignored.take().or_else(shared).unwrap_or_default();
+                build.ignored = Some(format!("{list}\n**/.env*\n**/*.env\n"));
+            }
+            Ok(build)
+        })
+        .await
     }
 
     fn add_arguments(&self, order: &mut BuildOrder) {
@@ -229,20 +193,25 @@ impl Source<'_> {
 
     /// The images to build, and the version without them.
     async fn read(&self) -> Result<(Vec<ImageBuild>, StackVersion), String> {
-        let (name, tree) = (self.stack.clone(), self.tree.clone());
-        let (options, earlier) = (self.options.clone(), self.earlier.clone());
-        let read = move || {
-            let (stack, version) = pontoon_compose::snapshot(&name, &options, &tree, &earlier)?;
-            Ok((stack.all_builds()?, version))
+        let (name, earlier) = (self.stack.clone(), self.earlier.clone());
+        let read = move |options: &ProjectOptions, tree: &SourceTree| {
+            let (stack, version) = pontoon_compose::snapshot(&name, options, tree, &earlier)?;
+            Ok::<_, ComposeError>((stack.all_builds()?, version))
         };
-        off_runtime(move || read().map_err(|why: ComposeError| why.to_string())).await
+        self.with_files(move |options, tree| read(options, tree).map_err(|why| why.to_string()))
+            .await
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl Fn(&ProjectOptions, &SourceTree) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<T, String> {
+        self.tree.load(self.options, work).await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
-
     use pontoon_image::ImageReference;
 
     use super::*;
@@ -255,27 +224,5 @@ mod tests {
             assert!(name.parse::<ImageReference>().is_ok(), "{name}");
             assert!(!names[..position].contains(name), "{name}");
         }
-    }
-
-    #[test]
-    fn no_path_leads_out_of_a_repository() {
-        let directory = tempfile::tempdir().unwrap();
-        let outside = directory.path().canonicalize().unwrap();
-        let root = outside.join("files");
-        std::fs::create_dir(&root).unwrap();
-        std::fs::write(outside.join("secret"), "outside").unwrap();
-        std::fs::write(root.join("file"), "inside").unwrap();
-        for (name, target) in [("same", "file"), ("up", ".."), (".dockerignore", "../secret")] {
-            symlink(target, root.join(name)).unwrap();
-        }
-
-        let tree = SourceTree::Confined(root);
-        assert_eq!(tree.read(Path::new("/same")).unwrap(), b"inside");
-        for path in [Path::new("/../secret"), Path::new("/up/secret"), &outside.join("secret")] {
-            assert_eq!(tree.read(path).unwrap_err().kind(), ErrorKind::NotFound);
-        }
-        assert_eq!(tree.list(Path::new("/up"), &[]).unwrap_err().kind(), ErrorKind::NotFound);
-        assert!(tree.context(Path::new("/up")).is_err());
-        assert!(tree.context(Path::new("/")).unwrap_err().contains(".dockerignore"));
     }
 }

@@ -3,33 +3,10 @@
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::spec::LABEL_SCHEDULE;
 use pontoon_model::autoscale_label::LABEL_AUTOSCALE;
-use pontoon_model::stack::{AppSettings, StackDeployment, StackSpec, StackVersion};
+use pontoon_model::stack::{StackDeployment, StackSpec, StackVersion};
+use pontoon_model::stack_rollback::{copy_build_options, has_same_source};
 
 use crate::history;
-
-/// A version without what belongs to the stack, and outlasts a rollback.
-fn source(version: &StackVersion) -> StackVersion {
-    let mut source = version.inheriting(&StackVersion::default());
-    (source.stopped, source.origin) = (false, None);
-    source.app.iter_mut().for_each(|app| app.hosts.clear());
-    let plain = StackVersion { app: Some(AppSettings::default()), ..StackVersion::default() };
-    copy_build_options(&mut source, &plain);
-    source
-}
-
-/// These say how the next version is made. A rollback neither builds nor runs a step.
-fn copy_build_options(version: &mut StackVersion, from: &StackVersion) {
-    version.build_args.clone_from(&from.build_args);
-    if let Some((app, from)) = version.app.as_mut().zip(from.app.as_ref()) {
-        app.dockerfile.clone_from(&from.dockerfile);
-        app.target.clone_from(&from.target);
-        app.pre_deploy.clone_from(&from.pre_deploy);
-    }
-}
-
-pub(crate) fn has_same_source(a: &StackVersion, b: &StackVersion) -> bool {
-    source(a) == source(b)
-}
 
 /// Whether two versions differ at most in their commits.
 pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {

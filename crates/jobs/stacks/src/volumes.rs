@@ -3,6 +3,7 @@
 
 mod copies;
 mod deleted;
+mod foreign;
 mod groups;
 mod handover;
 mod harms;
@@ -21,7 +22,7 @@ use pontoon_image::ImageConfig;
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_services::{UpdateEffect, effect, mounted, named};
 
-pub(crate) use self::copies::Copies;
+pub(crate) use self::copies::{Copies, claims_of};
 pub(crate) use self::deleted::undelete_warnings;
 pub(crate) use self::handover::hand_over;
 use self::mounted::{Mounted, Storage, constraints};
@@ -80,11 +81,12 @@ pub(crate) fn complete(
     Ok(notices)
 }
 
-/// A line for each volume, and the data that would be left behind. The harms do not depend on
-/// whether the stack was [completed](complete).
+/// A line for each volume, and the data that would be left behind or taken from another stack. The
+/// harms do not depend on whether the stack was [completed](complete).
 pub(crate) fn plan(desired: &DesiredStack, cache: &Cache) -> (Vec<PlannedChange>, Vec<Harm>) {
     let present = present_specs(desired, cache);
-    (lines(desired, &present, cache), harms::find(desired, &present, cache))
+    let harms = [harms::find(desired, &present, cache), foreign::find(desired, &present, cache)];
+    (lines(desired, &present, cache), harms.concat())
 }
 
 /// The stack's services as they are now.
@@ -202,7 +204,7 @@ fn on_nodes(nodes: &BTreeSet<String>) -> String {
     }
 }
 
-fn list<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+pub(crate) fn list<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     let mut names = names.into_iter().map(String::as_str);
     let first = Vec::from_iter(names.by_ref().take(NAMES_MAX)).join(", ");
     match names.count() {

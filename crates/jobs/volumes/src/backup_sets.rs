@@ -225,6 +225,15 @@ fn dump_source(cache: &Cache, pod: &Pod, volume: &SavedVolume) -> Option<DumpSou
     is_dumped.then_some(DumpSource { pod: pod.metadata.name.clone()?, volume: dump.volume })
 }
 
+/// Whether the backups of a claim would stop without a running pod, as those of a share do.
+#[must_use]
+pub fn is_saved_only_in_use(cache: &Cache, namespace: &str, claim: &str) -> bool {
+    let claim = cache.get::<PersistentVolumeClaim>(Some(namespace), claim);
+    let claim = claim.filter(|claim| !ClaimOptions::of(claim).is_opted_out);
+    let volume = claim.and_then(|claim| cache.get::<PersistentVolume>(None, volume_name(claim)?));
+    volume.is_some_and(|volume| place(volume, &[]).is_err())
+}
+
 /// The node that saves a volume, and where it finds the files.
 fn place(volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Result<(String, Place), &'static str> {
     if let Some((node, data)) = location(volume) {

@@ -248,6 +248,15 @@ impl VolumeCoordinator {
         } else {
             self.copy_paused(volumes, &transfers, options).await?
         };
+        self.check_unmoved(volumes).await?;
+        for copy in &copies {
+            let request = FinishRequest { operation: operation.clone(), copy: copy.clone() };
+            self.call::<_, ()>(target, "finish", &request).await?;
+        }
+        Ok(copies.swap_remove(0))
+    }
+
+    pub(crate) async fn check_unmoved(&self, volumes: &[ClaimedVolume]) -> Result<(), RpcError> {
         for volume in volumes {
             if self.find(&volume.claim).await? != *volume {
                 let claim = &volume.claim;
@@ -255,11 +264,7 @@ impl VolumeCoordinator {
                 return Err(RpcError::conflict(message));
             }
         }
-        for copy in &copies {
-            let request = FinishRequest { operation: operation.clone(), copy: copy.clone() };
-            self.call::<_, ()>(target, "finish", &request).await?;
-        }
-        Ok(copies.swap_remove(0))
+        Ok(())
     }
 
     /// Ends a pause on a node. Returns whether it has held until now.
@@ -272,7 +277,7 @@ impl VolumeCoordinator {
 
     /// Copies volumes. Their pods are paused during the last pass, so that the copies are
     /// consistent, each in itself and with the others.
-    async fn copy_paused(
+    pub(crate) async fn copy_paused(
         &self,
         volumes: &[ClaimedVolume],
         transfers: &[TreeTransfer<'_>],

@@ -27,6 +27,8 @@ use crate::requests::{ClaimName, IncomingTree, StoredTree, VolumeData};
 
 /// The description of a copy.
 const DESCRIPTION: &str = "copy.json";
+/// The incoming data of a volume. It is beside the copies, and is removed like one.
+pub(crate) const PARTIAL_VOLUME: &str = "volume.partial";
 /// The extension of copies that are to be deleted. The names of other copies have no extension.
 const REMOVED: &str = "removed";
 /// How long an interrupted copy is kept, to be continued.
@@ -277,8 +279,8 @@ impl TreeDirectories {
     fn partial(&self, claim: &ClaimName, incoming: IncomingTree) -> io::Result<PartialTree> {
         let root = match (incoming, &self.replica) {
             (IncomingTree::Copy, _) => self.claim(claim)?.join("copy.partial"),
-            (IncomingTree::Volume, _) => self.claim(claim)?.join("volume.partial"),
-            (IncomingTree::Replicated, Some(replica)) => replica.join("volume.partial"),
+            (IncomingTree::Volume, _) => self.claim(claim)?.join(PARTIAL_VOLUME),
+            (IncomingTree::Replicated, Some(replica)) => replica.join(PARTIAL_VOLUME),
             (IncomingTree::Replicated, None) => return Err(io::ErrorKind::InvalidInput.into()),
         };
         Ok(PartialTree { tree: root.join("data"), scratch: root.join("scratch"), root })

@@ -36,13 +36,13 @@ const CLONING_FILE_SYSTEMS: [i128; 2] = [0x5846_5342, 0x9123_683e];
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Measurement {
-    bytes: u64,
+    pub bytes: u64,
     /// What would be copied during the pause.
     busy_bytes: u64,
     /// The size of their copies from earlier migrations.
     earlier_bytes: u64,
     /// The free bytes that copies may use.
-    free_bytes: u64,
+    pub free_bytes: u64,
     /// What deleted volumes would add to that for a restore.
     deleted_bytes: u64,
 }
@@ -210,7 +210,7 @@ impl VolumeCoordinator {
     }
 
     /// Older versions cannot read the description of such a copy.
-    fn why_no_copy(&self, node: &str) -> Option<String> {
+    pub(crate) fn why_no_copy(&self, node: &str) -> Option<String> {
         if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
             return Some("not all managers have run this version for an hour".to_owned());
         }

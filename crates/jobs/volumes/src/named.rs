@@ -103,7 +103,7 @@ fn resolve(cache: &Cache, namespace: &str, typed: &str) -> Result<Option<String>
         return Ok(Some(typed.to_owned()));
     }
     if namespace != NAMESPACE_DEFAULT {
-        return Ok(None);
+        return Ok(claim_of_class(cache, namespace, typed));
     }
 
     let (name, node) = typed.split_once('@').map_or((typed, None), |(name, at)| (name, Some(at)));
@@ -127,18 +127,20 @@ fn resolve(cache: &Cache, namespace: &str, typed: &str) -> Result<Option<String>
         )));
     }
 
-    // A service has named a StorageClass as the driver of this volume.
-    let of_class = {
-        let mut claims = cache.list::<PersistentVolumeClaim>(Some(namespace));
-        let has_name = |claim: &PersistentVolumeClaim| {
-            docker::docker_name("", claim.metadata.annotations.as_ref()) == typed
-        };
-        claims.find(|claim| has_name(claim)).and_then(|claim| claim.metadata.name.clone())
-    };
+    let of_class = claim_of_class(cache, namespace, typed);
     // After a change of the driver, the plain name means the volume in use.
     let in_use =
         of_class.clone().filter(|claim| !pods_using_claim(cache, namespace, claim).is_empty());
     Ok(in_use.or(claimed.pop().map(|(_, claim)| claim)).or(of_class))
+}
+
+/// The claim of a service's volume that a StorageClass provides.
+fn claim_of_class(cache: &Cache, namespace: &str, name: &str) -> Option<String> {
+    let mut claims = cache.list::<PersistentVolumeClaim>(Some(namespace));
+    let has_name = |claim: &PersistentVolumeClaim| {
+        !name.is_empty() && docker::docker_name("", claim.metadata.annotations.as_ref()) == name
+    };
+    claims.find(|claim| has_name(claim))?.metadata.name.clone()
 }
 
 /// The name by which users know a claim's volume: Docker's, if it has one.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use http::{Response, StatusCode};
-use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::records::no_such_node;
@@ -187,7 +186,7 @@ impl VolumeCoordinator {
         &self,
         claim: &ClaimName,
         node: Option<&str>,
-        archive: Incoming,
+        archive: Body,
     ) -> Result<Value, RpcError> {
         let volume = self.find(claim).await?;
         self.check_application(&volume).await?;
@@ -207,7 +206,7 @@ impl VolumeCoordinator {
         let request = format!(
             "unpack?namespace={namespace}&name={name}&volume={volume}&directory={directory}&operation={operation}"
         );
-        let response = self.send(&node, &request, forward(archive)).await?;
+        let response = self.send(&node, &request, archive).await?;
         let totals: CopyTotals = read_json(response.into_body()).await?;
         Ok(json!({ "node": node, "operation": operation, "totals": totals }))
     }

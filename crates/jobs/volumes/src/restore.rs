@@ -213,7 +213,7 @@ impl VolumeCoordinator {
     }
 
     /// Replaces the data of volumes whose application is stopped.
-    async fn replace(
+    pub(crate) async fn replace(
         &self,
         volumes: &[ClaimedVolume],
         node: &str,

@@ -218,7 +218,8 @@ fn choose<'a>(
         volume.claim.namespace == claim.namespace
             && (volume.claim.name == claim.name || has_docker_name)
     };
-    let admitted = snapshots.iter().copied().filter(|it| moment.admits(it));
+    let all = snapshots.iter().copied();
+    let admitted = all.filter(|saved| moment.admits(&saved.snapshot.id, saved.snapshot.time));
     let volumes = admitted.flat_map(|it| it.tags.volumes.iter().map(move |volume| (it, volume)));
     let found: Vec<_> = volumes.filter(is_meant).collect();
 

@@ -209,6 +209,12 @@ impl Networking {
         self.bridges.used_subnets().await
     }
 
+    /// Finds the node's proxies.
+    pub fn proxies(&self) -> ProxyPaths {
+        let config = self.network.config();
+        ProxyPaths::new(&config.data_dir, &config.run_dir)
+    }
+
     /// The last hour of the requests that this node has served for a host of its route table.
     pub fn host_steps(&self, host: &str) -> HostSteps {
         self.traffic.of_host(host)

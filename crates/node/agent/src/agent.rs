@@ -11,11 +11,13 @@ pub(crate) mod local_pods;
 mod mounted_claims;
 mod node_status;
 mod observe;
+pub(crate) mod one_off;
 pub(crate) mod pause;
 mod plugins;
 mod protection;
 pub(crate) mod removal;
 mod sampling;
+mod sleeping_volumes;
 mod shutdown;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -107,6 +109,8 @@ struct AgentInner {
     replicas: Replicas,
     devices: DeviceManager,
     log_archive: LogArchive,
+    /// Empty until the agent runs.
+    assigned: Mutex<watch::Receiver<Arc<Assignments>>>,
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
     reports: Arc<dyn Reports>,
@@ -171,6 +175,7 @@ impl Agent {
                 images,
                 networking,
                 volumes,
+                assigned: Mutex::new(watch::channel(Arc::default()).1),
                 local: watch::Sender::default(),
                 reports,
                 report_queue,
@@ -199,6 +204,7 @@ impl Agent {
         shutdown: CancellationToken,
     ) -> BoxFuture<'_, Result<(), AgentError>> {
         Box::pin(async move {
+            *self.inner.assigned.lock() = assignments.clone();
             let result = self.try_run(assignments, &shutdown).await;
             // The tasks end in any case; the containers keep running.
             shutdown.cancel();
@@ -592,6 +598,10 @@ impl Agent {
     #[must_use]
     pub fn paths(&self) -> pontoon_agent_network::PathMonitor {
         self.inner.networking.paths()
+    }
+
+    pub(crate) fn networking(&self) -> &Networking {
+        &self.inner.networking
     }
 
     /// The last hour of the requests that this node has served for a host of its route table.

@@ -55,6 +55,8 @@ pub async fn handle<B>(agent: &Agent, request: Request<B>) -> Response<Body> {
         ["metrics", "resource"] => metrics::resource(agent).await,
         ["stats", "summary"] => metrics::summary(agent, &query).await,
         ["usage", "hosts", host] => metrics::host(agent, host),
+        ["usage", "idle", namespace, services] => metrics::idle(agent, namespace, services).await,
+        ["usage", "awaited"] => metrics::awaited(agent).await,
         ["usage", "pods"] => metrics::pods(agent).await,
         ["usage", "history", subject @ ..] => metrics::history(agent, subject).await,
         ["usage", "disk"] => disk(agent),

@@ -19,7 +19,7 @@ use pontoon_image::{BuildCache, CacheDirectory, CacheKind, Digest, HashingStream
 use pontoon_tree::{Confinement, EntryKind, TreeEntry, TreeReceiver, open_handle, open_in};
 use rustix::fs::{AtFlags, OFlags, unlinkat};
 use rustix::io::Errno;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -131,7 +131,7 @@ impl BuildContext {
 }
 
 /// An entry of a client's directory.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct ContextEntry {
     pub entry: TreeEntry,
     /// The earlier path of which this file is a hard link.

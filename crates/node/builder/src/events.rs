@@ -4,58 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+pub use pontoon_build_wire::{BuildEvent, StepKind, StepOutcome};
 use tokio::sync::mpsc;
 
 use crate::error::BuildResult;
 
 /// How many events wait for a slow client before the build does.
 const QUEUE: usize = 256;
-
-/// What happens in a build. Each step has a number of its own.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BuildEvent {
-    Begin {
-        step: u32,
-        text: String,
-        kind: StepKind,
-    },
-    Output {
-        step: u32,
-        is_stderr: bool,
-        bytes: Bytes,
-    },
-    /// Bytes are transferred. A slow client misses some of these.
-    Transfer {
-        step: u32,
-        item: String,
-        current: u64,
-        total: Option<u64>,
-    },
-    End {
-        step: u32,
-        outcome: StepOutcome,
-    },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StepKind {
-    /// What a build does besides its instructions, such as a pull.
-    Internal,
-    Instruction {
-        /// Its number from 1, and the count of the instructions in all stages.
-        position: (usize, usize),
-        /// For an instruction that gets or changes files: its stage and position, as `build 2/5`.
-        label: Option<String>,
-    },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StepOutcome {
-    Done,
-    Cached,
-    Failed(String),
-}
 
 /// Sends the events of a build. A build goes on if their receiver is dropped.
 #[derive(Clone)]

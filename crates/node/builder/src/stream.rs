@@ -1,92 +1,285 @@
-//! The protocol of `pontoon build`, on any stream of bytes. The client orders a build. The builder
-//! then reports its progress, and asks for files, secrets and credentials when it needs them.
+//! The builder's side of `pontoon-build/1`, the protocol of `pontoon build`.
 
-mod client;
-mod directory;
-mod server;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-
-use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{SinkExt, StreamExt};
+use pontoon_build_wire::{
+    BuildOrder, BuildSummary, FromBuilder, FromClient, ListedEntry, ListedKind, decode, encode,
+    framed,
+};
+use pontoon_dockerfile::{NamedContext, PlanOptions};
 use pontoon_http::BoxedStream;
-use pontoon_image::{Digest, ImageReference};
-use serde::{Deserialize, Serialize};
-use tokio_util::codec::{Framed, LengthDelimitedCodec};
+use pontoon_image::{Digest, ImageReference, Keychain};
+use pontoon_tree::{EntryKind, TreeEntry};
+use serde_json::json;
+use tokio::sync::{Mutex, mpsc};
 
-pub use self::client::{LocalBuild, order_build};
-pub use self::server::{BuildGuest, serve_build, serve_build_with_logins};
-use crate::context::ContextEntry;
-use crate::events::BuildEvent;
+use crate::builder::Builder;
+use crate::built::BuiltImage;
+use crate::context::{BuildContext, ContextEntry, ContextListing};
+use crate::error::{BuildError, BuildResult};
+use crate::events::{Reporter, StepReporter};
+use crate::request::{BuildClient, BuildRequest, CheckImage};
 
-/// The name of the protocol in the header `Upgrade`. Another encoding needs another name.
-pub const STREAM_PROTOCOL: &str = "pontoon-build/1";
-const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// How many messages wait in each direction.
+const QUEUE: usize = 16;
+const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a client wants built.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BuildOrder {
-    pub dockerfile: String,
-    pub names: Vec<ImageReference>,
-    /// A repository in which the image gets a tag that is made of its ID.
-    pub repository: Option<String>,
-    pub target: Option<String>,
-    pub arguments: BTreeMap<String, String>,
-    pub labels: BTreeMap<String, String>,
-    /// The names that stand for an image, with that image.
-    pub aliases: BTreeMap<String, String>,
-    pub ignores_cache: bool,
-    pub pulls: bool,
-    /// That of the commands, as for `docker run`.
-    pub network: Option<String>,
-    /// `NAME:ADDRESS` each.
-    pub extra_hosts: Vec<String>,
+const GUEST_NETWORKS: [&str; 2] = ["default", "none"];
+/// The digits of an image's ID in its tag: too many to find another image for that tag.
+const TAG_DIGITS: usize = 16;
+
+/// A client that is not root on the node. It shares no cache with others, and its commands get
+/// neither the node's network nor a network of other containers. It reads a pulled image only if
+/// the registry would give it that image.
+pub struct BuildGuest {
+    /// What tells it from other clients.
+    pub scope: String,
+    pub check_names: Box<CheckNames>,
+    /// Gets the name of each image that the build is about to read.
+    pub check_image: Box<CheckImage>,
 }
 
-/// The image that a build has made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BuildSummary {
-    pub id: Digest,
-    /// Those of the order, and last the one in its repository.
-    pub names: Vec<ImageReference>,
-    pub architecture: String,
-    /// The TCP ports that the image exposes.
-    pub ports: Vec<u16>,
+/// Says why a guest may not give an image the names in an order.
+type CheckNames = dyn Fn(&BuildOrder) -> Result<(), String> + Send + Sync;
+
+/// Serves one build, which ends if the client disconnects.
+pub fn serve_build(
+    builder: Builder,
+    stream: BoxedStream,
+    guest: Option<BuildGuest>,
+) -> BoxFuture<'static, BuildResult<BuildSummary>> {
+    serve_build_with_logins(builder, stream, guest, Keychain::default())
 }
 
-#[derive(Serialize, Deserialize)]
-enum FromClient {
-    /// The first message, with the names of the directories that the client has besides its context.
-    Order(Box<BuildOrder>, Vec<String>),
-    /// A part of the list of a directory.
-    Entries(Vec<ContextEntry>),
-    /// The end of the list, with what tells this directory from others.
-    Listed(String),
-    /// A part of the file at this position of the list. Empty data ends the file.
-    Data(u32, Bytes),
-    Secret(Option<Vec<u8>>),
-    /// The client's `config.json`, with only the login of the registry that was named.
-    Login(Option<String>),
+/// Like [`serve_build`], with logins to registries besides the client's own. The client never
+/// sees them.
+pub fn serve_build_with_logins(
+    builder: Builder,
+    stream: BoxedStream,
+    guest: Option<BuildGuest>,
+    logins: Keychain,
+) -> BoxFuture<'static, BuildResult<BuildSummary>> {
+    Box::pin(async move {
+        let (mut sink, mut frames) = framed(stream).split();
+        let ((outgoing, mut to_send), (received, incoming)) =
+            (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+        let reading = async move {
+            while let Some(Ok(frame)) = frames.next().await {
+                let Ok(message) = decode(&frame) else { break };
+                // After the end of the build, the client's messages are dropped until it has the result.
+                drop(received.send(message).await);
+            }
+        };
+        let writing = async move {
+            while let Some(Ok(frame)) = to_send.recv().await.as_ref().map(encode) {
+                drop(sink.send(frame).await);
+            }
+        };
+
+        let incoming = Mutex::new(incoming);
+        let client = StreamClient { builder, guest, logins, outgoing, incoming };
+        tokio::select! {
+            biased;
+            (built, ()) = futures::future::join(client.run(), writing) => built,
+            () = reading => Err(BuildError::new("the client has disconnected")),
+        }
+    })
 }
 
-#[derive(Serialize, Deserialize)]
-enum FromBuilder {
-    Event(BuildEvent),
-    List {
-        directory: String,
-        paths: BTreeSet<String>,
-    },
-    Send(Vec<u32>),
-    Secret(String),
-    Login(String),
-    /// The last message: the image, or why the build has failed.
-    Result(Result<BuildSummary, String>),
+struct StreamClient {
+    builder: Builder,
+    guest: Option<BuildGuest>,
+    logins: Keychain,
+    outgoing: mpsc::Sender<FromBuilder>,
+    incoming: Mutex<mpsc::Receiver<FromClient>>,
 }
 
-fn framed(stream: BoxedStream) -> Framed<BoxedStream, LengthDelimitedCodec> {
-    LengthDelimitedCodec::builder().max_frame_length(MESSAGE_BYTES_MAX).new_framed(stream)
+fn unexpected() -> BuildError {
+    BuildError::new("the client has sent an unexpected message")
 }
 
-fn encode(message: &impl Serialize) -> io::Result<Bytes> {
-    pontoon_tree::encode(message).map(Bytes::from)
+impl StreamClient {
+    async fn run(self) -> BuildResult<BuildSummary> {
+        let Ok(Ok(FromClient::Order(order, directories))) =
+            tokio::time::timeout(ORDER_TIMEOUT, self.next()).await
+        else {
+            return Err(unexpected());
+        };
+
+        let (reporter, mut events) = Reporter::channel();
+        let building = self.build(*order, directories, reporter);
+        let forwarding = async {
+            while let Some(event) = events.recv().await {
+                self.send(FromBuilder::Event(event)).await;
+            }
+        };
+
+        let (result, ()) = tokio::join!(building, forwarding);
+        self.send(FromBuilder::Result(result.clone().map_err(|error| error.to_string()))).await;
+        result
+    }
+
+    fn scope(&self) -> &str {
+        self.guest.as_ref().map_or("", |guest| &guest.scope)
+    }
+
+    async fn build(
+        &self,
+        order: BuildOrder,
+        directories: Vec<String>,
+        reporter: Reporter,
+    ) -> BuildResult<BuildSummary> {
+        if let Some(guest) = &self.guest {
+            (guest.check_names)(&order).map_err(BuildError::new)?;
+            if let Some(network) =
+                order.network.as_ref().filter(|n| !GUEST_NETWORKS.contains(&n.as_str()))
+            {
+                return Err(BuildError::new(format!(
+                    "only an administrator's own build may use the network {network}; use default or none"
+                )));
+            }
+        }
+
+        let (mut names, repository) = (order.names.clone(), order.repository.clone());
+        let request =
+            BuildRequest { scope: self.scope().to_owned(), ..request(order, directories) };
+        let built = self.builder.build(request, self, &reporter).await?;
+        names.extend(repository.map(|name| name_by_id(&name, &built)).transpose()?);
+        let id = self.builder.export(&built, &names, &reporter).await?.id;
+
+        let exposed = built.document.config.exposed_ports.keys();
+        let ports = exposed.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
+        Ok(BuildSummary { id, names, architecture: built.document.architecture, ports })
+    }
+
+    async fn send(&self, message: FromBuilder) {
+        drop(self.outgoing.send(message).await);
+    }
+
+    async fn next(&self) -> BuildResult<FromClient> {
+        self.incoming.lock().await.recv().await.ok_or_else(unexpected)
+    }
+
+    async fn receive(
+        &self,
+        name: &str,
+        paths: &BTreeSet<String>,
+        step: &StepReporter,
+    ) -> BuildResult<Arc<BuildContext>> {
+        self.send(FromBuilder::List { directory: name.to_owned(), paths: paths.clone() }).await;
+        let mut listing = ContextListing::default();
+        let identity = loop {
+            match self.next().await? {
+                FromClient::Entries(entries) => {
+                    entries.into_iter().try_for_each(|entry| listing.push(context_entry(entry)))?
+                }
+                FromClient::Listed(identity) => break identity,
+                _ => return Err(unexpected()),
+            }
+        };
+
+        let description = format!("files of {identity}");
+        let mut update = self
+            .builder
+            .update_context(&["stream", self.scope(), &identity], description, listing)
+            .await?;
+        self.send(FromBuilder::Send(std::mem::take(&mut update.needed))).await;
+        while !update.is_complete() {
+            let FromClient::Data(position, data) = self.next().await? else {
+                return Err(unexpected());
+            };
+            update.write(position, data, Some(step)).await?;
+        }
+        update.finish(Some(step)).await
+    }
+}
+
+fn context_entry(listed: ListedEntry) -> ContextEntry {
+    let ListedEntry { path, kind, mode, mtime, .. } = listed;
+    let kind = match kind {
+        ListedKind::Directory => EntryKind::Directory,
+        ListedKind::File { size } => EntryKind::File { size },
+        ListedKind::Symlink { target } => EntryKind::Symlink { target },
+    };
+    let entry = TreeEntry {
+        path,
+        kind,
+        mode,
+        uid: 0,
+        gid: 0,
+        mtime,
+        xattrs: Vec::new(),
+        linked_inode: None,
+        allocated: 0,
+    };
+    ContextEntry { entry, first_link: None }
+}
+
+fn name_by_id(repository: &str, built: &BuiltImage) -> BuildResult<ImageReference> {
+    let id = Digest::of(&built.config()).to_string();
+    let tag: String = id.chars().skip("sha256:".len()).take(TAG_DIGITS).collect();
+    format!("{repository}:{tag}").parse().map_err(BuildError::new)
+}
+
+fn request(order: BuildOrder, directories: Vec<String>) -> BuildRequest {
+    let BuildOrder { dockerfile, target, arguments, labels, aliases, network, extra_hosts, .. } =
+        order;
+    let images = aliases.into_iter().map(|(name, image)| (name, NamedContext::Image(image)));
+    let directories =
+        directories.into_iter().map(|name| (name.clone(), NamedContext::Directory(name)));
+    let contexts = images.chain(directories).collect();
+
+    let mut request = BuildRequest {
+        dockerfile,
+        options: PlanOptions { target, arguments, labels, contexts, ..PlanOptions::default() },
+        uncached: order.ignores_cache.then(Vec::new),
+        pulls: order.pulls,
+        allows_host_network: network.as_deref() == Some("host"),
+        ..BuildRequest::default()
+    };
+    let network = network.filter(|mode| mode != "default");
+    request.host_config.extend(network.map(|mode| ("NetworkMode".to_owned(), json!(mode))));
+    request.host_config.insert("ExtraHosts".to_owned(), json!(extra_hosts));
+    request
+}
+
+impl BuildClient for StreamClient {
+    fn context<'a>(
+        &'a self,
+        name: &'a str,
+        paths: &'a BTreeSet<String>,
+        step: &'a StepReporter,
+    ) -> BoxFuture<'a, BuildResult<Arc<BuildContext>>> {
+        Box::pin(self.receive(name, paths, step))
+    }
+
+    fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, BuildResult<Option<Vec<u8>>>> {
+        Box::pin(async move {
+            self.send(FromBuilder::Secret(id.to_owned())).await;
+            let FromClient::Secret(value) = self.next().await? else { return Err(unexpected()) };
+            Ok(value)
+        })
+    }
+
+    fn keychain<'a>(&'a self, image: &'a ImageReference) -> BoxFuture<'a, BuildResult<Keychain>> {
+        Box::pin(async move {
+            self.send(FromBuilder::Login(image.registry().unwrap_or_default().to_owned())).await;
+            let FromClient::Login(login) = self.next().await? else { return Err(unexpected()) };
+
+            let keychain = login.map(|json| Keychain::of_config_json(json.as_bytes())).transpose();
+            let mut keychain = keychain
+                .map_err(|error| BuildError::new(format!("Docker's config.json: {error}")))?
+                .unwrap_or_default();
+            keychain.extend(self.logins.clone());
+            Ok(keychain)
+        })
+    }
+
+    fn image_check(&self) -> Option<&CheckImage> {
+        self.guest.as_ref().map(|guest| &*guest.check_image)
+    }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use pontoon_cluster::identity::certificate::certificates;
 pub use pontoon_image::RegistryMirror;
-use pontoon_image::{DefaultRegistry, ImageReference, RegistryConfig};
+use pontoon_image::{DefaultRegistry, RegistryConfig};
 use pontoon_model::text;
 
 use crate::DaemonConfig;
@@ -49,14 +49,6 @@ fn default_registry(text: Option<&str>) -> Result<DefaultRegistry, RegistriesErr
 pub fn check(default: Option<&str>, ca: &[PathBuf]) -> Result<(), RegistriesError> {
     default_registry(default)?;
     ca.iter().try_for_each(|path| read_pem(path).map(drop))
-}
-
-/// Validates an image name.
-///
-/// # Errors
-/// The reason why the name is invalid.
-pub fn check_image(name: &str) -> Result<(), String> {
-    name.parse::<ImageReference>().map(drop).map_err(|error| error.to_string())
 }
 
 /// Reads a file of CA certificates.

@@ -6,16 +6,13 @@ mod archive;
 pub mod builtin;
 mod compression;
 mod config;
-mod digest;
 mod error;
 pub mod headroom;
 mod image;
 mod import;
-mod keychain;
 mod manifest;
 mod peer;
 mod progress;
-mod reference;
 mod registry;
 #[cfg(test)]
 mod samples;
@@ -29,6 +26,7 @@ pub use image::{BlobInfo, Image, ImageSummary, ImportChanges, Origin, Removed};
 pub use keychain::{Keychain, KeychainError, RegistryCredentials};
 pub use manifest::{ImagePlatform, MAX_LAYERS};
 pub use peer::BlobSource;
+use pontoon_image_name::{digest, keychain, reference};
 pub use progress::{Phase, Progress, ProgressEvent};
 pub use reference::{DefaultRegistry, ImageReference, ReferenceError};
 pub use registry::{

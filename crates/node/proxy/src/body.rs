@@ -21,6 +21,7 @@ use crate::compression::Encoder;
 use crate::http2;
 use crate::pool::Lease;
 use crate::refusal::Refusal;
+use crate::usage::OpenRequest;
 
 /// A body up to this size that arrives within this time is read before a backend is chosen. Its
 /// request can be sent again, and a slow client keeps no backend waiting meanwhile.
@@ -238,6 +239,7 @@ impl Body for RequestBody {
 pub(crate) struct Download {
     pub incoming: Incoming,
     pub lease: Lease,
+    pub open_request: Option<OpenRequest>,
     pub upload: Option<Rc<UploadState>>,
     pub timeout: Duration,
     /// When all of it must have arrived.

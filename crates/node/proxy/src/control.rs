@@ -34,7 +34,7 @@ pub(crate) struct Hello {
     pub is_draining: bool,
 }
 
-/// What the daemon says. The proxy confirms each, but for `Count`, with an empty message.
+/// What the daemon says. The proxy confirms each that has no other answer with an empty message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
     /// Changes the table. The first on a connection is the difference to an empty one.
@@ -48,6 +48,10 @@ pub(crate) enum Order {
     Count,
     /// Is confirmed only when all workers run.
     Check,
+    /// Answers with the time for which these Services have had no open request.
+    IdleTime(Vec<String>),
+    /// Answers with the Services for which requests are held, as soon as there are any.
+    Awaited,
 }
 
 #[derive(Serialize, Deserialize)]

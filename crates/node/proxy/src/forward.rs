@@ -73,7 +73,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Lets the request wait, once, while the backend's only endpoint is being replaced.
+    /// Lets the request wait, once, while the backend sleeps or its only endpoint is being replaced.
     pub(crate) fn holding(self) -> Self {
         Self { may_hold: true, ..self }
     }
@@ -184,6 +184,7 @@ pub(crate) async fn send(
     let (mut sends, mut returns) = (0, 0);
     loop {
         let (upstream, endpoint, protocol) = attempts.next().await?;
+        let open_request = upstream.begin_request(&worker.shared);
         let protocol = protocol.unwrap_or(default);
         if upstream.may_loop && !std::mem::replace(&mut is_counted, true) {
             count_pass(&mut request)?;
@@ -207,6 +208,7 @@ pub(crate) async fn send(
                 return Ok(response.map(|incoming| Download {
                     incoming,
                     lease,
+                    open_request,
                     upload,
                     timeout,
                     end: None,

@@ -16,6 +16,7 @@ use pontoon_network::PROXY_UID;
 use pontoon_routes::table::RouteTable;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use rustix::process::Pid;
+use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -207,11 +208,12 @@ impl ProxyHandle {
     /// # Errors
     /// When the proxy has ended, or does not answer. Drop the handle then.
     pub async fn take_counts(&mut self) -> io::Result<Counts> {
-        let exchange = async {
-            control::send(&mut self.stream, &Order::Count, &Listeners::new()).await?;
-            control::receive(&mut self.stream).await.map(|(counts, _)| counts)
-        };
-        watchdog::wait(self.pid, exchange).await?
+        watchdog::wait(self.pid, self.ask(&Order::Count)).await?
+    }
+
+    pub(crate) async fn ask<A: DeserializeOwned>(&mut self, order: &Order) -> io::Result<A> {
+        control::send(&mut self.stream, order, &Listeners::new()).await?;
+        control::receive(&mut self.stream).await.map(|(answer, _)| answer)
     }
 
     /// Checks that a proxy of this binary serves requests.

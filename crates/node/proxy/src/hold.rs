@@ -1,4 +1,4 @@
-//! Holds the requests for a backend whose only endpoint is being replaced.
+//! Holds the requests for a backend that sleeps, or whose only endpoint is being replaced.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::refusal::Refusal;
+use crate::usage::service_of;
 
 /// The longest wait of a request.
 const HOLD_TIME: Duration = Duration::from_secs(60);
@@ -18,9 +19,12 @@ const TOTAL_MAX: u32 = 4_096;
 /// The time between two released requests. All at once would overflow the server's backlog.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The number of waiting requests, by backend.
 #[derive(Default)]
-pub(crate) struct HeldRequests(Mutex<HashMap<String, u32>>);
+pub(crate) struct HeldRequests {
+    /// The number of waiting requests, by backend.
+    counts: Mutex<HashMap<String, u32>>,
+    admitted: Notify,
+}
 
 /// Counts a request until it is dropped.
 struct Ticket<'h> {
@@ -32,25 +36,39 @@ struct Ticket<'h> {
 
 impl HeldRequests {
     fn admit<'h>(&'h self, backend: &'h str) -> Option<Ticket<'h>> {
-        let mut counts = self.0.lock();
+        let mut counts = self.counts.lock();
         let position = counts.get(backend).copied().unwrap_or(0);
         if position >= PER_BACKEND_MAX || counts.values().sum::<u32>() >= TOTAL_MAX {
             return None;
         }
 
         counts.insert(backend.to_owned(), position + 1);
+        self.admitted.notify_waiters();
         Some(Ticket { held: self, backend, position })
+    }
+
+    /// The Services for which requests wait, as soon as there are any.
+    pub(crate) async fn awaited_services(&self) -> Vec<String> {
+        loop {
+            let admitted = self.admitted.notified();
+            let services: Vec<String> =
+                self.counts.lock().keys().map(|backend| service_of(backend).to_owned()).collect();
+            if !services.is_empty() {
+                return services;
+            }
+            admitted.await;
+        }
     }
 
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
+        self.counts.lock().is_empty()
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        let mut counts = self.held.0.lock();
+        let mut counts = self.held.counts.lock();
         match counts.get_mut(self.backend) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(counts.remove(self.backend)),

@@ -21,6 +21,7 @@ mod headers;
 mod hold;
 mod hop_by_hop;
 mod http2;
+mod inquiry;
 mod interim;
 mod limits;
 mod mirror;
@@ -34,6 +35,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod usage;
 mod watchdog;
 mod worker;
 

@@ -30,6 +30,7 @@ use crate::edge::{Edge, Exchanges, NextRequest};
 use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::prefixed::Prefixed;
 use crate::served::Shared;
+use crate::usage::{BackendUsage, OpenRequest, WorkerUsage};
 
 /// The sweeps that an idle connection survives. Node.js closes its own after 5 s, and a request
 /// that meets such a close cannot always be sent again.
@@ -55,6 +56,7 @@ pub(crate) struct Pool {
     backends: RefCell<HashMap<String, Rc<Upstream>>>,
     /// The servers that are known by a DNS name.
     names: RefCell<HashMap<(String, u16), Lookup>>,
+    usage: WorkerUsage,
 }
 
 /// The endpoints of a backend.
@@ -64,6 +66,8 @@ pub(crate) struct Upstream {
     /// Whether one is not a pod, and so could be this proxy again.
     pub may_loop: bool,
     next: Cell<usize>,
+    /// `None` for a server that is known by a DNS name.
+    usage: Option<Rc<BackendUsage>>,
 }
 
 pub(crate) struct Endpoint {
@@ -163,7 +167,8 @@ impl Pool {
         }
     }
 
-    pub(crate) fn sweep(&self) {
+    pub(crate) fn sweep(&self, shared: &Shared) {
+        self.usage.sweep(&shared.usage);
         self.endpoints.borrow_mut().retain(|_, endpoint| {
             endpoint.idle.borrow_mut().retain_mut(|(sender, _, sweeps)| {
                 let is_used =
@@ -181,6 +186,7 @@ impl Pool {
             return Some(known.clone());
         }
         let upstream = self.upstream(table.backends.get(name)?.clone(), None, &table.settings);
+        let upstream = Rc::new(Upstream { usage: Some(self.usage.of(name)), ..upstream });
         self.backends.borrow_mut().insert(name.to_owned(), upstream.clone());
         Some(upstream)
     }
@@ -205,11 +211,8 @@ impl Pool {
                 let has_ipv4 = addresses.first().is_some_and(IpAddr::is_ipv4);
                 addresses.retain(|address| address.is_ipv4() == has_ipv4);
                 let endpoints = addresses.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
-                self.upstream(
-                    Arc::new(Backend { endpoints, ..Backend::default() }),
-                    Some(name),
-                    settings,
-                )
+                let backend = Arc::new(Backend { endpoints, ..Backend::default() });
+                Rc::new(self.upstream(backend, Some(name), settings))
             }
             // The DNS server is down while the daemon restarts.
             (Err(pontoon_dial::resolver::LookupError::Lookup(_)), Some((upstream, _))) => upstream,
@@ -228,7 +231,7 @@ impl Pool {
         backend: Arc<Backend>,
         name: Option<&str>,
         settings: &ProxySettings,
-    ) -> Rc<Upstream> {
+    ) -> Upstream {
         let mut known = self.endpoints.borrow_mut();
         let endpoint = |address: &SocketAddr| {
             let name = name.map(str::to_owned);
@@ -237,12 +240,13 @@ impl Pool {
                 .or_insert_with(|| Endpoint::new(*address, name))
                 .clone()
         };
-        Rc::new(Upstream {
+        Upstream {
             endpoints: backend.endpoints.iter().map(endpoint).collect(),
             may_loop: !backend.endpoints.iter().all(|address| is_pod(settings, address.ip())),
             next: Cell::new(rand::random::<u16>().into()),
+            usage: None,
             backend,
-        })
+        }
     }
 }
 
@@ -261,6 +265,10 @@ fn is_local(address: IpAddr) -> bool {
 }
 
 impl Upstream {
+    pub(crate) fn begin_request(&self, shared: &Shared) -> Option<OpenRequest> {
+        self.usage.as_ref().map(|usage| usage.begin(&shared.usage))
+    }
+
     /// The endpoint with this cookie, or the next in turn; one that is avoided only for lack of
     /// others.
     pub(crate) fn choose(

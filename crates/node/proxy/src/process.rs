@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use pontoon_network::PROXY_UID;
 use rustix::process::{DumpableBehavior, Gid, Uid};
+use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::control::{self, Hello, Order};
@@ -109,6 +110,19 @@ async fn obey(mut daemon: UnixStream, binary: String, shared: Arc<Shared>) -> io
             (Order::Count, _) => {
                 let counts = shared.counts.take(shared.connections());
                 control::send(&mut daemon, &counts, &Listeners::new()).await?;
+                continue;
+            }
+            (Order::IdleTime(services), _) => {
+                let idle = shared.usage.idle_time(&services);
+                control::send(&mut daemon, &idle, &Listeners::new()).await?;
+                continue;
+            }
+            (Order::Awaited, _) => {
+                let services = tokio::select! {
+                    services = shared.held.awaited_services() => services,
+                    _closed = daemon.read_u8() => return Ok(()),
+                };
+                control::send(&mut daemon, &services, &Listeners::new()).await?;
                 continue;
             }
             (Order::Check, _) => workers_run(&shared).await,

@@ -336,6 +336,7 @@ fn finish(
     client.upgrade.replace(Some(Box::new(Upgrade {
         client: on_upgrade,
         endpoint: response.body().lease.endpoint.clone(),
+        open_request: response.body_mut().open_request.take(),
         backend: hyper::upgrade::on(response),
         timeout: route.forwarding.read_timeout,
     })));

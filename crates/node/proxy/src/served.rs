@@ -23,6 +23,7 @@ use crate::access_log::LogWriter;
 use crate::counts::SharedCounts;
 use crate::filters::{PasswordChecker, RateLimiter};
 use crate::hold::HeldRequests;
+use crate::usage::SharedUsage;
 use crate::worker::Accepted;
 
 /// Where a connection has arrived: a Gateway's own address, or else any other, and the port.
@@ -87,6 +88,7 @@ pub(crate) struct Shared {
     /// The beginnings of the TLS hellos that are being passed through.
     pub hellos: Mutex<HashSet<Vec<u8>>>,
     pub held: HeldRequests,
+    pub usage: SharedUsage,
     pub log: LogWriter,
     pub counts: SharedCounts,
 }
@@ -118,6 +120,7 @@ impl Shared {
             passwords: PasswordChecker::default(),
             hellos: Mutex::default(),
             held: HeldRequests::default(),
+            usage: SharedUsage::default(),
             log,
             counts: SharedCounts::new(),
         })
@@ -158,6 +161,7 @@ impl Shared {
         }
         table::apply(&mut table.hosts, update.hosts);
         table::apply(&mut table.backends, update.backends);
+        self.usage.follow(&table);
         // Managers report the certificates that cannot be loaded.
         let load = |(name, certificate): (String, Option<Arc<Certificate>>)| {
             let loaded = certificate.and_then(|certificate| {

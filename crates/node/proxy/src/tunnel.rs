@@ -20,6 +20,7 @@ use crate::pool::Endpoint;
 use crate::prefixed::Prefixed;
 use crate::refusal::Refusal;
 use crate::served::Shared;
+use crate::usage::OpenRequest;
 
 /// The bytes of a TLS hello up to the end of its random number.
 const HELLO_ID_BYTES: usize = 43;
@@ -46,12 +47,14 @@ pub(crate) struct Upgrade {
     pub client: OnUpgrade,
     pub backend: OnUpgrade,
     pub endpoint: Rc<Endpoint>,
+    pub open_request: Option<OpenRequest>,
     /// The longest silence, in seconds.
     pub timeout: u32,
 }
 
 impl Upgrade {
     pub(crate) async fn run(self, client: &Client) -> io::Result<()> {
+        let _open_request = self.open_request;
         let (near, far) = tokio::try_join!(self.client, self.backend).map_err(io::Error::other)?;
         // It counts as a request, so that a draining or crowded proxy does not take it for idle.
         client.activity.begin_request();
@@ -93,12 +96,13 @@ pub(crate) async fn pass_through(
             if let Some(far) =
                 attempts.connect(&upstream, &endpoint, endpoint.dial(&settings)).await
             {
-                return Ok::<_, Refusal>((far, endpoint));
+                let open_request = upstream.begin_request(&client.worker.shared);
+                return Ok::<_, Refusal>((far, endpoint, open_request));
             }
         }
     };
     match connect.await {
-        Ok((far, endpoint)) => {
+        Ok((far, endpoint, _open_request)) => {
             (exchange.status, exchange.endpoint) = (200, Some(endpoint.clone()));
             exchange.set_waiting(false);
             relay(client, stream, far, &endpoint, route.forwarding.read_timeout).await

@@ -248,7 +248,7 @@ impl Worker {
         let backlogs = clients.values().map(|client| (client.activity.backlog(), &client.task));
         let limit = BACKLOG_MAX / self.shared.workers.len();
         largest_beyond(limit, backlogs).into_iter().for_each(AbortHandle::abort);
-        self.pool.sweep();
+        self.pool.sweep(&self.shared);
         self.log.flush();
         self.counts.flush(&self.shared.counts);
     }

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -248,13 +249,31 @@ impl Admins {
         if !current.as_ref().is_some_and(|current| current.accepts(&admin.serial)) {
             return (None, manager_stops);
         }
-        let close = connections
-            .entry(admin.serial.clone())
-            .or_insert_with(|| manager_stops.child_token())
-            .clone();
+        // A clock that was ahead may have closed the connections of a valid certificate.
+        if connections.get(&admin.serial).is_some_and(CancellationToken::is_cancelled) {
+            connections.remove(&admin.serial);
+        }
+        let close = connections.entry(admin.serial.clone()).or_insert_with(|| {
+            let close = manager_stops.child_token();
+            let mut listed = current.iter().flat_map(|certificates| &certificates.list);
+            let own = listed.find(|certificate| certificate.serial == admin.serial);
+            if let Some(certificate) = own.filter(|certificate| certificate.user.is_some()) {
+                tokio::spawn(close_after(certificate.expires, close.clone()));
+            }
+            close
+        });
+        let close = close.clone();
         drop(current);
         (peer, close)
     }
+}
+
+/// Closes the connections of a user's certificate after its last second. It then leaves the list,
+/// so that nobody could revoke it.
+async fn close_after(expires: i64, close: CancellationToken) {
+    let seconds = expires.saturating_sub(jiff::Timestamp::now().as_second()).max(0).unsigned_abs();
+    close.run_until_cancelled(tokio::time::sleep(Duration::from_secs(seconds + 1))).await;
+    close.cancel();
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ const WARN_EVERY: Duration = Duration::from_secs(3600);
 /// Delay after a failed accept (too many open files), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The limits of an HTTP connection.
-const HTTP_LIMITS: ConnectionLimits = ConnectionLimits {
+pub const HTTP_LIMITS: ConnectionLimits = ConnectionLimits {
     head_timeout: Duration::from_secs(20),
     read_buffer: 400 << 10,
     http2: Some(Http2Limits {

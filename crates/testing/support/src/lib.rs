@@ -40,6 +40,17 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
     found
 }
 
+/// The small client, which cargo builds into the directory above that of the tests.
+///
+/// # Panics
+/// If it has not been built.
+#[must_use]
+pub fn client_program() -> PathBuf {
+    let test = std::env::current_exe().expect("this binary has a path");
+    let mut candidates = test.ancestors().take(3).map(|dir| dir.join("pontoon-client"));
+    candidates.find(|path| path.is_file()).expect("`cargo xtask test` builds pontoon-client")
+}
+
 /// Whether the test runs as root. If not, it is reported as skipped, or fails in CI.
 #[must_use]
 pub fn is_root() -> bool {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::Uri;
+use pontoon_build_wire::BUILDS_PATH;
 use pontoon_builder::{BuildGuest, BuildOrder};
 use pontoon_http::UrlQuery;
 use pontoon_model::image_namespace::registry_namespace;
@@ -12,11 +13,9 @@ use pontoon_model::stack::{RESOURCE_BUILDS, RESOURCE_IMAGES, build_namespace, bu
 use pontoon_model::validate::name::dns_label;
 use pontoon_rbac::AccessRequest;
 
-use super::BUILDS_PATH;
-
 /// What a build is for.
 #[derive(Debug)]
-pub(super) struct BuildTarget {
+pub(crate) struct BuildTarget {
     pub namespace: String,
     /// Empty if it is for no stack.
     pub stack: String,

@@ -4,10 +4,10 @@
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{Stack, StackDeployment, StackName};
 use pontoon_model::stack_plan::{
-    ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan,
+    ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan, refusal,
 };
 use pontoon_model::status::Status;
-use pontoon_stacks::{Preview, complete_rollback, obstacles, refusal};
+use pontoon_stacks::{Planner, complete_rollback, obstacles};
 use serde_json::json;
 
 use super::StackGuard;
@@ -83,8 +83,8 @@ impl StackGuard {
         }
 
         let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
-        let preview = Preview { objects: &self.objects, reader: &self.reader, stack: new, history };
-        match (preview.plan(host.as_deref()).await, is_dry_run) {
+        let planner = Planner { objects: &self.objects, reader: &self.reader, stack: new, history };
+        match (planner.plan(host.as_deref()).await, is_dry_run) {
             (Ok(plan), true) => set_annotation(new, ANNOTATION_PLAN, json!(plan).to_string()),
             (Err(why), true) => return Err(Status::unprocessable(why)),
             (Ok(plan), false) => check_harms(new, &plan, &accepted)?,

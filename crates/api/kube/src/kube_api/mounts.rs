@@ -16,13 +16,15 @@ use pontoon_rbac::Identity;
 
 use crate::ApiServer;
 
-/// The APIs by the prefixes of their paths.
+/// The APIs by the prefixes of their paths, the longest first.
 #[derive(Default)]
 pub(super) struct Mounts(Mutex<Vec<(&'static str, Weak<dyn MountedApi>)>>);
 
 impl Mounts {
     pub(super) fn add(&self, prefix: &'static str, api: Weak<dyn MountedApi>) {
-        self.0.lock().push((prefix, api));
+        let mut mounts = self.0.lock();
+        mounts.push((prefix, api));
+        mounts.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
     }
 
     pub(super) fn find(&self, path: &str) -> Option<Arc<dyn MountedApi>> {

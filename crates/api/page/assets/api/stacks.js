@@ -13,7 +13,8 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  * What `kubectl explain stack.spec.version` describes. With `app`, there is no Compose file.
  * @typedef {{files?: Record<string, string>, binaryFiles?: object, directory?: string, composeFiles?: string[],
  *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
- *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, stopped?: boolean}} Version
+ *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, stopped?: boolean,
+ *   preview?: object}} Version
  */
 /** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
 /** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} Harm */
@@ -23,7 +24,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[]}} WriteOptions
  */
 /** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string}} GitSource */
-/** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[]}} StackSpec */
+/** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[], previews?: object}} StackSpec */
 /**
  * @typedef {{request: string, commit: string, isBuilding: boolean, buildError: string, fetchError: string,
  *   needs?: string[], harms?: Harm[], log: {text: string}}} GitStatus
@@ -31,7 +32,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 /**
  * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string, annotations?: Record<string, string | undefined>}, spec: StackSpec,
  *   status?: {latest: number, current: number, phase?: string, git?: GitStatus, drift?: string[],
- *   hasPlainVariables?: boolean}}} Stack
+ *   hasPlainVariables?: boolean, sleepObstacle?: string}}} Stack
  */
 /**
  * @typedef {{metadata: {creationTimestamp: string},

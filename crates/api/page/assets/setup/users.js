@@ -51,7 +51,7 @@ const linkCommand = (name) => `pontoon ui --user ${quote(name)} --valid 3d`;
 
 /** @param {string} name @param {Invitation} invitation */
 const linkView = (name, { url, expires }) =>
-  html`<p>Send this link to ${name}. It signs in once, until ${minute(seconds(expires))}.</p>${copyable(url, 'link')}`;
+  html`<p>Send this link to ${name}. It signs in once, until ${minute(seconds(expires))}: in a browser, or with <code>pontoon login LINK</code>.</p>${copyable(url, 'link')}`;
 
 /** @param {User[]} all @param {() => void} reload @returns {Action} */
 function invite(all, reload) {
@@ -76,7 +76,7 @@ function invite(all, reload) {
       const shown = await invitation(name).then((its) => linkView(name, its), (error) => failure(asError(error)));
       return {
         title: `${name} is invited`,
-        view: html`${shown}<p>For <code>kubectl</code> and <code>pontoon deploy</code>, send the kubeconfig, too. It is not shown again.</p>
+        view: html`${shown}<p>For <code>kubectl</code>, send the kubeconfig, too. It is not shown again.</p>
           <div class="buttons"><button @click=${() => saveFile(`${name}.yaml`, [kubeconfig])}>Save the kubeconfig</button></div>`,
       };
     },

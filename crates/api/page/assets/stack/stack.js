@@ -81,6 +81,7 @@ function overview(row, open) {
     ${section('Services', services)}
     ${section('Details', facts([
       [version?.stopped ? 'Stopped by' : 'Running', row.current ? html`<a href=${linkWith({ tab: 'deployments', number: String(row.current) })}>Deployment ${row.current}</a>` : undefined],
+      ['Stays awake', open?.stack.status?.sleepObstacle || undefined],
       ['Repository', mono(git?.url ?? row.repository)],
       ['Branch', git && (mono(git.branch) || 'the default')],
       ['Commit', mono(version?.commit?.slice(0, 12))],
@@ -155,11 +156,21 @@ const start = (open) => withPlan(open, {
   done: () => `Starting ${open.name}`,
 });
 
+/** What a deletion does to the data. @param {OpenStack} [open] */
+function aboutVolumes(open) {
+  if (!open) return 'Only the volumes of previews are erased.';
+  const { version, previews } = open.stack.spec;
+  if (version.preview) return 'It is a preview, so its volumes are erased, too.';
+
+  const own = 'Its volumes stay, so note any password that their data needs.';
+  return previews ? `${own} Its previews are erased with their volumes.` : own;
+}
+
 /** @param {StackRow} row @returns {Action} */
 const remove = (row) => ({
   label: 'Delete', title: `Delete ${row.name}?`, isDangerous: true,
   body: () => html`<p>Its services stop. Its file, variables, deployments and builds are deleted, and this cannot be undone.
-    Its volumes stay, so note any password that their data needs.</p>`,
+    ${aboutVolumes(openStack(row).open)}</p>`,
   command: () => `pontoon stack rm ${argumentOf(row)}`,
   async run() {
     await request(pathOf(row), { method: 'DELETE', accept: [404] });

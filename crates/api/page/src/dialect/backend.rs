@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_audit::{AuditedClient, FinishedRequest, RequestAudit, RequestUser};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
+use pontoon_cluster::tls::Tls;
 use pontoon_dialect::{CatalogApi, ClientAddress, ConnectionCancellation, ManagerContext};
 use pontoon_gossip::Gossip;
 use pontoon_http::Body;
@@ -24,6 +25,8 @@ use crate::{Action, Permissions};
 pub(super) struct ManagerBackend {
     pub(super) manager: ManagerContext,
     pub(super) gossip: Gossip,
+    pub(super) tls: Tls,
+    pub(super) api_port: u16,
     pub(super) catalog: Arc<dyn CatalogApi>,
 }
 
@@ -127,6 +130,16 @@ impl PageBackend for ManagerBackend {
             is_grpc: false,
             is_read: request.is_read,
         });
+    }
+
+    fn api_port(&self) -> u16 {
+        self.api_port
+    }
+
+    fn ca(&self) -> String {
+        let trusted = self.tls.credentials().ca_pem;
+        let first = trusted.split_inclusive("-----END CERTIFICATE-----").next();
+        format!("{}\n", first.unwrap_or_default())
     }
 
     fn managers(&self, ledger: &Ledger) -> Vec<(String, SocketAddr)> {

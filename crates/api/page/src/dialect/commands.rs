@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use super::backend::ManagerBackend;
 use super::publish;
 use crate::ledger::{Grant, LINK_SECONDS, Ledger};
+use crate::login::revoke_certificates;
 use crate::server::{PageBackend, link};
 use crate::sessions::end_sessions;
 use crate::sessions::{PAGE_PROTOCOL, Sessions};
@@ -82,7 +83,10 @@ impl PageCommands {
         match (request.method(), request.uri().path()) {
             (&Method::POST, LINKS) => self.link(read_json(request.into_body()).await?, own).await,
             (&Method::DELETE, SESSIONS) => {
-                Ok(json!({"sessions": end_sessions(store, None).await?}))
+                let sessions = end_sessions(store, None).await?;
+                let ledger = self.sessions.ledger(Read::Linearizable).await?;
+                revoke_certificates(store, &ledger).await?;
+                Ok(json!({"sessions": sessions}))
             }
             (&Method::PUT, HOST) => {
                 let NewHost { host } = read_json(request.into_body()).await?;
@@ -99,7 +103,7 @@ impl PageCommands {
         let ledger = self.sessions.ledger(Read::Linearizable).await?;
         let authority = self.authority(&ledger, new.server.as_deref(), &own)?;
         let seconds = new.valid.map_or(LINK_SECONDS, i64::from);
-        let once = self.sessions.create_link(&grant, seconds).await?;
+        let once = self.sessions.create_link(&grant, seconds, &self.backend.ca()).await?;
         Ok(json!({
             "url": link(&authority, &once),
             "user": grant.user,

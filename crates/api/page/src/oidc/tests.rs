@@ -32,6 +32,14 @@ impl Transport for NoPeers {
 struct Echo;
 
 impl PageBackend for Echo {
+    fn api_port(&self) -> u16 {
+        0
+    }
+
+    fn ca(&self) -> String {
+        String::new()
+    }
+
     fn webhook(
         &self,
         _: Option<IpAddr>,
@@ -158,7 +166,7 @@ async fn a_code_becomes_a_session_of_its_user_until_the_settings_change() {
     assert_eq!(page.call(Method::POST, "/ui/session", &callback).await.status(), 401);
 
     let admin = Grant { user: "admin".to_owned(), groups: Vec::new(), lifetime: None };
-    let link = json!({"once": page.sessions.create_link(&admin, 300).await.unwrap()});
+    let link = json!({"once": page.sessions.create_link(&admin, 300, "").await.unwrap()});
     let by_link = page.call(Method::POST, "/ui/session", &link).await;
     page.oidc.end_outdated(&page.sessions).await.unwrap();
     assert_eq!(page.whoami(&signed_in).await.status(), 200);

@@ -15,7 +15,7 @@ const DNS_WAIT_MAX: u32 = 1800;
 pub(crate) enum AcmeCommand {
     /// Accept a CA's terms, and get certificates from it; replaces all earlier options
     #[command(
-        after_help = "Examples:\n  pontoon acme enable                    says where Let's Encrypt's terms are\n  pontoon acme enable --accept-terms\n  pontoon acme enable --accept-terms --dns-server ns1.example.com --dns-key-file tsig.key\n  pontoon acme enable --accept-terms --server https://ca.internal/acme/directory --ca-file root.pem --private-names"
+        after_help = "Examples:\n  pontoon acme enable                    says where Let's Encrypt's terms are\n  pontoon acme enable --accept-terms\n  pontoon acme enable --accept-terms --dns-server ns1.example.com --dns-key-file tsig.key\n  pontoon acme enable --accept-terms --cloudflare-token-file token.txt\n  pontoon acme enable --accept-terms --server https://ca.internal/acme/directory --ca-file root.pem --private-names"
     )]
     Enable(Box<AcmeOptions>),
     /// Stop ordering and renewing; certificates stay until they expire
@@ -65,16 +65,32 @@ pub(crate) struct AcmeOptions {
     #[arg(long, value_name = "ORDERS", value_parser = values::number::<u32>)]
     pub order_limit: Option<u32>,
     /// The primary DNS server, which takes the records of DNS-01 by RFC 2136; for wildcards
-    #[arg(long, value_name = "HOST[:PORT]", requires = "dns_key_file")]
+    #[arg(long, value_name = "HOST[:PORT]", requires = "dns_key_file", group = "dns")]
     pub dns_server: Option<String>,
     /// A file with its TSIG key, from tsig-keygen or keymgr -t, or - for standard input
-    #[arg(long, value_name = "FILE", requires = "dns_server")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "dns_server",
+        conflicts_with = "cloudflare_token_file"
+    )]
     pub dns_key_file: Option<PathBuf>,
-    /// How long secondary DNS servers need to get a record
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = dns_wait, requires = "dns_server")]
+    /// A file with an API token of Cloudflare, for DNS-01 there, or - for standard input
+    #[arg(long, value_name = "FILE", group = "dns")]
+    pub cloudflare_token_file: Option<PathBuf>,
+    /// Another URL of Cloudflare's API, such as a gateway's; --ca-file verifies it, too
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "cloudflare_token_file",
+        conflicts_with = "dns_server"
+    )]
+    pub cloudflare_api: Option<String>,
+    /// How long all DNS servers of the zone need to get a record
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = dns_wait, requires = "dns")]
     pub dns_wait: u32,
     /// Use DNS-01 for all names, so that the CA need not reach port 80
-    #[arg(long, requires = "dns_server")]
+    #[arg(long, requires = "dns")]
     pub dns_all_names: bool,
 }
 

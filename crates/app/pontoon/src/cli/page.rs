@@ -36,7 +36,7 @@ pub(crate) struct UiOptions {
     /// Stop publishing the page, which ends all sessions
     #[arg(long, conflicts_with_all = LINK_OPTIONS)]
     pub no_host: bool,
-    /// End all sessions, and all links that are not used yet
+    /// End all sessions, all logins by a link, and all links that are not used yet
     #[arg(long, conflicts_with_all = LINK_OPTIONS, conflicts_with = "no_host")]
     pub sign_out_all: bool,
 }

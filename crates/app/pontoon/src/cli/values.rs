@@ -1,29 +1,14 @@
 //! Value parsers for the command line, with readable error messages.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::str::FromStr;
 
-use jiff::{SignedDuration, Timestamp};
+pub(super) use pontoon_client::cli::values::{
+    host_name, image, label, number, port_number, replicas, ssh_host, time_to_live,
+};
 use pontoon_config::{HIGHEST_MAX_PODS, HIGHEST_POD_PIDS_LIMIT, longest_prefix, parse_range};
-use pontoon_model::validate::name::dns_subdomain;
 
 use super::PortMapping;
-
-/// A whole number of an unsigned type.
-pub(super) fn number<T: FromStr>(text: &str) -> Result<T, String> {
-    let bits = 8 * size_of::<T>();
-    text.parse().map_err(|_| {
-        let largest = u64::MAX >> (64 - bits);
-        format!("{text:?} is not a whole number from 0 to {largest}")
-    })
-}
-
-/// A number of replicas: a non-negative `i32`, as in a Deployment.
-pub(super) fn replicas(text: &str) -> Result<u32, String> {
-    let count = text.parse().ok().filter(|count| i32::try_from(*count).is_ok());
-    count.ok_or_else(|| format!("{text:?} is not a whole number from 0 to {}", i32::MAX))
-}
 
 /// The address of the cluster's ports; 0.0.0.0 stands for all.
 pub(super) fn listen_address(text: &str) -> Result<Ipv4Addr, String> {
@@ -68,30 +53,6 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
     seconds.ok_or_else(|| format!("{text:?} is not a number of seconds from 0 to 86400"))
 }
 
-/// A duration with a unit, up to ten years, or 0. The result is in seconds.
-pub(super) fn time_to_live(text: &str) -> Result<u32, String> {
-    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
-    let with_unit = units.iter().find_map(|(unit, size)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        count.checked_mul(*size)
-    });
-    let seconds = if text == "0" { Some(0) } else { with_unit };
-    seconds.filter(|seconds| *seconds <= 3650 * 86_400).ok_or_else(|| {
-        format!("{text:?} is not a duration up to 3650d, such as 30m, 24h or 7d, or 0")
-    })
-}
-
-/// A time: so long ago, a day or time in UTC, or one with its offset.
-pub(super) fn past(text: &str) -> Result<Timestamp, String> {
-    let ago =
-        time_to_live(text).ok().map(|it| Timestamp::now() - SignedDuration::from_secs(it.into()));
-    let in_utc = |end: &str| format!("{}{end}", text.trim_end_matches(" UTC")).parse().ok();
-    let time = ago.or(text.parse().ok()).or(in_utc("Z")).or(in_utc("T00:00Z"));
-    time.ok_or_else(|| {
-        format!("{text:?} is not a time such as 30m, 2d, 2026-01-31 or 2026-01-31T12:00Z")
-    })
-}
-
 /// A node's name.
 pub(super) fn node_name(text: &str) -> Result<String, String> {
     pontoon_config::check_node_name(text).map(|()| text.to_owned())
@@ -107,11 +68,6 @@ pub(super) fn cgroup_path(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!("{text:?} is not a cgroup path, such as pontoon or system/pontoon"))
-}
-
-/// The name of an image.
-pub(super) fn image(text: &str) -> Result<String, String> {
-    pontoon_config::registries::check_image(text).map(|()| text.to_owned())
 }
 
 /// A number of CPUs.
@@ -134,25 +90,6 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     bytes
         .filter(|bytes| *bytes >= 16 << 20)
         .ok_or_else(|| format!("{text:?} is not a size of 16m or more, such as 2g"))
-}
-
-/// A host or user for ssh, which must not look like an option.
-pub(super) fn ssh_host(text: &str) -> Result<String, String> {
-    let is_bad = |c: char| c.is_whitespace() || c.is_control() || c == '/';
-    if text.is_empty() || text.starts_with('-') || text.contains(is_bad) {
-        return Err(format!("{text:?} is not a name or address for ssh"));
-    }
-    Ok(text.to_owned())
-}
-
-/// The name of a site, whose first label can be `*`.
-pub(super) fn host_name(text: &str) -> Result<String, String> {
-    let host = text.to_ascii_lowercase();
-    let errors = dns_subdomain(host.strip_prefix("*.").unwrap_or(&host));
-    if !errors.is_empty() || host.parse::<IpAddr>().is_ok() {
-        return Err(format!("{text:?} is not a DNS name, such as blog.example.com"));
-    }
-    Ok(host)
 }
 
 /// The port of a service and that of its containers, PORT[:CONTAINER-PORT].
@@ -189,12 +126,6 @@ pub(super) fn named_file(text: &str) -> Result<(String, PathBuf), String> {
     let named = text.split_once('=').filter(|(name, file)| !name.is_empty() && !file.is_empty());
     let (name, file) = named.ok_or_else(|| format!("{text:?} is not of the form NAME=FILE"))?;
     Ok((name.to_owned(), file.into()))
-}
-
-/// A port number other than 0.
-fn port_number(text: &str) -> Result<u16, String> {
-    let port = text.parse().ok().filter(|port| *port > 0);
-    port.ok_or_else(|| format!("{text:?} is not a port from 1 to 65535"))
 }
 
 /// A manager's address, HOST[:PORT].
@@ -251,14 +182,6 @@ pub(super) fn node_meta(text: &str) -> Result<(String, String), String> {
     pontoon_config::node_meta::check(key, value)
         .map_err(|error| format!("{text:?} is not valid metadata: {error}"))?;
     Ok((key.to_owned(), value.to_owned()))
-}
-
-/// KEY=VALUE.
-pub(super) fn label(text: &str) -> Result<(String, String), String> {
-    text.split_once('=')
-        .filter(|(key, _)| !key.is_empty())
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .ok_or_else(|| format!("{text:?} is not of the form KEY=VALUE"))
 }
 
 #[cfg(test)]

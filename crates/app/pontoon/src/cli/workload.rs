@@ -1,10 +1,9 @@
-//! Options of `run`, `service`, `ps`, `logs` and `exec`.
+//! Options of `run` and `service`.
 
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
+use pontoon_client::cli::NamespaceOptions;
 
-use super::ClusterChoice;
-use super::values::{host_name, label, number, past, ports, published_ports, replicas, seconds};
+use super::values::{host_name, label, ports, published_ports, replicas, seconds};
 
 /// The image of the demo application, which every node has.
 pub(crate) const DEMO_IMAGE: &str = "pontoon.local/hello";
@@ -104,93 +103,4 @@ pub(crate) enum ServiceCommand {
         #[arg(long, short, default_value = "default")]
         namespace: String,
     },
-}
-
-/// The namespaces to list.
-#[derive(Args)]
-pub(crate) struct NamespaceOptions {
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
-    /// All namespaces
-    #[arg(long, short = 'A')]
-    pub all_namespaces: bool,
-}
-
-/// Options of `ps`.
-#[derive(Args)]
-pub(crate) struct Ps {
-    /// Only the pods of this stack, service or application
-    #[arg(conflicts_with = "all_namespaces")]
-    pub name: Option<String>,
-    #[command(flatten)]
-    pub scope: NamespaceOptions,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
-}
-
-/// Options of `logs`.
-#[derive(Args)]
-#[command(group = clap::ArgGroup::new("search").multiple(true).conflicts_with_all(["follow", "previous"]))]
-pub(crate) struct Logs {
-    /// A pod, or an application, service or stack for all its pods; also as KIND/NAME. A search
-    /// also takes NAMESPACE/NAME
-    #[arg(value_name = "NAME")]
-    pub pod: String,
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
-    /// Container, when the pod has several
-    #[arg(long, short)]
-    pub container: Option<String>,
-    /// Keep printing new lines
-    #[arg(long, short)]
-    pub follow: bool,
-    /// Number of last lines to print
-    #[arg(long, value_name = "LINES", value_parser = number::<u64>, allow_negative_numbers = true)]
-    pub tail: Option<u64>,
-    /// The log of the container before its last restart
-    #[arg(long, short)]
-    pub previous: bool,
-    /// Search all nodes, also for the lines of deleted pods, from this time on: such as 2d, or
-    /// 2026-01-31T12:00Z
-    #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
-    pub since: Option<Timestamp>,
-    /// Search up to this time
-    #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
-    pub until: Option<Timestamp>,
-    /// Search for the lines that have this text
-    #[arg(long, value_name = "TEXT", group = "search", allow_hyphen_values = true)]
-    pub grep: Option<String>,
-    /// Let the letters A to Z of that text match in either case
-    #[arg(long, short, requires = "grep")]
-    pub ignore_case: bool,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
-}
-
-/// Options of `exec`.
-#[derive(Args)]
-pub(crate) struct Exec {
-    /// A pod, or a service or application for one of its running pods; also a stack that has one
-    /// service
-    #[arg(value_name = "NAME")]
-    pub pod: String,
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
-    /// Container, when the pod has several
-    #[arg(long, short)]
-    pub container: Option<String>,
-    /// Forward standard input
-    #[arg(long, short = 'i')]
-    pub stdin: bool,
-    /// Allocate a terminal
-    #[arg(long, short = 't')]
-    pub tty: bool,
-    /// The command
-    #[arg(last = true, required = true)]
-    pub command: Vec<String>,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
 }

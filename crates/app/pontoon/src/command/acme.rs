@@ -9,12 +9,14 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Method;
 use jiff::Timestamp;
 use pontoon_acme::{
-    Account, Backoff, Budget, Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS,
-    Record, STATE_KEY, Stored, TsigKey, terms_of_service,
+    Account, Backoff, Budget, CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin,
+    ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, PREVIEWS_MAX, Record, STATE_KEY, Stored,
+    TsigKey, terms_of_service,
 };
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
 use pontoon_model::rehearsal::{Outlet, Rehearsal};
+use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -68,6 +70,7 @@ async fn enable(
         bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
     }
     check_rehearsal(client).await?;
+    check_protocol(client, &config).await?;
 
     let config = config.replacing(read(client, Config::NAME).await?);
     write(client, Config::NAME, &config).await?;
@@ -93,25 +96,34 @@ async fn check_rehearsal(client: &DaemonClient) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A leader of an earlier version would take a configuration with Cloudflare for none.
+async fn check_protocol(client: &DaemonClient, config: &Config) -> anyhow::Result<()> {
+    if !config.dns.iter().any(|dns| matches!(dns.login, DnsLogin::Cloudflare(_))) {
+        return Ok(());
+    }
+
+    let status = client.get("/pontoon/v1/status").await?;
+    if status["clusterProtocol"]
+        .as_u64()
+        .is_some_and(|protocol| protocol < STACK_SECRETS_PROTOCOL.into())
+    {
+        bail!("Cloudflare works once all managers have run a version that supports it for an hour");
+    }
+    Ok(())
+}
+
 fn config(options: AcmeOptions) -> anyhow::Result<Config> {
+    let server_roots = options.ca_file.as_deref().map(read_ca_file).transpose()?;
+    let dns = dns_config(&options, server_roots.as_ref())?;
     let external_account = match options.eab_key_id.zip(options.eab_key_file) {
         Some((id, file)) => Some(ExternalAccount { id, key: secret::read(&file)? }),
-        None => None,
-    };
-    let dns = match options.dns_server.zip(options.dns_key_file) {
-        Some((server, file)) => {
-            let key = TsigKey::parse(&secret::read(&file)?);
-            let key = key.map_err(|why| anyhow!("read the key in {}: {why}", file.display()))?;
-            let (wait_seconds, all_names) = (options.dns_wait, options.dns_all_names);
-            Some(DnsConfig { server, key, wait_seconds, all_names })
-        }
         None => None,
     };
     let config = Config {
         accepted_at: Timestamp::now(),
         server: options.server,
         email: options.email,
-        server_roots: options.ca_file.as_deref().map(read_ca_file).transpose()?,
+        server_roots,
         external_account,
         profile: options.profile,
         private_names: options.private_names,
@@ -121,6 +133,23 @@ fn config(options: AcmeOptions) -> anyhow::Result<Config> {
     };
     config.check().map_err(anyhow::Error::msg)?;
     Ok(config)
+}
+
+fn dns_config(options: &AcmeOptions, roots: Option<&String>) -> anyhow::Result<Option<DnsConfig>> {
+    let (server, login) = if let Some(file) = &options.cloudflare_token_file {
+        let api = options.cloudflare_api.as_deref();
+        let login = CloudflareLogin { token: secret::read(file)?, roots: api.and(roots).cloned() };
+        (api.unwrap_or(CLOUDFLARE), DnsLogin::Cloudflare(login))
+    } else if let (Some(server), Some(file)) = (&options.dns_server, &options.dns_key_file) {
+        let key = TsigKey::parse(&secret::read(file)?);
+        let key = key.map_err(|why| anyhow!("read the key in {}: {why}", file.display()))?;
+        (server.as_str(), DnsLogin::Key(key))
+    } else {
+        return Ok(None);
+    };
+
+    let (wait_seconds, all_names) = (options.dns_wait, options.dns_all_names);
+    Ok(Some(DnsConfig { server: server.to_owned(), login, wait_seconds, all_names }))
 }
 
 fn read_ca_file(path: &Path) -> anyhow::Result<String> {
@@ -184,11 +213,17 @@ async fn status(client: &DaemonClient) -> anyhow::Result<Value> {
     let account = read::<Account>(client, &config.account_name()).await?.unwrap_or_default();
     let budget = read::<Budget>(client, &config.budget_name()).await?.unwrap_or_default();
     let used = budget.used(Timestamp::now());
+    let previews =
+        json!({"limit": PREVIEWS_MAX, "used": budget.used_by_previews(Timestamp::now())});
     let records = list::<Record>(client).await?;
     let orders: Vec<Value> = records.iter().filter_map(|(_, record)| describe(record)).collect();
     let dns = config.dns.as_ref().map(|dns| {
-        let DnsConfig { server, key, wait_seconds, all_names } = dns;
-        json!({"server": server, "keyName": key.name, "waitSeconds": wait_seconds, "allNames": all_names})
+        let DnsConfig { server, login, wait_seconds, all_names } = dns;
+        let key = match login {
+            DnsLogin::Key(key) => Some(&key.name),
+            DnsLogin::Cloudflare(_) => None,
+        };
+        json!({"server": server, "keyName": key, "waitSeconds": wait_seconds, "allNames": all_names})
     });
     Ok(json!({
         "enabled": true,
@@ -202,6 +237,7 @@ async fn status(client: &DaemonClient) -> anyhow::Result<Value> {
         "privateNames": config.private_names,
         "dns": dns,
         "budget": config.orders_max().map(|limit| json!({"limit": limit, "used": used})),
+        "previewBudget": config.orders_max().map(|_| previews),
         "orders": orders,
     }))
 }
@@ -235,8 +271,13 @@ fn print_status(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
     let dns = &status["dns"];
     let names = if dns["allNames"] == true { "all names" } else { "wildcards" };
     let dns = json!(dns["server"].as_str().map(|server| format!("{server}, for {names}")));
-    let budget = Some(&status["budget"]).filter(|budget| !budget.is_null());
-    let budget = json!(budget.map(|b| format!("{} of {} in 3 hours", b["used"], b["limit"])));
+    let [budget, previews] =
+        [("budget", "3 hours"), ("previewBudget", "a week")].map(|(field, span)| {
+            let budget = status[field].as_object();
+            json!(
+                budget.map(|budget| format!("{} of {} in {span}", budget["used"], budget["limit"]))
+            )
+        });
     let fields = [
         ("Server:", &status["server"]),
         ("Terms accepted:", &status["termsAcceptedAt"]),
@@ -248,6 +289,7 @@ fn print_status(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
         ("Private names:", &status["privateNames"]),
         ("DNS-01:", &dns),
         ("Orders:", &budget),
+        ("For previews:", &previews),
     ];
     let fields = fields.iter().filter(|(_, value)| !value.is_null());
     let lines: Vec<_> = fields.map(|(name, value)| format!("{name:18}{}", text(value))).collect();

@@ -1,23 +1,16 @@
 //! `pontoon image`.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
-use futures::TryStreamExt;
 use http::Method;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Frame, Incoming};
-use indicatif::ProgressBar;
+use pontoon_client::command::transfer::{copy_archive, upload};
+use pontoon_http::full;
 use pontoon_http::percent::encode;
-use pontoon_http::{Body, full};
 use pontoon_units::format_size;
 use serde_json::{Value, json};
-use tokio::io::AsyncRead;
-use tokio_util::io::ReaderStream;
 
 use crate::cli::{ImageCommand, OutputFormat};
 use crate::client::{DaemonClient, error_for_status, follow_progress, request};
@@ -106,42 +99,6 @@ fn names(response: &Value) -> String {
     references.join(", ")
 }
 
-/// Uploads a file or standard input to the daemon, with a progress bar.
-///
-/// # Errors
-/// When the file cannot be read, or the daemon's error.
-pub(super) async fn upload(
-    client: &DaemonClient,
-    path: &str,
-    file: &Path,
-) -> anyhow::Result<Value> {
-    let (reader, size): (Box<dyn AsyncRead + Send + Unpin>, Option<u64>) = if file == Path::new("-")
-    {
-        (Box::new(tokio::io::stdin()), None)
-    } else {
-        let opened = tokio::fs::File::open(file).await;
-        let opened = opened.with_context(|| format!("open {}", file.display()))?;
-        let metadata = opened.metadata().await?;
-        if metadata.is_dir() {
-            bail!("{} is a directory, not an archive", file.display());
-        }
-        let size = metadata.len();
-        (Box::new(opened), Some(size))
-    };
-    let bar = size.map_or_else(ProgressBar::new_spinner, ProgressBar::new);
-    bar.enable_steady_tick(Duration::from_millis(100));
-    let progress_bar = bar.clone();
-    let stream = ReaderStream::with_capacity(reader, 256 << 10).map_ok(move |chunk: Bytes| {
-        progress_bar.inc(chunk.len() as u64);
-        Frame::data(chunk)
-    });
-    let body: Body = BodyExt::boxed_unsync(StreamBody::new(stream.map_err(io::Error::other)));
-    let response = error_for_status(client.send(request(Method::POST, path, body)?).await?).await?;
-    let bytes = response.into_body().collect().await?.to_bytes();
-    bar.finish_and_clear();
-    Ok(serde_json::from_slice(&bytes)?)
-}
-
 /// Writes an archive to a new file, or to standard output.
 async fn save(
     client: &DaemonClient,
@@ -173,23 +130,6 @@ async fn save(
         &summary,
         &format!("saved {} to {}", references.join(", "), file.display()),
     )
-}
-
-/// Copies an archive from a response, with a spinner.
-///
-/// # Errors
-/// When the response is cut off, or `out` fails.
-pub(super) async fn copy_archive(mut body: Incoming, out: &mut impl Write) -> anyhow::Result<()> {
-    let bar = ProgressBar::new_spinner();
-    bar.enable_steady_tick(Duration::from_millis(100));
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.context("read the archive from the daemon")?.into_data() {
-            out.write_all(&data)?;
-            bar.inc(data.len() as u64);
-        }
-    }
-    bar.finish_and_clear();
-    Ok(out.flush()?)
 }
 
 /// The credentials for a registry, with the password from standard input.

@@ -117,22 +117,6 @@ fn day(time: &str) -> &str {
     time.split('T').next().unwrap_or(time)
 }
 
-/// The line of `pontoon status` on the certificates of Ingresses.
-pub(super) fn certificates_text(certificates: &Value) -> String {
-    let first = &certificates["firstToExpire"];
-    let self_signed = match certificates["selfSigned"].as_u64().unwrap_or(0) {
-        0 => String::new(),
-        count => format!(" ({count} self-signed)"),
-    };
-    let (count, name) =
-        (&certificates["count"], text(first["names"].get(0).unwrap_or(&first["secret"])));
-    let noun = if *count == 1 { "certificate" } else { "certificates" };
-    format!(
-        "{count} {noun}{self_signed}; the next expires on {}: {name}",
-        day(&text(&first["notAfter"]))
-    )
-}
-
 async fn logs(client: &DaemonClient, global: &Global, options: &IngressLogs) -> anyhow::Result<()> {
     let status = client.get("/pontoon/v1/status").await.unwrap_or_default();
     // The directory is the daemon's option. Without a daemon, try this command's.

@@ -1,10 +1,9 @@
-//! Commands that use the Kubernetes API: lists, logs, cordon and eviction.
+//! Cordons nodes and evicts their pods, through the Kubernetes API.
 
 use std::collections::HashSet;
-use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use http::{Method, StatusCode, header};
 use http_body_util::BodyExt;
 use pontoon_http::full;
@@ -12,11 +11,8 @@ use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::pod_problem;
-use super::resolver::{self, Application};
-use crate::cli::{Global, Logs, NamespaceOptions, OutputFormat, Ps};
-use crate::client::{DaemonClient, error_for_status, explain_not_found, is_not_found, request};
-use crate::output::{self, Stdout};
+use crate::client::{DaemonClient, error_for_status, explain_not_found, request};
+use crate::output;
 
 /// How often the remaining pods of a drained node are looked at.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,135 +20,6 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 const REFUSED_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a drained node may keep all of its remaining pods.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
-/// The Accept header for a table, with which kubectl prints lists, too.
-const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
-
-/// `pontoon ps`.
-///
-/// # Errors
-/// When there is no such application.
-pub(super) async fn ps(global: &Global, options: &Ps) -> anyhow::Result<()> {
-    let Ps { name, scope, cluster } = options;
-    let client = DaemonClient::choose(global, cluster).await?;
-    let selector = resolver::selector(&client, &scope.namespace, name.as_deref()).await?;
-    print_list(&client, global.output, scope, "pods", selector.as_deref()).await
-}
-
-/// Prints a list of objects: as the table that the server renders, or as JSON or YAML.
-///
-/// # Errors
-/// When the server rejects the request.
-pub(super) async fn print_list(
-    client: &DaemonClient,
-    output: OutputFormat,
-    scope: &NamespaceOptions,
-    resource: &str,
-    selector: Option<&str>,
-) -> anyhow::Result<()> {
-    let mut path = if scope.all_namespaces {
-        format!("/api/v1/{resource}")
-    } else {
-        format!("/api/v1/namespaces/{}/{resource}", encode(&scope.namespace))
-    };
-    path.extend(selector.map(|labels| format!("?labelSelector={}", encode(labels))));
-
-    if output == OutputFormat::Json || output == OutputFormat::Yaml {
-        return output::print_objects(output, client.get(&path).await?);
-    }
-    let mut request = request(Method::GET, &path, full(""))?;
-    request.headers_mut().insert(header::ACCEPT, header::HeaderValue::from_static(AS_TABLE));
-    let response = error_for_status(client.send(request).await?).await?;
-    let table: Value = serde_json::from_slice(&response.into_body().collect().await?.to_bytes())?;
-    if table["rows"].as_array().is_none_or(Vec::is_empty) {
-        let namespace = format!("/api/v1/namespaces/{}", encode(&scope.namespace));
-        let is_missing = !scope.all_namespaces
-            && client.get(&namespace).await.is_err_and(|error| is_not_found(&error));
-        let cause = is_missing.then(|| format!(": namespace {:?} does not exist", scope.namespace));
-        writeln!(std::io::stderr().lock(), "none found{}", cause.unwrap_or_default())?;
-        return Ok(());
-    }
-    print_table(&table, output, scope.all_namespaces)?;
-    if resource == "pods" {
-        pod_problem::print_reasons(client, &table).await;
-    }
-    Ok(())
-}
-
-/// Prints a table of the server, with its lower-priority columns for `--output wide`. Priority 0 is
-/// the highest.
-fn print_table(table: &Value, output: OutputFormat, with_namespace: bool) -> anyhow::Result<()> {
-    let columns =
-        table["columnDefinitions"].as_array().context("the server did not send a table")?;
-    let columns_shown: Vec<usize> = (0..columns.len())
-        .filter(|column| {
-            output == OutputFormat::Wide || columns[*column]["priority"].as_i64().unwrap_or(0) == 0
-        })
-        .collect();
-    let mut headings: Vec<String> = columns_shown
-        .iter()
-        .map(|column| output::text(&columns[*column]["name"]).to_uppercase())
-        .collect();
-    let mut rows: Vec<Vec<String>> = Vec::new();
-    for row in table["rows"].as_array().into_iter().flatten() {
-        let mut cells: Vec<String> =
-            columns_shown.iter().map(|column| output::text(&row["cells"][*column])).collect();
-        if with_namespace {
-            cells.insert(0, output::text(&row["object"]["metadata"]["namespace"]));
-        }
-        rows.push(cells);
-    }
-    if with_namespace {
-        headings.insert(0, "NAMESPACE".to_owned());
-    }
-    output::print_columns(&headings, rows.iter().map(Vec::as_slice), &mut Stdout)?;
-    Ok(())
-}
-
-/// `pontoon logs`.
-///
-/// # Errors
-/// When there is no such pod or application, or its node does not answer.
-pub(super) async fn logs(
-    client: &DaemonClient,
-    output: OutputFormat,
-    options: &Logs,
-) -> anyhow::Result<()> {
-    let mut path = format!(
-        "/api/v1/namespaces/{}/pods/{}/log?follow={}&previous={}",
-        encode(&options.namespace),
-        encode(&options.pod),
-        options.follow,
-        options.previous
-    );
-    if let Some(container) = &options.container {
-        path.push_str(&format!("&container={}", encode(container)));
-    }
-    if let Some(tail) = options.tail {
-        path.push_str(&format!("&tailLines={tail}"));
-    }
-    let response =
-        error_for_status(client.send(request(Method::GET, &path, full(""))?).await?).await;
-    if response.as_ref().is_err_and(is_not_found)
-        && let Some(found) = Application::find(client, &options.namespace, &options.pod).await?
-    {
-        return super::logs::print(client, output, options, &found).await;
-    }
-    let not_found = explain_not_found("pod or application", &options.pod, "ps -A");
-    let response = match response.map_err(not_found) {
-        Ok(response) => response,
-        Err(error) => {
-            return Err(pod_problem::explain(client, &options.namespace, &options.pod, error).await);
-        }
-    };
-    let mut body = response.into_body();
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.context("read the log")?.into_data() {
-            Stdout.write_all(&data)?;
-            Stdout.flush()?;
-        }
-    }
-    Ok(())
-}
 
 /// Cordons a node, so that it takes no new pods.
 ///

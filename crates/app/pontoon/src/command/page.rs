@@ -56,6 +56,7 @@ pub(super) async fn run(
             format!("until {}", text(&link["expires"]))
         });
         output::note(&format!("The link signs in as {user}, once, {end}."));
+        output::note("Open it in a browser, or give it to `pontoon login`.");
         if link["host"].is_null() {
             output::note(
                 "Browsers warn of a manager's own certificate; `pontoon ui --host NAME` gets a real one.",

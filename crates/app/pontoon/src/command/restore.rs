@@ -12,21 +12,22 @@ use http::Method;
 use pontoon_backup::restore_cluster::{
     ChosenBackup, NewManager, PROGRESS_KEY, RestorePlan, RestoreProgress, RestoreRequest,
 };
+use pontoon_client::cli::BackupRestore;
+use pontoon_client::command::backup::access::{GivenAccess, variable};
 use pontoon_config::images_in;
 use pontoon_daemon::dialects;
 use pontoon_http::full;
 use pontoon_image::ImageStore;
 use pontoon_join::host;
 use pontoon_model::names::{NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
-use pontoon_restic::Repository;
+use pontoon_restic::{Credentials, Repository, Secret};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::restore_choice::short_id;
 use serde_json::{Value, json};
 
-use super::backup::access::GivenAccess;
 use super::install::{EnvironmentFile, Layout, systemd};
 use super::store::former_state_note;
-use crate::cli::{BackupRestore, Global};
+use crate::cli::Global;
 use crate::client::{DaemonClient, error_for_status, follow_progress, is_not_found, request};
 use crate::output::{self, note, text};
 
@@ -84,12 +85,17 @@ pub(super) async fn run(
 
 fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
     let GivenAccess { password, credentials, region, ca_certificate } =
-        GivenAccess::read(&options.access)?;
+        GivenAccess::read(&options.access, variable)?;
     let Some(password) = password else {
         bail!("give the password of the backups with --password-file, or in $RESTIC_PASSWORD");
     };
 
-    let plain = Repository::new(options.target.parse()?, password);
+    let credentials = credentials.map(|keys| Credentials {
+        access_key_id: keys.access_key_id,
+        secret_access_key: keys.secret_access_key.into(),
+        session_token: keys.session_token.map(Into::into),
+    });
+    let plain = Repository::new(options.target.parse()?, Secret::from(password));
     Ok(RestoreRequest {
         repository: Repository { credentials, region, ca_certificate, ..plain },
         cluster: options.cluster.clone(),

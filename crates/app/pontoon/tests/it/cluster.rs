@@ -34,6 +34,7 @@ mod ingress;
 mod joining;
 mod kubectl;
 mod label_routes;
+mod laptop;
 mod load;
 mod load_balancers;
 mod misuse;

@@ -30,7 +30,9 @@ fn the_files_are_those_of_the_branch_in_both_versions_of_the_protocol() {
         world.sh(&format!("cd site; git checkout -q next; diff -r -x .git . {root} >&2"));
 
         world.sh("git -C site checkout -q main");
-        let listed = world.read(&GitRequest { wants_files: false, ..on("") }).unwrap();
+        let listing = GitRequest { wants_files: false, wants_branches: true, ..on("") };
+        let listed = world.read(&listing).unwrap();
+        assert_eq!(Vec::from_iter(&listed.commit.branches), [(&"next".to_owned(), &id)]);
         assert_eq!(listed.commit.id, world.sh("git -C site rev-parse main"));
         assert!(!listed.root.exists());
         world.refuses(&on("nex"), &["branch nex not found"]);

@@ -36,6 +36,10 @@ fn submodules_are_fetched_at_their_recorded_commits() {
         assert_eq!(fs::read_dir(fetched.root.parent().unwrap()).unwrap().count(), 1);
     }
     assert!(other.has_seen_no_login());
+
+    let mut request = forge.request(&world, "site", &[&other]);
+    request.skips_submodules = true;
+    assert!(!world.read(&request).unwrap().root.join("vendor/lib/name").exists());
 }
 
 #[test]

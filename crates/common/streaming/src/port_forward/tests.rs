@@ -102,3 +102,24 @@ async fn spdy_goes_through_a_websocket() {
     client.send_data(3, b"hello", true).await;
     assert_eq!(client.read_to_end([3, 1]).await, ["80:hello", ""]);
 }
+
+#[tokio::test]
+async fn a_client_can_send_after_the_end_of_the_pods_data() {
+    let ((client, server), (port, mut pod)) = (tokio::io::duplex(1024), tokio::io::duplex(1024));
+    let mut client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
+    let mut channels =
+        WebSocketChannels::open(Box::new(server), ChannelEncoding::Binary, [0], 64).await;
+    let (reader, writer) = (channels.take_reader(0).unwrap(), channels.writer(0));
+
+    let exchange = async {
+        pod.shutdown().await.unwrap();
+        assert_eq!(client.next().await.unwrap().unwrap(), Message::binary(vec![0]));
+        for message in [&b"\0late"[..], b"\xff\0"] {
+            client.send(Message::binary(message)).await.unwrap();
+        }
+        let mut received = String::new();
+        pod.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received, "late");
+    };
+    tokio::join!(copy(Box::new(port), reader, &writer, PodEnd::IsAnnounced), exchange);
+}

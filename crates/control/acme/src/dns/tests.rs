@@ -52,7 +52,12 @@ impl Knot {
 
     fn config(&self, secret: &str) -> DnsConfig {
         let key = TsigKey::parse(&format!("hmac-sha256:acme:{secret}")).unwrap();
-        DnsConfig { server: self.address.to_string(), key, wait_seconds: 0, all_names: false }
+        DnsConfig {
+            server: self.address.to_string(),
+            login: DnsLogin::Key(key),
+            wait_seconds: 0,
+            all_names: false,
+        }
     }
 
     async fn texts(&self, name: &str) -> Vec<String> {

@@ -1,9 +1,11 @@
 //! Tests of the planner, with a model that carries out its steps.
 
+mod previews;
+
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::DnsConfig;
+use crate::config::{DnsConfig, DnsLogin};
 use crate::dns::{TsigKey, TxtRecord};
 use crate::failure::{Failure, FailureKind};
 use crate::state::RenewalWindow;
@@ -40,7 +42,12 @@ fn certificate(names: Vec<String>, from: Timestamp, days: u32) -> Certificate {
 
 fn dns() -> Option<DnsConfig> {
     let key = TsigKey::parse("hmac-sha256:acme:a2V5").unwrap();
-    Some(DnsConfig { server: "ns.test".into(), key, wait_seconds: 30, all_names: false })
+    Some(DnsConfig {
+        server: "ns.test".into(),
+        login: DnsLogin::Key(key),
+        wait_seconds: 30,
+        all_names: false,
+    })
 }
 
 impl Model {
@@ -49,6 +56,7 @@ impl Model {
             now: start(),
             hosts: Some(names(hosts)),
             is_left_to_cert_manager: false,
+            is_for_previews: None,
             secret: SecretState::Missing,
             record: Record::default(),
             config: None,
@@ -109,7 +117,8 @@ impl Model {
             }
             Step::SetProblem(problem) => self.write(self.situation.certificate().cloned(), problem),
             Step::DeleteSecret => {
-                assert!(self.situation.valid_ca_certificate().is_none());
+                let was_of_preview = self.situation.record.preview.is_some();
+                assert!(self.situation.valid_ca_certificate().is_none() || was_of_preview);
                 self.write(None, None);
                 self.situation.secret = SecretState::Missing;
             }

@@ -7,25 +7,33 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use pontoon_cache::{Cache, Key};
-use pontoon_model::names::{ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_DRAINING};
+use pontoon_model::docker::ContainerSettings;
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_CONTAINER, ANNOTATION_DRAINING,
+};
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::sleep::ANNOTATION_SLEEPING_VOLUMES;
 use pontoon_model::{docker, drain, resource};
 use serde::{Deserialize, Serialize};
 
 use crate::edit;
-use crate::service_backends::ServiceBackend;
+use crate::service_backends::{ServiceBackend, is_asleep, selected_workload};
 use crate::slice_writer::Annotations;
 
 /// How long a successor is awaited after the latest time at which the old pod may stop.
 const START_TIME: Duration = Duration::from_secs(30);
+/// Stands in for a gap while requests wait for a sleeping stack.
+const ASLEEP: &str = "asleep";
 
 pub(super) struct Handover {
     /// The addresses of the draining pods.
     draining: BTreeSet<String>,
     gap: Option<Gap>,
+    is_asleep: bool,
+    sleeping_volumes: Option<String>,
 }
 
 /// The time between the last ready pod and its successor. The slices remember it, because the old
@@ -40,6 +48,7 @@ struct Gap {
 impl Handover {
     pub(super) fn of(
         now: Timestamp,
+        service: &Service,
         backends: &[&ServiceBackend],
         slices: &[Arc<EndpointSlice>],
         cache: &Cache,
@@ -58,7 +67,13 @@ impl Handover {
             .max_by_key(|gap| gap.until)
             .filter(|_| !backends.iter().any(|backend| backend.ready));
 
-        Self { draining: draining.map(|backend| backend.address.clone()).collect(), gap }
+        let is_asleep = is_asleep(service, cache);
+        Self {
+            draining: draining.map(|backend| backend.address.clone()).collect(),
+            gap,
+            is_asleep,
+            sleeping_volumes: is_asleep.then(|| volume_names(service, cache)).flatten(),
+        }
     }
 
     /// How much longer the successor is awaited.
@@ -72,8 +87,13 @@ impl Handover {
             addresses.filter(|address| self.draining.contains(*address)).cloned().collect();
         let draining = (!draining.is_empty()).then(|| draining.join(","));
         let gap = self.gap.as_ref().map(|gap| edit::to_json(gap).to_string());
+        let gap = gap.or_else(|| self.is_asleep.then(|| ASLEEP.to_owned()));
 
-        for (name, value) in [(ANNOTATION_DRAINING, draining), (ANNOTATION_AWAITS_SUCCESSOR, gap)] {
+        for (name, value) in [
+            (ANNOTATION_DRAINING, draining),
+            (ANNOTATION_AWAITS_SUCCESSOR, gap),
+            (ANNOTATION_SLEEPING_VOLUMES, self.sleeping_volumes.clone()),
+        ] {
             match value {
                 Some(value) => annotations.insert(name.to_owned(), value),
                 None => annotations.remove(name),
@@ -97,6 +117,15 @@ impl Gap {
             until: end_of_grace.checked_add(drain::timeout(pod)? + START_TIME).ok()?,
         })
     }
+}
+
+/// The named volumes of a Service's tasks, separated by commas.
+fn volume_names(service: &Service, cache: &Cache) -> Option<String> {
+    let template = selected_workload(service, cache)?.spec.template.metadata.as_ref()?;
+    let settings: ContainerSettings =
+        docker::annotation(template.annotations.as_ref(), ANNOTATION_CONTAINER)?;
+    let names = Vec::from_iter(settings.volumes.into_values().map(|volume| volume.name));
+    (!names.is_empty()).then(|| names.join(","))
 }
 
 /// Whether the workload with this uid replaces its pods: it is neither deleted nor scaled to 0.

@@ -11,12 +11,13 @@ use pontoon_cache::operators::{CERT_MANAGER, secret_of_certificate};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::resource;
+use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_routes::ingress::{References, age, assemble, names_issuer};
 
 use super::served::{changes_classes, has_same_routes, secrets_of, served, site};
 use super::{beside_gateways, key_of, neighbours};
 use crate::edit;
-use crate::gateway_routes::oldest_claim;
+use crate::gateway_routes::{oldest_claim, uses_secret};
 
 /// The certificate that a Secret must have.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,6 +65,20 @@ pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertifica
         && served(cache, &relation).any(|ingress| names_secret(ingress, &secret.name));
     let hosts = Vec::from_iter(hosts);
     (!hosts.is_empty()).then_some(WantedCertificate { hosts, ingress, is_contested })
+}
+
+/// Whether only previews are served with a Secret; `None` if nothing is.
+#[must_use]
+pub fn is_for_previews(cache: &Cache, secret: &Key) -> Option<bool> {
+    if uses_secret(cache, secret) {
+        return Some(false);
+    }
+    let relation = Relation::ServedWith(secret.namespace().to_owned(), secret.name.clone());
+    served(cache, &relation).map(|ingress| is_of_preview(ingress)).reduce(|all, next| all && next)
+}
+
+pub(crate) fn is_of_preview(ingress: &Ingress) -> bool {
+    ingress.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_PREVIEW_OF))
 }
 
 /// Whether cert-manager is installed, and a Certificate or an Ingress of any class asks it to fill

@@ -108,7 +108,7 @@ pub fn is_port_served(cache: &Cache, port: u16) -> bool {
 }
 
 /// The nodes that should serve now.
-pub(crate) fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
+pub fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
     let is_chosen =
         |node: &Node| may_serve(cache, node.metadata.name.as_deref().unwrap_or_default());
     cache.list::<Node>(None).filter(move |node| is_up(node) && is_chosen(node))

@@ -11,6 +11,7 @@ use pontoon_model::names::{
     LABEL_DOCKER_STACK,
 };
 use pontoon_model::networks::parse_requests;
+use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_routes::ingress::own::names::{FORWARD_AUTH, WITH_SERVICES};
 use pontoon_routes::ingress::own::service_in;
 
@@ -111,6 +112,10 @@ impl Neighbours<'_> {
         let own_stack = stack(self.workload);
         let in_stack = own_stack.as_ref().map(|stack| format!("{stack}_{name}"));
         let rank = |entry: &CachedObject| {
+            // Whoever pushes a branch chooses the aliases in its preview.
+            if stack(entry) != own_stack && mentions(entry, LABEL_PREVIEW_OF) {
+                return None;
+            }
             let meta = entry.meta();
             let whole = docker::docker_name(&meta.name, Some(&meta.annotations));
             let has_alias =

@@ -11,11 +11,12 @@ use pontoon_model::names::{
     ANNOTATION_ADDED_HOSTS, ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS, LABEL_FROM_LABELS,
 };
 use pontoon_model::resource::{INGRESSES, Resource, SERVICES};
+use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_routes::ingress::own::{self, names};
 use serde_json::{Value, json};
 
-use super::Labels;
 use super::site::{Link, Site, SiteOptions, Sites, restrictions, restricts};
+use super::{Labels, wildcards};
 use crate::edit;
 use crate::generated_name::{SUFFIX_LENGTH, hash_text, join};
 use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
@@ -33,6 +34,7 @@ pub(super) struct RouteObjects<'a> {
     pub key: &'a Key,
     pub uid: &'a str,
     pub selector: Labels,
+    pub preview_of: Option<String>,
     pub cache: &'a Cache,
 }
 
@@ -74,7 +76,8 @@ impl RouteObjects<'_> {
         for site in &wanted.sites {
             let key = self.choose_key(INGRESSES, &site.id, &kept);
             let step = if restricts(&site.options) { &mut plan.actions } else { &mut open };
-            step.extend(self.write(&key, ingress_spec(site, &service.name), &site.options));
+            let spec = ingress_spec(site, &service.name, &|hosts| self.tls(&key, hosts));
+            step.extend(self.write(&key, spec, &site.options));
             kept.insert(key);
         }
         if plan.is_empty() {
@@ -84,6 +87,16 @@ impl RouteObjects<'_> {
             plan.actions = self.deletions(&kept);
         }
         plan
+    }
+
+    /// An Ingress gets the label of a preview only when it is created.
+    fn tls(&self, ingress: &Key, hosts: &[&str]) -> Value {
+        let has_label =
+            |entry: &Arc<CachedObject>| entry.meta().labels.contains_key(LABEL_PREVIEW_OF);
+        match self.cache.entry(ingress).map_or(self.preview_of.is_some(), has_label) {
+            true => wildcards::tls(self.cache, ingress.namespace(), hosts),
+            false => json!([{ "hosts": hosts }]),
+        }
     }
 
     /// Deletes the other objects: first those that restrict nothing.
@@ -183,6 +196,9 @@ impl RouteObjects<'_> {
         let metadata = &mut body["metadata"];
         metadata["name"] = json!(key.name);
         metadata["labels"] = json!({LABEL_FROM_LABELS: "true"});
+        if let Some(stack) = &self.preview_of {
+            metadata["labels"][LABEL_PREVIEW_OF] = json!(stack);
+        }
         metadata["ownerReferences"] = json!([edit::controller_reference(self.key, self.uid)]);
         Some(PlanAction::Create { resource: key.resource, namespace: key.namespace.clone(), body })
     }
@@ -242,7 +258,7 @@ fn written_part(entry: &CachedObject) -> Value {
     json!({"metadata": {"annotations": annotations}, "spec": spec})
 }
 
-fn ingress_spec(site: &Site, service: &str) -> Value {
+fn ingress_spec(site: &Site, service: &str, tls: &dyn Fn(&[&str]) -> Value) -> Value {
     let mut hosts: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for route in &site.routes {
         let backend = json!({"service": {"name": service, "port": {"number": route.port}}});
@@ -257,7 +273,7 @@ fn ingress_spec(site: &Site, service: &str) -> Value {
     let mut spec = json!({"ingressClassName": INGRESS_CLASS, "rules": rules});
     let names: Vec<&str> = hosts.into_keys().filter(|host| !host.is_empty()).collect();
     if site.has_tls && !names.is_empty() {
-        spec["tls"] = json!([{"hosts": names}]);
+        spec["tls"] = tls(&names);
     }
     spec
 }

@@ -6,6 +6,7 @@ use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::ingress_label::LABEL_ROUTES;
 use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_SERVICE};
 use pontoon_model::resource::{self, Resource};
+use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_routes::ingress::own::names::PREFIX;
 
 use super::{Labels, traefik};
@@ -58,6 +59,12 @@ pub(super) fn traefik_labels(workload: &CachedObject) -> Labels {
     let settings: Option<ContainerSettings> =
         docker::annotation(template_annotations(workload), ANNOTATION_CONTAINER);
     settings.map(|settings| settings.labels).unwrap_or_default()
+}
+
+/// The stack in whose preview the workload is.
+pub(super) fn previewed_stack(workload: &CachedObject) -> Option<String> {
+    let annotations = Some(&workload.meta().annotations);
+    docker::annotation::<Labels>(annotations, ANNOTATION_DOCKER_LABELS)?.remove(LABEL_PREVIEW_OF)
 }
 
 /// The labels by which a Service finds the pods of a workload.

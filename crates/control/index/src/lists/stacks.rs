@@ -17,6 +17,7 @@ use crate::words::items;
 
 const RUNNING: &str = "Running";
 const STOPPED: &str = "Stopped";
+const ASLEEP: &str = "Asleep";
 
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let stack = entry.get::<Stack>()?;
@@ -67,7 +68,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let row = Row::new(List::Stacks, key, &status, Fields::Stack(Box::new(fields)));
     let changes = Vec::from_iter(changes::of_stack(context, key, stack));
     let mut row = row.created(entry.meta()).finish(findings);
-    if row.state == State::Fine && status != RUNNING && status != STOPPED {
+    if row.state == State::Fine && ![RUNNING, STOPPED, ASLEEP].contains(&status.as_str()) {
         Arc::make_mut(&mut row).state = State::Pending;
     }
     Some(Rows { own: vec![row], changes })
@@ -82,6 +83,7 @@ fn status(stack: &Stack, fields: &StackFields) -> String {
         _ if fields.current == 0 => "Not deployed",
         _ if !stack.status.drift.is_empty() => "Drifted",
         Some(DeploymentPhase::Succeeded) if stack.spec.version.stopped => STOPPED,
+        _ if stack.status.asleep_since.is_some() => ASLEEP,
         _ if fields.ready == fields.apps => RUNNING,
         _ => return format!("{}/{} services ready", fields.ready, fields.apps),
     };

@@ -5,7 +5,9 @@ use crate::ingress_label;
 use crate::printer::value::{integer, list, scalar, shortened, text};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
+use crate::sleep::{ANNOTATION_WAKE, SLEEP_AFTER_SECONDS};
 use crate::stack::{GitSource, Stack, StackName, VERSION_BYTES_MAX};
+use crate::stack_previews::{LIMIT_MAX, PreviewSettings};
 use crate::validate::name::LABEL_MAX;
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
@@ -13,6 +15,10 @@ use crate::validate::{ErrorList, FieldPath, SPEC};
 const NAME_MAX: usize = 40;
 const TIMEOUT_SECONDS_MAX: u32 = 24 * 3_600;
 const REQUEST_BYTES_MAX: usize = 256;
+/// Leaves room for the label of a site.
+const PREVIEW_DOMAIN_MAX: usize = 189;
+const PREVIEW_SETTINGS_BYTES_MAX: usize = 64 << 10;
+const PREVIEW_NAME_BYTES_MAX: usize = 1_024;
 
 /// The resource `stacks`.
 pub const STACKS: &Resource = &RESOURCE;
@@ -78,7 +84,7 @@ impl Typed for Stack {
         if spec.version.bytes() > VERSION_BYTES_MAX {
             errors.too_long(&version, VERSION_BYTES_MAX);
         }
-        if !spec.version.has_source() && spec.git.is_none() {
+        if !spec.version.has_source() && spec.git.is_none() && self.preview().is_none() {
             errors.required(&version.child("files"), "a stack needs a Compose file, or `git`");
         }
         if spec.request.len() > REQUEST_BYTES_MAX {
@@ -106,7 +112,58 @@ impl Typed for Stack {
         if let Some(git) = &spec.git {
             check_git(git, &SPEC.child("git"), errors);
         }
+        check_sleep(self, errors);
+        if let Some(settings) = &spec.previews {
+            check_previews(settings, errors);
+        }
+        if self.preview().is_some_and(|it| !(1..=PREVIEW_NAME_BYTES_MAX).contains(&it.name.len())) {
+            let why = format!("must have 1 to {PREVIEW_NAME_BYTES_MAX} bytes");
+            errors.forbidden(&version.child("preview").child("name"), &why);
+        }
         check_grants(spec.grants.as_deref().unwrap_or_default(), errors);
+    }
+}
+
+fn check_sleep(stack: &Stack, errors: &mut ErrorList) {
+    let seconds = stack.spec.sleep_after_seconds;
+    if let Some(seconds) = seconds.filter(|seconds| !SLEEP_AFTER_SECONDS.contains(seconds)) {
+        let (least, most) = SLEEP_AFTER_SECONDS.into_inner();
+        let why = format!("must be between {least} and {most}, inclusive");
+        errors.invalid(&SPEC.child("sleepAfterSeconds"), seconds, &why);
+    }
+
+    let request = stack.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_WAKE));
+    if request.is_some_and(|request| request.len() > REQUEST_BYTES_MAX) {
+        let metadata = FieldPath::root("metadata");
+        errors.too_long(&metadata.child("annotations").child(ANNOTATION_WAKE), REQUEST_BYTES_MAX);
+    }
+}
+
+fn check_previews(settings: &PreviewSettings, errors: &mut ErrorList) {
+    let (at, domain) = (SPEC.child("previews"), &settings.domain);
+    if serde_json::json!(settings).to_string().len() > PREVIEW_SETTINGS_BYTES_MAX {
+        errors.too_long(&at, PREVIEW_SETTINGS_BYTES_MAX);
+    }
+    let is_name = ingress_label::host_name(domain).as_ref() == Some(domain);
+    if !is_name || domain.starts_with('*') || domain.len() > PREVIEW_DOMAIN_MAX {
+        let why = format!("must be a DNS name without `*`, of up to {PREVIEW_DOMAIN_MAX} bytes");
+        errors.invalid(&at.child("domain"), domain, &why);
+    }
+    for pattern in settings.branches.iter().filter(|text| text.contains([' ', '?', '[', '^'])) {
+        let why = "must be the name of a branch, with `*` for any text";
+        errors.invalid(&at.child("branches"), pattern, why);
+    }
+
+    let sleep = settings.sleep_after_seconds.filter(|seconds| *seconds != 0);
+    for (field, value, range) in [
+        ("limit", settings.limit, 1..=LIMIT_MAX),
+        ("expireAfterSeconds", settings.expire_after_seconds, 1..=u32::MAX),
+        ("sleepAfterSeconds", sleep, SLEEP_AFTER_SECONDS),
+    ] {
+        if let Some(value) = value.filter(|value| !range.contains(value)) {
+            let why = format!("must be between {} and {}, inclusive", range.start(), range.end());
+            errors.invalid(&at.child(field), value, &why);
+        }
     }
 }
 

@@ -33,6 +33,30 @@ pub fn summarize(cache: &Cache) -> Value {
     overview(cache, &survey, &paths::list_recorded(cache), now)
 }
 
+/// The status for the user of some namespaces: the schedule and their volumes, and nothing of the
+/// target, the cluster's state or the nodes' paths.
+pub fn partial_status(cache: &Cache, namespaces: &BTreeSet<String>, node: Option<&str>) -> Value {
+    let now = Timestamp::now();
+    let mut survey = Survey::of(cache, &Clock::new(now.as_second()));
+    survey.volumes.retain(|volume| namespaces.contains(&volume.namespace));
+    survey.jobs.clear();
+    survey.findings.clear();
+
+    let mut status = overview(cache, &survey, &[], now);
+    status["partial"] = json!(true);
+    status["target"] = Value::Null;
+    if let Some(settings) = &survey.settings {
+        status["settings"] = json!({"everySeconds": settings.every_seconds, "keep": settings.keep});
+        status["round"] = json!(settings.round(now));
+    }
+
+    let volumes = survey.volumes.iter().filter_map(|volume| describe(cache, volume));
+    status["volumes"] =
+        volumes.filter(|volume| node.is_none_or(|node| volume["node"] == node)).collect();
+    status["problems"] = json!(problems(&survey));
+    status
+}
+
 impl BackupCoordinator {
     /// The settings, how each job has fared, and the writable paths that no job saves. With a node,
     /// the lists have only its data. The problems are always those of the whole cluster.

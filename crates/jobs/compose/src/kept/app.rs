@@ -1,4 +1,4 @@
-//! The Compose file of a project that has only a Dockerfile, or only an image.
+//! The Compose file of a project that has none: a directory to build, or an image.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,8 @@ use crate::error::{ComposeError, ComposeResult};
 use crate::files::{ENV_FILE, ProjectFiles};
 use crate::project::ProjectOptions;
 
-const SERVICE: &str = "web";
+/// The only service of such a project.
+pub const APP_SERVICE: &str = "web";
 /// The name of the file in messages.
 const FILE: &str = "settings";
 
@@ -39,7 +40,7 @@ impl<'a> AppFiles<'a> {
         (options.files, options.environment) = (vec![path.clone()], [].into());
         let hidden = env_files.is_empty().then(|| options.directory.join(ENV_FILE));
         let volumes: Value = app.volumes.values().map(|name| (name, json!({}))).collect();
-        let file = json!({"services": {SERVICE: service}, "volumes": volumes});
+        let file = json!({"services": {APP_SERVICE: service}, "volumes": volumes});
         // The values are literal.
         let text = file.to_string().replace('$', "$$");
         Ok(Some(Self { files, path, text, hidden }))
@@ -82,7 +83,7 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
         service["x-pre_deploy"] = json!({"entrypoint": ["/bin/sh", "-c", app.pre_deploy]});
     }
 
-    let exposed = version.builds.get(SERVICE).map(|built| &built.ports);
+    let exposed = version.builds.get(APP_SERVICE).map(|built| &built.ports);
     let plain = exposed.into_iter().flatten().copied().filter(|port| *port != 443).min();
     let Some(port) = app.port.or(plain) else {
         let is_site = !app.hosts.is_empty() || app.published_port.is_some();

@@ -51,6 +51,7 @@ pub struct DesiredStack {
     pub declared: BTreeSet<String>,
     /// As in its [`DeploymentInputs`].
     pub hides_variables: bool,
+    pub is_preview: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -144,6 +145,7 @@ impl DesiredStack {
             steps,
             declared,
             hides_variables,
+            is_preview: version.preview.is_some(),
         })
     }
 

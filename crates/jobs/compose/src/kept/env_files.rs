@@ -15,7 +15,7 @@ use crate::files::{ENV_FILE, FileLoader, KeptProject, normal, relative};
 use crate::stack::Stack;
 use crate::variables::ComposeVariables;
 
-const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
+pub(super) const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
 
 fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> {
     let mut file = VariableFile::default();

@@ -19,7 +19,7 @@ pub(super) fn about(
     services: &[DesiredService],
     hides_variables: bool,
 ) -> Vec<String> {
-    let mut notices = unsized_claims(services);
+    let mut notices = if version.preview.is_some() { Vec::new() } else { unsized_claims(services) };
     if hides_variables {
         notices.extend(visible_secrets(version, services));
     }

@@ -27,7 +27,11 @@ pub struct ServiceBuild {
     pub context: PathBuf,
     /// The path of the Dockerfile, unless the file has its text.
     pub dockerfile: PathBuf,
+    /// Whether the file names that path. Otherwise a stack may generate a missing Dockerfile.
+    pub names_dockerfile: bool,
     pub inline_dockerfile: Option<String>,
+    /// What replaces the `.dockerignore` of a generated Dockerfile.
+    pub ignored: Option<String>,
     /// Further names of the image.
     pub tags: Vec<String>,
     pub target: Option<String>,
@@ -71,7 +75,9 @@ pub(super) fn read(
         None => directory(field, ".", context)?,
     };
     let mut text = |name| fields.take_filled(name).map(|field| field.text()).transpose();
-    build.dockerfile = build.context.join(text("dockerfile")?.as_deref().unwrap_or("Dockerfile"));
+    let dockerfile = text("dockerfile")?;
+    build.names_dockerfile = dockerfile.is_some();
+    build.dockerfile = build.context.join(dockerfile.as_deref().unwrap_or("Dockerfile"));
     (build.inline_dockerfile, build.target, build.network) =
         (text("dockerfile_inline")?, text("target")?, text("network")?);
 

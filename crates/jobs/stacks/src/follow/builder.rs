@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use pontoon_builder::{BuildGuest, BuildSummary, LocalBuild, order_build, serve_build_with_logins};
+use pontoon_builder::{BuildGuest, BuildSummary, LocalBuild, serve_build_with_logins};
 use pontoon_image::ImageReference;
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::names::NAMESPACE_DEFAULT;
@@ -11,12 +11,11 @@ use pontoon_model::stack::GitStatus;
 use pontoon_services::logins;
 use tokio::sync::watch;
 
+use crate::checkout::build_checkout;
+use crate::isolation::check_needs;
 use crate::keeper::Keeper;
-use crate::log::BuildLines;
 use crate::needs::advice;
 use crate::source::SourceBuilder;
-
-const STREAM_BYTES: usize = 256 << 10;
 
 /// Builds a repository on this node, with the same restrictions as a user's build.
 pub(super) struct OwnBuilder<'o> {
@@ -35,6 +34,7 @@ impl<'o> OwnBuilder<'o> {
     fn guest(&self) -> BuildGuest {
         let (stack, reader) = (self.keeper.name.clone(), self.keeper.host.reader.clone());
         let granted = self.keeper.stack.borrow().spec.granted();
+        let is_preview = self.keeper.stack.borrow().preview().is_some();
         let scope = match stack.namespace.as_str() {
             NAMESPACE_DEFAULT => format!("stack {}", stack.name),
             namespace => format!("stack {namespace}/{}", stack.name),
@@ -42,6 +42,9 @@ impl<'o> OwnBuilder<'o> {
 
         let check_image = move |image: &ImageReference| {
             let needs = Grants::from_iter(reader.names.need(&stack, image));
+            if is_preview {
+                return check_needs(&needs);
+            }
             let missing = grant::missing(&needs, &granted);
             match missing.is_empty() || !reader.enforces_grants() {
                 true => Ok(()),
@@ -58,33 +61,22 @@ impl SourceBuilder for OwnBuilder<'_> {
     }
 
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
-        let (client, server) = tokio::io::duplex(STREAM_BYTES);
         let host = &self.keeper.host;
         let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
-        let serving = serve_build_with_logins(
-            host.builder.clone(),
-            Box::new(server),
-            Some(self.guest()),
-            logins,
-        );
+        let (builder, guest) = (host.builder.clone(), Some(self.guest()));
+        let serve = |stream| serve_build_with_logins(builder, stream, guest, logins);
 
-        // The client reads files on its thread. It ends when the server is dropped.
-        let (status, runtime) = (self.status.clone(), tokio::runtime::Handle::current());
-        let ordering = tokio::task::spawn_blocking(move || {
-            let mut lines = BuildLines::default();
-            let mut report = |event| {
-                let text = lines.log_text(&event);
-                status.send_if_modified(|status| {
-                    status.log.push(&text);
-                    !text.is_empty()
-                });
-            };
-            runtime.block_on(order_build(Box::new(client), &build, &mut report))
+        let status = self.status.clone();
+        let building = build_checkout(build, serve, move |text| {
+            status.send_if_modified(|status| {
+                status.log.push(text);
+                !text.is_empty()
+            });
         });
         Box::pin(async move {
-            let (built, served) = tokio::join!(ordering, serving);
+            let (built, served) = building.await;
             self.retry_in = served.err().and_then(|error| error.retry_in);
-            built.map_err(|why| why.to_string())?.map_err(|why| why.to_string())
+            built
         })
     }
 }

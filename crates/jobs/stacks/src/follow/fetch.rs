@@ -1,44 +1,21 @@
 //! Fetches a stack's repository with the credentials in its Secret.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_git::{GitCommit, GitRequest};
-use pontoon_image::Scratch;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::stack::{GitSource, HostKey};
+use pontoon_model::stack::{GitSource, HostKey, Stack};
+use pontoon_model::stack_git::{KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME};
 use serde_json::json;
 
 use super::setback::Setback;
+use crate::checkout::Checkout;
 use crate::keeper::Keeper;
 
-/// The keys in the Secret of a repository.
-pub const KEY_USERNAME: &str = "username";
-pub const KEY_PASSWORD: &str = "password";
-pub const KEY_CA: &str = "ca.crt";
-pub const KEY_SSH_KEY: &str = "ssh-privatekey";
-/// Without it, the first key that the server shows is the only one that is accepted.
-pub const KEY_KNOWN_HOSTS: &str = "known_hosts";
 /// Forges take any user with a token.
 const USERNAME_DEFAULT: &str = "git";
-
-/// A directory that is deleted off the runtime's threads.
-pub(super) struct Checkout {
-    directory: Option<Scratch>,
-    pub files: PathBuf,
-}
-
-impl Drop for Checkout {
-    fn drop(&mut self) {
-        if let (Some(directory), Ok(runtime)) =
-            (self.directory.take(), tokio::runtime::Handle::try_current())
-        {
-            runtime.spawn_blocking(move || drop(directory));
-        }
-    }
-}
 
 /// The request for a branch, with the data of its Secret. It lacks a directory.
 #[must_use]
@@ -63,32 +40,61 @@ pub fn git_request(
     }
 }
 
+/// A preview has no credentials, and is fetched with those of its parent.
+async fn authorized_request(keeper: &Keeper, git: &GitSource) -> Result<GitRequest, Setback> {
+    let parent = keeper.stack.borrow().preview().map(|preview| preview.parent.clone());
+    let Some(parent) = parent else {
+        let pinned = keeper.stack.borrow().status.host_key.clone();
+        return Ok(git_request(git, read_secret(keeper, git).await?, pinned));
+    };
+
+    let parent = keeper.objects().get_as::<Stack>(keeper.namespace(), &parent).await;
+    let Stack { spec, status, .. } = parent.map_err(Setback::of_secret)?;
+    let followed = spec.git.filter(|followed| followed.url == git.url);
+    let followed =
+        followed.ok_or_else(|| Setback::own("its parent has left the repository".to_owned()))?;
+
+    let request = git_request(git, read_secret(keeper, &followed).await?, status.host_key);
+    let is_private = request.login.is_some() || !request.ssh_key.is_empty();
+    let skips_submodules = is_private && spec.previews.is_none_or(|settings| !settings.submodules);
+    Ok(GitRequest { skips_submodules, ..request })
+}
+
+async fn read_secret(
+    keeper: &Keeper,
+    git: &GitSource,
+) -> Result<BTreeMap<String, ByteString>, Setback> {
+    if git.secret_name.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let secret = keeper.objects().get_as::<Secret>(keeper.namespace(), &git.secret_name).await;
+    Ok(secret.map_err(Setback::of_secret)?.data.unwrap_or_default())
+}
+
+/// How much of a repository is fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Commit,
+    Files,
+    Branches,
+}
+
 pub(super) async fn fetch(
     keeper: &Keeper,
     git: &GitSource,
-    wants_files: bool,
+    wanted: Wanted,
 ) -> Result<(GitCommit, Checkout), Setback> {
     if !keeper.host.reader.may_fetch() {
         return Err(Setback { retry_in: None, ..Setback::own(Outlet::Git.refusal()) });
     }
 
-    let data = match git.secret_name.as_str() {
-        "" => Default::default(),
-        name => {
-            let secret = keeper.objects().get_as::<Secret>(keeper.namespace(), name).await;
-            secret.map_err(Setback::of_secret)?.data.unwrap_or_default()
-        }
+    let request = authorized_request(keeper, git).await?;
+    let mut request = GitRequest {
+        wants_files: wanted == Wanted::Files,
+        wants_branches: wanted == Wanted::Branches,
+        ..request
     };
-    let pinned = keeper.stack.borrow().status.host_key.clone();
-
-    let directory = keeper.host.images.images().store.scratch();
-    let directory = directory.map_err(|why| Setback::own(why.to_string()))?;
-    let request = GitRequest {
-        directory: directory.path().canonicalize().map_err(|why| Setback::own(why.to_string()))?,
-        wants_files,
-        ..git_request(git, data, pinned)
-    };
-    let checkout = Checkout { directory: Some(directory), files: request.work_tree() };
+    let checkout = Checkout::prepare(&keeper.host, &mut request).map_err(Setback::own)?;
     let commit = pontoon_git::run(&request).await.map_err(|error| Setback {
         message: format!("read {}: {error}", git.url),
         retry_in: error.retry_in,

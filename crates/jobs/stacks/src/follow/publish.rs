@@ -5,6 +5,7 @@ use pontoon_model::stack::{
     ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase, GitSource, GitStatus,
     STACK_SECRETS_PROTOCOL, Stack, StackVersion,
 };
+use pontoon_model::stack_plan::refusal;
 use pontoon_model::stack_plan::{ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction};
 use pontoon_model::status::Status;
 use tokio::sync::watch;
@@ -12,8 +13,8 @@ use tokio::sync::watch;
 use super::approval;
 use crate::keeper::{Keeper, read_history};
 use crate::needs::advice;
-use crate::plan::{obstacles, refusal};
-use crate::preview::Preview;
+use crate::plan::obstacles;
+use crate::planner::Planner;
 use crate::version::{drop_descriptions, has_same_content};
 
 /// The user in the history.
@@ -57,9 +58,9 @@ impl Publication<'_> {
 
         // A tag may name a new image, although the files are the same.
         let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
-        let preview =
-            Preview { objects: &host.objects, reader: &host.reader, stack: &stack, history };
-        let plan = preview.plan(may_skip.then_some(host)).await;
+        let planner =
+            Planner { objects: &host.objects, reader: &host.reader, stack: &stack, history };
+        let plan = planner.plan(may_skip.then_some(host)).await;
         if may_skip && plan.as_ref().is_ok_and(changes_nothing) {
             self.status.send_modify(|status| status.log.push("the commit changes nothing\n"));
             return Ok(Ok(()));

@@ -14,7 +14,7 @@ const FIRST_PATIENCE: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// Why the newest commit was not deployed.
-pub(super) struct Setback {
+pub(crate) struct Setback {
     pub message: String,
     /// If the failure may pass by itself: the least wait before another attempt.
     pub retry_in: Option<Duration>,
@@ -35,7 +35,7 @@ impl Setback {
     }
 
     /// The time in which not even a push leads to another attempt.
-    pub(super) fn least_wait(&self) -> Duration {
+    pub(crate) fn least_wait(&self) -> Duration {
         self.retry_in.unwrap_or_default().min(WAIT_MAX)
     }
 

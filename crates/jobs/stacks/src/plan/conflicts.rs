@@ -29,6 +29,8 @@ const SOMEBODY_ELSE: &str = "another application";
 
 struct Neighbours<'n> {
     stack: &'n StackName,
+    /// A preview shares no host, not even with another path.
+    is_preview: bool,
     cache: &'n Cache,
 }
 
@@ -38,7 +40,7 @@ pub(super) fn find(
     after: &Specs<'_>,
     cache: &Cache,
 ) -> Vec<Harm> {
-    let neighbours = Neighbours { stack: &desired.name, cache };
+    let neighbours = Neighbours { stack: &desired.name, is_preview: desired.is_preview, cache };
     let wanted = Vec::from_iter(after.values().flat_map(|spec| routes(spec)));
     let mut harms = Vec::from_iter(after.keys().filter_map(|name| neighbours.taken_name(name)));
     harms.extend(wanted.iter().filter_map(|route| neighbours.taken_site(route)));
@@ -142,7 +144,7 @@ impl Neighbours<'_> {
             let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
             let rules = rules.filter(|rule| rule.host.as_ref() == Some(&route.host));
             let mut paths = rules.flat_map(|rule| rule.http.iter().flat_map(|http| &http.paths));
-            paths.any(|path| path.path.as_ref() == Some(&route.path))
+            paths.any(|path| self.is_preview || path.path.as_ref() == Some(&route.path))
         };
         let has_lost = |ingress: &Ingress| {
             let mut problems = ingress.metadata.annotations.iter().flat_map(ingress_problem::read);

@@ -64,7 +64,8 @@ impl Copies {
     /// Finds the volumes that exist and that the stack writes to.
     fn wanted(desired: &DesiredStack, cache: &Cache) -> Self {
         let mut copies = Self::default();
-        if desired.steps.is_empty() || !PRE_DEPLOY_COPIES.is_on(cache.setting_annotations()) {
+        let is_on = !desired.is_preview && PRE_DEPLOY_COPIES.is_on(cache.setting_annotations());
+        if desired.steps.is_empty() || !is_on {
             return copies;
         }
 
@@ -180,7 +181,7 @@ impl Copies {
 }
 
 /// The names of the claims that a mount may have, on any node and for any replica.
-fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec<String> {
+pub(crate) fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec<String> {
     match volume.storage() {
         Storage::Claim => vec![object_name(&volume.mount.source)],
         Storage::Node if namespace == NAMESPACE_DEFAULT => {

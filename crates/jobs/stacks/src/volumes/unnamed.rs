@@ -13,7 +13,7 @@ use pontoon_model::names::{
     LABEL_DOCKER_STACK, LABEL_EPHEMERAL_VOLUMES, LABEL_EXACT_DEVICE, LABEL_UNNAMED_VOLUME,
     NAMESPACE_DEFAULT,
 };
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{LABEL_PREVIEW_OF, StackName};
 use pontoon_model::volumes::absolute_path;
 
 use super::ImageConfigs;
@@ -166,7 +166,8 @@ impl Naming<'_> {
         options.labels.insert(LABEL_DOCKER_STACK.to_owned(), self.stack.label());
         options.labels.insert(LABEL_UNNAMED_VOLUME.to_owned(), origin.to_owned());
 
-        if self.stack.namespace == NAMESPACE_DEFAULT {
+        let is_preview = spec.labels.contains_key(LABEL_PREVIEW_OF);
+        if self.stack.namespace == NAMESPACE_DEFAULT && !is_preview {
             options.labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
             if spec.mode.replicated.is_some() {
                 mount.source = format!("{}-{SLOT}", mount.source);

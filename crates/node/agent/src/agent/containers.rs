@@ -12,11 +12,10 @@ use pontoon_container::{
     SandboxRuntime, WindowSize,
 };
 use pontoon_model::task_id::container_id;
-use pontoon_mounts::PodDirs;
-use pontoon_mounts::users;
+use pontoon_mounts::{NamedVolume, PodDirs, users};
 use tokio::sync::oneshot;
 
-use super::Agent;
+use super::{Agent, sleeping_volumes};
 use crate::access::AccessError;
 use crate::aside::twin::TwinLayers;
 use crate::images::NodeImages;
@@ -101,6 +100,13 @@ impl ContainerAccess {
     #[must_use]
     pub fn local_pods(&self) -> Vec<Pod> {
         self.0.local_runs().pods()
+    }
+
+    /// Whether a volume may be that of a service which sleeps.
+    #[must_use]
+    pub fn may_have_sleeping_user(&self, volume: &NamedVolume) -> bool {
+        let assignments = self.0.inner.assigned.lock().borrow().clone();
+        sleeping_volumes::may_include(&assignments, volume)
     }
 
     /// Whether the mounts of a pod's sandbox may use the files of its containers. That is also so

@@ -1,10 +1,11 @@
 //! `exec` and `attach`: connects the streams of a client with those of a command or container.
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use pontoon_container::{
-    AttachedStreams, ExecExit, ExecInput, ExecOutput, ExecSession, ProgramExit, ProgramFailure,
-    Resizer, WindowSize,
+    AttachedStreams, ExecInput, ExecOutput, ExecSession, ProgramExit, ProgramFailure, Resizer,
+    WindowSize,
 };
 use pontoon_http::Body;
 use pontoon_streaming::{
@@ -20,13 +21,14 @@ use super::query::NodeApiQuery;
 use super::{refuse, switching_protocols, upgraded};
 use crate::access::{AccessError, AttachedClient};
 use crate::agent::Agent;
+use crate::agent::one_off::{OneOffFailure, OneOffRun};
 
 /// The streams and the exit of the program to which a client is connected.
 struct CommandSession {
     streams: AttachedStreams,
-    /// The exit of a command, which is killed when this is dropped. An attached container has none:
-    /// the session ends with its output.
-    exit: Option<ExecExit>,
+    /// The `Status` of a command at its exit. The command is killed when this is dropped. An
+    /// attached container has it at once: the session ends with its output.
+    exit: BoxFuture<'static, Value>,
     /// Whether the session also ends when the client closes its stdin.
     ends_with_stdin: bool,
 }
@@ -35,13 +37,21 @@ impl From<ExecSession> for CommandSession {
     fn from(session: ExecSession) -> Self {
         let ExecSession { stdin, stdout, stderr, resize, exit } = session;
         let streams = AttachedStreams { stdin, stdout, stderr, resize };
-        Self { streams, exit: Some(exit), ends_with_stdin: false }
+        Self { streams, exit: exit.wait().map(exit_status).boxed(), ends_with_stdin: false }
     }
 }
 
 impl From<AttachedClient> for CommandSession {
     fn from(AttachedClient { streams, ends_with_stdin }: AttachedClient) -> Self {
-        Self { streams, exit: None, ends_with_stdin }
+        Self { streams, exit: async { success() }.boxed(), ends_with_stdin }
+    }
+}
+
+impl From<(OneOffRun, AttachedStreams)> for CommandSession {
+    fn from((run, streams): (OneOffRun, AttachedStreams)) -> Self {
+        let exit =
+            async move { run.exit_code().await.map_or_else(one_off_failure, status_of_code) };
+        Self { streams, exit: exit.boxed(), ends_with_stdin: false }
     }
 }
 
@@ -56,12 +66,14 @@ pub(super) async fn exec<B>(
         Ok(options) => options,
         Err(problem) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &problem),
     };
-    let session =
-        async { agent.exec(namespace, pod, container, options).await.map(CommandSession::from) };
+    let session = async {
+        let session = agent.exec(namespace, pod, container, options).await;
+        session.map(CommandSession::from).map_err(|error| start_failure(&error))
+    };
     handle(session, query, request).await
 }
 
-/// Attaches a client to a running container.
+/// Attaches a client to a running container, or runs a one-off task for it.
 pub(super) async fn attach<B>(
     agent: &Agent,
     container: [&str; 3],
@@ -69,13 +81,21 @@ pub(super) async fn attach<B>(
     request: Request<B>,
 ) -> Response<Body> {
     let stdin = query.streams().stdin;
-    let session = async { agent.attach(container, stdin).await.map(CommandSession::from) };
+    let session = async {
+        let [namespace, pod, _] = container;
+        if let Some(uid) = agent.one_off_task(namespace, pod) {
+            let run = agent.start_one_off(uid, stdin).await;
+            return run.map(CommandSession::from).map_err(one_off_failure);
+        }
+        let client = agent.attach(container, stdin).await;
+        client.map(CommandSession::from).map_err(|error| start_failure(&error))
+    };
     handle(session, query, request).await
 }
 
-/// Accepts the client's upgrade, and begins the session.
+/// Accepts the client's upgrade, and begins the session. A failure is sent as a `Status`.
 async fn handle<B>(
-    session: impl Future<Output = Result<CommandSession, AccessError>>,
+    session: impl Future<Output = Result<CommandSession, Value>>,
     query: &NodeApiQuery,
     mut request: Request<B>,
 ) -> Response<Body> {
@@ -92,11 +112,11 @@ async fn handle<B>(
         let Some(stream) = upgraded(upgrade).await else { return };
         match (handshake.open(stream, requested).await, session) {
             (Ok(client), Ok(session)) => serve(client, session).await,
-            (Ok(client), Err(error)) => {
+            (Ok(client), Err(status)) => {
                 let CommandClient { stdin, stdout, stderr, sizes, result } = client;
                 // What the client sends is discarded.
                 drop((stdin, sizes));
-                finish([stdout, stderr], result, &start_failure(&error)).await;
+                finish([stdout, stderr], result, &status).await;
             }
             (Err(error), _) => debug!(%error, "a client has not opened the streams of a command"),
         }
@@ -112,12 +132,6 @@ async fn serve(client: CommandClient, session: CommandSession) {
     let AttachedStreams { stdin, stdout: output, stderr: errors, resize } = streams;
     let _sizes_task = AbortOnDropHandle::new(tokio::spawn(copy_sizes(sizes, resize).boxed()));
     let completion = async {
-        let exit = async {
-            match exit {
-                Some(exit) => exit_status(exit.wait().await),
-                None => success(),
-            }
-        };
         let (status, ..) = tokio::join!(
             exit,
             copy_output(output, stdout.as_ref()),
@@ -190,15 +204,27 @@ fn success() -> Value {
 
 /// A command's result as a Kubernetes `Status`.
 fn exit_status(exit: pontoon_container::Result<ProgramExit>) -> Value {
-    match exit {
-        Ok(exit) if exit.code == 0 => success(),
-        Ok(exit) => json!({
-            "metadata": {}, "status": "Failure", "reason": "NonZeroExitCode",
-            "message": format!("command terminated with non-zero exit code: exit status {}", exit.code),
-            "details": {"causes": [{"reason": "ExitCode", "message": exit.code.to_string()}]},
-        }),
-        Err(error) => failure(&error),
+    exit.map_or_else(|error| failure(&error), |exit| status_of_code(exit.code))
+}
+
+fn status_of_code(code: i32) -> Value {
+    if code == 0 {
+        return success();
     }
+    json!({
+        "metadata": {}, "status": "Failure", "reason": "NonZeroExitCode",
+        "message": format!("command terminated with non-zero exit code: exit status {code}"),
+        "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
+    })
+}
+
+fn one_off_failure(OneOffFailure { message, code }: OneOffFailure) -> Value {
+    let mut status = failure(&message);
+    if let Some(code) = code {
+        status["details"] =
+            json!({"causes": [{"reason": "ExitCode", "message": code.to_string()}]});
+    }
+    status
 }
 
 /// The `Status` for a command that was not started. If the program does not exist or cannot be

@@ -73,7 +73,23 @@ pub(super) async fn history(agent: &Agent, subject: &[&str]) -> Response<Body> {
 
 /// `GET /usage/hosts/HOST`: the `HostSteps` of a host of the route table.
 pub(super) fn host(agent: &Agent, host: &str) -> Response<Body> {
-    match serde_json::to_string(&agent.host_steps(host)) {
+    document(&agent.host_steps(host))
+}
+
+/// `GET /usage/idle/NAMESPACE/SERVICE,…`: for how long the proxy has had no request for these.
+pub(super) async fn idle(agent: &Agent, namespace: &str, services: &str) -> Response<Body> {
+    let services = services.split(',').map(|name| format!("{namespace}/{name}")).collect();
+    let idle = agent.networking().proxies().idle_time(services).await;
+    idle.map_or_else(|_| failure(), |idle| document(&idle))
+}
+
+/// `GET /usage/awaited`: the Services for which the proxy holds requests. Waits a while for any.
+pub(super) async fn awaited(agent: &Agent) -> Response<Body> {
+    document(&agent.networking().proxies().awaited_services().await)
+}
+
+fn document(value: &impl Serialize) -> Response<Body> {
+    match serde_json::to_string(value) {
         Ok(text) => respond(StatusCode::OK, "application/json", full(text)),
         Err(_) => failure(),
     }

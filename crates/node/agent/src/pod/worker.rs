@@ -46,6 +46,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::Mutex;
 use pontoon_agent_state::pod_spec::{PodId, all_containers, ephemeral_containers};
 use pontoon_agent_state::{Assignments, Report, StartFailure};
+use pontoon_model::one_off::is_one_off;
 use pontoon_model::volumes::{Sharing, claim_names};
 use pontoon_mounts::{PodDirs, PodVolumes};
 use tokio::sync::{mpsc, watch};
@@ -56,7 +57,8 @@ use tracing::{Instrument, info_span, warn};
 use super::plan::{PodAction, plan};
 use super::record::{PodRecord, container_id};
 use super::state::{
-    ContainerRun, ImageState, PodFailure, PodState, SandboxState, StopRequest, after,
+    ContainerRun, ImageState, PodFailure, PodState, SandboxState, StopRequest, TrackedContainer,
+    after,
 };
 use super::status::{shutting_down, status};
 use super::update::PodUpdate;
@@ -307,6 +309,11 @@ impl PodWorker {
             }
         }
         self.adopt().await;
+        // The connection of its client has ended with the last daemon.
+        if is_one_off(&self.pod) && self.state.containers.values().any(TrackedContainer::is_running)
+        {
+            self.client_left();
+        }
         loop {
             let wake_at = self.sync_pod().await;
             if self.finished {

@@ -97,6 +97,10 @@ impl ContainerLog {
         Ok(log)
     }
 
+    pub(super) fn is_kept(&self) -> bool {
+        self.path.is_some()
+    }
+
     fn reopen(&mut self) -> io::Result<()> {
         if let Some(path) = &self.path {
             // The old file is still open, so that the new one gets another inode: readers tell

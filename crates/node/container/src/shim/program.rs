@@ -1,6 +1,6 @@
 //! The last steps before `execve`: credentials, capabilities, terminal, seccomp filter.
 
-use std::ffi::{CString, NulError};
+use std::ffi::{CStr, CString, NulError};
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -21,6 +21,8 @@ const DEVPTS_MAGIC: i64 = 0x1cd1;
 /// The exit codes of a shell for "found but not executable" and "not found".
 const NOT_EXECUTABLE: i32 = 126;
 const NOT_FOUND: i32 = 127;
+/// How much of a script the kernel reads to find its interpreter.
+const SCRIPT_HEAD_BYTES: usize = 256;
 
 /// The privileges of every program in a container.
 #[derive(Clone, Debug)]
@@ -129,6 +131,9 @@ impl Program {
             // Prefer the error of a file that exists but cannot be executed over "not found".
             if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
                 result = (NOT_EXECUTABLE, error);
+            } else if is_script_with_crlf(&path) {
+                let why = "the script has Windows line endings (CRLF); save it with LF";
+                result = (NOT_FOUND, io::Error::other(format!("{error}: {why}")));
             }
         }
         result
@@ -147,6 +152,17 @@ impl Program {
         };
         self.search_path.split(':').filter_map(join).collect()
     }
+}
+
+/// Whether the kernel takes a carriage return for a part of the interpreter's name.
+fn is_script_with_crlf(path: &CStr) -> bool {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let mut head = [0; SCRIPT_HEAD_BYTES];
+    let file = rustix::fs::open(path, flags, Mode::empty());
+    let length = file.and_then(|file| rustix::io::read(file, &mut head[..])).unwrap_or(0);
+
+    let line = head[..length].split(|byte| *byte == b'\n').next().unwrap_or_default();
+    line.starts_with(b"#!") && line.ends_with(b"\r")
 }
 
 /// Sets the effective and permitted capabilities; none are inheritable.
@@ -204,4 +220,19 @@ pub(super) fn send_descriptor(socket: BorrowedFd<'_>, fd: impl AsFd) -> io::Resu
     let byte = [IoSlice::new(b"t")];
     sendmsg(socket, &byte, &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_line_of_a_script_is_blamed_for_its_ending() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = CString::new(file.path().to_str().unwrap()).unwrap();
+        for (text, expected) in [("#!/sh\r\n", true), ("#!/sh\na\r\n", false), ("a\r\n", false)] {
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(is_script_with_crlf(&path), expected, "{text:?}");
+        }
+    }
 }

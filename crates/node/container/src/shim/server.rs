@@ -82,7 +82,10 @@ impl ShimServer {
                 self.handle(source, events);
             }
             for container in self.containers.by_id.values_mut() {
-                container.attached.detach_stalled();
+                // Without a log, a detached client would lose the only copy of the output.
+                if container.log.is_kept() {
+                    container.attached.detach_stalled();
+                }
             }
             self.containers.enforce_lease();
             self.send_events();

@@ -7,6 +7,7 @@ use pontoon_model::docker::DeviceMapping;
 use pontoon_model::drain;
 use pontoon_model::ingress_label::{self, LABEL_ROUTES};
 use pontoon_model::names::LABEL_LEAVE_VOLUMES;
+use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_routes::ingress::own::{self as site_options, names as option_names};
 
 use super::service::{DockerServiceSpec, ServiceMode};
@@ -110,8 +111,8 @@ impl OwnLabels {
                         .map_err(|why| invalid(format!("the label {LABEL_ROUTES}: {why}")))?;
                     own.routes = Some(value);
                 }
-                // It has no field, and stays a label.
-                LABEL_LEAVE_VOLUMES => drop(labels.insert(name, value)),
+                // These have no field, and stay labels.
+                LABEL_LEAVE_VOLUMES | LABEL_PREVIEW_OF => drop(labels.insert(name, value)),
                 LABEL_AUTOSCALE => own.autoscale = Some(value),
                 LABEL_READY_PORT => own.ready_port = Some(port(LABEL_READY_PORT, &value)?),
                 LABEL_EXPECTED_PORT => own.expected_port = Some(port(LABEL_EXPECTED_PORT, &value)?),

@@ -8,6 +8,7 @@ use pontoon_cache::CachedObject;
 use pontoon_model::names::ANNOTATION_RUN_TO_COMPLETION;
 use pontoon_model::pod_state::PodConditionType;
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
+use pontoon_model::sleep::awake_replicas;
 use serde_json::{Value, json};
 
 use super::own_labels::OwnLabels;
@@ -164,8 +165,9 @@ fn count(name: &str, number: u64) -> DockerResult<i32> {
 /// Reads a workload; `None` if it is of another kind.
 pub(super) fn read(workload: &CachedObject) -> Option<WorkloadParts<'_>> {
     if let Some(deployment) = workload.get::<Deployment>() {
-        let spec = &deployment.spec;
-        return Some(parts(&spec.template, Some(&spec.selector), replicated(spec.replicas)));
+        // Sleep changes no specification.
+        let (spec, replicas) = (&deployment.spec, Some(awake_replicas(deployment)));
+        return Some(parts(&spec.template, Some(&spec.selector), replicated(replicas)));
     }
     if let Some(set) = workload.get::<StatefulSet>() {
         let spec = &set.spec;

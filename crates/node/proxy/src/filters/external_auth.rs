@@ -200,6 +200,7 @@ async fn send(
         Some(backend) => Destination::Backend(backend),
         None => Destination::Server(name, server.port_u16().unwrap_or(port)),
     };
-    forward::send(Attempts::new(request.worker, destination, &options, None), question, protocol)
-        .await
+    // The server may sleep with the stack that it guards.
+    let attempts = Attempts::new(request.worker, destination, &options, None).holding();
+    forward::send(attempts, question, protocol).await
 }

@@ -2,6 +2,8 @@
 
 use std::sync::mpsc;
 
+use futures::FutureExt;
+
 use super::*;
 
 fn set_backend(proxy: &Proxy, backend: Backend) {
@@ -50,4 +52,19 @@ fn a_draining_endpoint_finishes_its_requests_while_new_ones_wait() {
     eventually(|| (!proxy.shared.held.is_empty()).then_some(()));
     set_backend(&proxy, Backend { endpoints: vec![echo().0], ..Backend::default() });
     assert_eq!(held.read().unwrap().echoed().body, "order");
+}
+
+#[test]
+fn only_a_request_with_the_password_waits_for_a_sleeping_backend() {
+    let users = ("ingress.pontoon.io/basic-auth", "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=");
+    let proxy = Setup::plain(echo().0, &[users]).start();
+    set_backend(&proxy, Backend { holds_requests: true, ..Backend::default() });
+    let awaited = || proxy.shared.held.awaited_services().now_or_never();
+
+    assert_eq!(proxy.get("/", "").status(), 401);
+    assert_eq!(awaited(), None);
+
+    let mut held = proxy.connect();
+    held.write("GET / HTTP/1.1\r\nHost: a.test\r\nAuthorization: Basic YW5uOnBhc3N3b3Jk\r\n\r\n");
+    assert_eq!(eventually(awaited), ["default/web"]);
 }

@@ -1,4 +1,4 @@
-//! Asks cargo which third-party crates are linked into the binary.
+//! Asks cargo which third-party crates are linked into the binaries.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,8 @@ use serde_json::Value;
 
 /// The notices cover both, so that they do not depend on the machine that generates them.
 const TARGETS: [&str; 2] = ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu"];
+/// The systems that have only the client.
+const CLIENT_TARGETS: [&str; 2] = ["aarch64-apple-darwin", "x86_64-pc-windows-gnu"];
 
 /// A third-party crate, as its manifest describes it.
 pub(super) struct LinkedCrate {
@@ -25,11 +27,14 @@ pub(super) struct LinkedCrate {
 /// The linked crates, sorted by name.
 pub(super) fn linked(root: &Path) -> anyhow::Result<Vec<LinkedCrate>> {
     // `cargo metadata` unifies features with those of tests; `cargo tree` has the binary's own.
-    let tree = ["tree", "--package=pontoon", "--edges=normal,no-proc-macro", "--prefix=none"];
-    let tree = cargo(root, &tree, "--target")?;
-    let linked: BTreeSet<String> = tree.lines().filter_map(name_in_tree).collect();
+    let mut linked = BTreeSet::new();
+    for (package, targets) in [("pontoon", TARGETS), ("pontoon-client", CLIENT_TARGETS)] {
+        let tree = ["tree", "--package", package, "--edges=normal,no-proc-macro", "--prefix=none"];
+        linked.extend(cargo(root, &tree, "--target", &targets)?.lines().filter_map(name_in_tree));
+    }
 
-    let metadata = cargo(root, &["metadata", "--format-version=1"], "--filter-platform")?;
+    let targets = [TARGETS, CLIENT_TARGETS].concat();
+    let metadata = cargo(root, &["metadata", "--format-version=1"], "--filter-platform", &targets)?;
     let metadata: Value = serde_json::from_str(&metadata).context("parse `cargo metadata`")?;
     let packages = metadata["packages"].as_array().context("`cargo metadata` has no packages")?;
     let mut crates = Vec::new();
@@ -65,12 +70,17 @@ fn field<'a>(package: &'a Value, key: &str) -> anyhow::Result<&'a str> {
     package[key].as_str().with_context(|| format!("the manifest of {} has no {key}", package["id"]))
 }
 
-/// Runs cargo with `target_option` for each of [`TARGETS`], and returns its output.
-fn cargo(root: &Path, arguments: &[&str], target_option: &str) -> anyhow::Result<String> {
+/// Runs cargo with `target_option` for each target, and returns its output.
+fn cargo(
+    root: &Path,
+    arguments: &[&str],
+    target_option: &str,
+    targets: &[&str],
+) -> anyhow::Result<String> {
     let output = Command::new(env!("CARGO"))
         .args(arguments)
         .args(["--locked", "--color=never"])
-        .args(TARGETS.map(|target| format!("{target_option}={target}")))
+        .args(targets.iter().map(|target| format!("{target_option}={target}")))
         .current_dir(root)
         .stderr(Stdio::inherit())
         .output()

@@ -45,6 +45,12 @@ pub(super) fn build(
     cargo.args(packages::cargo_test(packages)).arg(target.as_deref().unwrap_or("--tests"));
     cargo.args(["--no-run", "--message-format=json-render-diagnostics"]);
 
+    // The cluster tests run the client, and cargo builds a binary only for tests of its own package.
+    let has_server = packages.iter().any(|package| package.name == "pontoon");
+    if has_server && target.as_deref() != Some("--lib") {
+        cargo.args(["--package=pontoon-client", "--test=program"]);
+    }
+
     Ok(parse_messages(&cargo.stderr(Stdio::inherit()).read()?))
 }
 

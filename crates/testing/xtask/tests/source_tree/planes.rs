@@ -39,6 +39,23 @@ fn no_crate_uses_a_higher_plane() {
     assert!(count > 0, "this test does not find the dependencies");
 }
 
+/// The client builds for other systems, and leaves the meaning of files to the manager.
+#[test]
+fn the_client_uses_only_the_model_and_small_libraries() {
+    let (planes, dependencies) = (planes_by_package(), direct_dependencies());
+    let allowed = ["build-wire", "codec", "model", "replication"];
+
+    let mut unchecked = vec!["pontoon-client"];
+    while let Some(package) = unchecked.pop() {
+        for dependency in &dependencies[package] {
+            let Some(name) = dependency.strip_prefix("pontoon-") else { continue };
+            let is_allowed = PLANES[planes[dependency]] == "common" || allowed.contains(&name);
+            assert!(is_allowed, "the client uses {dependency}, through {package}");
+            unchecked.push(dependency);
+        }
+    }
+}
+
 /// A README has a row such as `| [store](store) | … |` for each crate.
 #[test]
 fn each_readme_lists_the_crates_of_its_plane() {

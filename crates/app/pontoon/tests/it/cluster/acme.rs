@@ -2,6 +2,7 @@
 
 mod cert_manager;
 mod gate;
+mod previews;
 pub(super) mod servers;
 
 use std::net::IpAddr;
@@ -29,6 +30,7 @@ scenario!(http: set_up => [
     an_installed_cert_manager_keeps_its_secrets_and_challenges (after sites_are_self_signed_until_the_terms_are_accepted),
     an_order_outlives_a_leader_at_each_step (after sites_are_self_signed_until_the_terms_are_accepted),
     a_namespace_gets_only_its_share_of_orders (after sites_are_self_signed_until_the_terms_are_accepted),
+    previews::previews_share_a_wildcard_through_cloudflare,
 ]);
 
 scenario!(dns: set_up_with_knot => [
@@ -47,6 +49,7 @@ struct Sites {
 fn set_up() -> Option<Sites> {
     Sites::new(&NODES, |servers| {
         servers.start_test_dns();
+        servers.start_cloudflare();
         servers.start_pebble(json!({}));
     })
 }

@@ -2,6 +2,7 @@
 
 mod compose;
 mod directory;
+mod generated;
 mod git;
 mod guests;
 mod namespaces;
@@ -9,6 +10,7 @@ mod plans;
 mod registry;
 pub(super) mod repository;
 mod sequences;
+mod sleep;
 mod templates;
 mod variables;
 mod volumes;
@@ -34,9 +36,11 @@ scenario!(three_managers: set_up => [
     directory::the_example_is_shipped_changed_and_rolled_back,
     directory::a_compose_file_has_steps_sidecars_and_files,
     compose::a_migration_runs_from_a_copied_directory,
+    generated::a_static_site_publishes_no_private_file,
     directory::a_deployer_gets_no_more_than_the_role,
     volumes::data_is_shared_and_outlives_its_task,
     volumes::a_rollback_can_undo_a_migration,
+    sleep::a_request_with_the_password_wakes_an_idle_stack,
     templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,
     git::a_push_changes_the_site_without_a_failed_request,

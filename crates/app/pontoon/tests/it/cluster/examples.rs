@@ -6,6 +6,7 @@ mod blog;
 mod cache;
 mod feeds;
 mod installation;
+mod previews;
 mod templates;
 
 use std::path::PathBuf;

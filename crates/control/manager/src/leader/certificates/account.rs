@@ -1,11 +1,14 @@
 //! Registers the account at the configured CA, and tells the nodes its thumbprint.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_acme::{Account, Backoff, Config, new_account_key, register};
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
-use pontoon_model::names::{ANNOTATION_ACME_THUMBPRINT, NAMESPACE_SYSTEM};
+use pontoon_model::names::{
+    ANNOTATION_ACME_THUMBPRINT, ANNOTATION_ACME_WILDCARDS, NAMESPACE_SYSTEM,
+};
 use pontoon_model::resource::NAMESPACES;
 use pontoon_model::status::Status;
 use serde_json::json;
@@ -17,7 +20,7 @@ use crate::leader::context::Leader;
 pub(super) async fn reconcile(leader: &Leader) -> Result<Option<Duration>, Status> {
     let mut config_slot = Slot::of_system(&leader.view.read(), Config::NAME);
     let Some(config) = config_slot.state::<Config>() else {
-        return publish_thumbprint(leader, None).await.map(|()| None);
+        return publish(leader, None, false).await.map(|()| None);
     };
     let mut slot = Slot::of_system(&leader.view.read(), &config.account_name());
     let Some(account) = slot.state::<Account>() else {
@@ -38,7 +41,9 @@ pub(super) async fn reconcile(leader: &Leader) -> Result<Option<Duration>, Statu
         return Ok(None);
     }
     if is_registered {
-        return publish_thumbprint(leader, Some(&account.thumbprint)).await.map(|()| None);
+        return publish(leader, Some(&account.thumbprint), config.dns.is_some())
+            .await
+            .map(|()| None);
     }
     let now = Timestamp::now();
     let failed = account.failed(&config).filter(|failed| failed.lasts(now));
@@ -55,16 +60,18 @@ pub(super) async fn reconcile(leader: &Leader) -> Result<Option<Duration>, Statu
     slot.store(leader, &account).await.map(|()| None)
 }
 
-/// With the thumbprint, every node can answer every HTTP-01 challenge.
-async fn publish_thumbprint(leader: &Leader, thumbprint: Option<&str>) -> Result<(), Status> {
-    let published = {
-        let cache = leader.view.read();
-        cache.setting_annotations().and_then(|all| all.get(ANNOTATION_ACME_THUMBPRINT)).cloned()
-    };
-    if published.as_deref() == thumbprint {
+/// With the thumbprint, every node can answer every HTTP-01 challenge. With DNS-01, previews ask
+/// for wildcards.
+async fn publish(leader: &Leader, thumbprint: Option<&str>, has_dns: bool) -> Result<(), Status> {
+    let annotations = BTreeMap::from([
+        (ANNOTATION_ACME_THUMBPRINT, thumbprint),
+        (ANNOTATION_ACME_WILDCARDS, has_dns.then_some("true")),
+    ]);
+    let published = leader.view.read().setting_annotations().cloned().unwrap_or_default();
+    if annotations.iter().all(|(name, value)| published.get(*name).map(String::as_str) == *value) {
         return Ok(());
     }
-    let annotations = json!({ANNOTATION_ACME_THUMBPRINT: thumbprint});
+
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     let (objects, options) = (&leader.objects, WriteOptions::default());
     let patched =

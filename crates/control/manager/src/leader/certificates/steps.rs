@@ -14,7 +14,9 @@ use pontoon_acme::{
 use pontoon_cache::Key;
 use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_controllers::EventType;
-use pontoon_controllers::ingress::{is_left_to_cert_manager, serving_nodes, wanted_certificate};
+use pontoon_controllers::ingress::{
+    is_for_previews, is_left_to_cert_manager, serving_nodes, wanted_certificate,
+};
 use pontoon_model::certificate_problem::CertificateProblem;
 use pontoon_model::status::Status;
 use tokio::sync::Semaphore;
@@ -130,6 +132,7 @@ impl Certifier {
         let budget = limited.map(|config| Slot::of_system(&cache, &config.budget_name()));
         let has_cert_manager = CERT_MANAGER.is_in_charge(&cache);
         let is_left_to_cert_manager = is_left_to_cert_manager(&cache, key);
+        let is_for_previews = is_for_previews(&cache, key);
         drop(cache);
         let state = secret.certificate(has_cert_manager);
         let is_contested = matches!(state, SecretState::Missing)
@@ -144,6 +147,7 @@ impl Certifier {
             now: Timestamp::now(),
             hosts,
             is_left_to_cert_manager,
+            is_for_previews,
             secret: state,
             record: Record { namespace, secret: name, ..record.state().unwrap_or_default() },
             config,

@@ -1,11 +1,12 @@
-//! Clients that attach to a container of `docker run` before it starts, so that they get all of its
-//! output.
+//! Clients that attach to a container of `docker run` or to a one-off task before it starts, so
+//! that they get all of its output.
 
 use std::collections::HashMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use pontoon_container::{AttachStdin, AttachedStreams, ContainerInfo, Result};
+use pontoon_model::one_off::is_one_off;
 use tokio::sync::oneshot;
 use tracing::debug;
 
@@ -16,7 +17,7 @@ use crate::shared::WorkerContext;
 /// The most clients that wait for one container.
 const CLIENTS_MAX: usize = 8;
 
-/// The clients that wait for the start of a container, by its id.
+/// The clients that wait for the start of a container, by its id or the uid of a one-off task.
 #[derive(Default)]
 pub(crate) struct WaitingClients(Mutex<HashMap<String, Vec<WaitingClient>>>);
 
@@ -46,12 +47,23 @@ impl WaitingClients {
         })
     }
 
+    /// Whether a pod must not start yet, because it is a one-off task without a client.
+    pub(super) fn is_awaited_by(&self, pod: &Pod) -> bool {
+        let Some(uid) = uid_of_one_off(pod) else { return false };
+        let all = self.0.lock();
+        all.get(uid).into_iter().flatten().all(|client| client.streams.is_closed())
+    }
+
     fn take(&self, id: &str) -> Vec<WaitingClient> {
         let mut all = self.0.lock();
         let mut clients = all.remove(id).unwrap_or_default();
         clients.retain(|client| !client.streams.is_closed());
         clients
     }
+}
+
+fn uid_of_one_off(pod: &Pod) -> Option<&str> {
+    pod.metadata.uid.as_deref().filter(|_| is_one_off(pod))
 }
 
 /// Starts the program of a created container, with the clients that wait for it.
@@ -62,7 +74,7 @@ pub(super) async fn start_program(
     container: &str,
 ) -> Result<ContainerInfo> {
     let directory = ContainerDirectory::of_pod(&shared.config.data_dir, pod);
-    let id = directory.as_ref().and_then(ContainerDirectory::id);
+    let id = directory.as_ref().and_then(ContainerDirectory::id).or_else(|| uid_of_one_off(pod));
     let clients = id.map(|id| shared.waiting_clients.take(id)).unwrap_or_default();
     if clients.is_empty() {
         return sandbox.start(container).await;

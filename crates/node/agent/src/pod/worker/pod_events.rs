@@ -37,6 +37,10 @@ pub(crate) enum PodEvent {
     Resync,
     /// A container that waits for devices may get them now.
     DevicesChanged,
+    /// A one-off task has its client.
+    ClientAttached,
+    /// That client has disconnected before the end of the command.
+    ClientLeft,
     /// The image of a container is present or was pulled, or the pull failed.
     Pulled { container: String, took: Duration, result: PullResult },
     /// The image of a volume is present or was pulled, or the pull failed.
@@ -78,7 +82,8 @@ impl PodWorker {
             PodEvent::VolumesChanged => self.retry_volumes().await,
             PodEvent::Describe { container, reply } => drop(reply.send(self.describe(&container))),
             PodEvent::Resync => self.resync().await,
-            PodEvent::DevicesChanged => self.retry_starts(),
+            PodEvent::DevicesChanged | PodEvent::ClientAttached => self.retry_starts(),
+            PodEvent::ClientLeft => self.client_left(),
             PodEvent::Pulled { container, took, result } => {
                 self.pulls.pulled(&self.pod, &mut self.state, &container, took, result)
             }
@@ -245,6 +250,12 @@ impl PodWorker {
         if let Some(grace) = grace.filter(|_| self.state.stop.is_none()) {
             self.request_stop(&StopRequest { grace, delete: false });
         }
+    }
+
+    /// Marks a one-off task as failed, so that the next plan stops its command.
+    pub(super) fn client_left(&mut self) {
+        let message = "The client of the command has disconnected.".to_owned();
+        self.state.failure.get_or_insert(PodFailure { reason: "ClientLeft".to_owned(), message });
     }
 
     fn pre_stop_failed(&mut self, id: &str, problem: &str) {

@@ -10,6 +10,7 @@ use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::{containers, docker_settings};
 use pontoon_backoff::Schedule;
 use pontoon_container::{ContainerError, MountKind, Refusal};
+use pontoon_model::one_off::{LEASE, REASON_AWAITS_CLIENT};
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
 use pontoon_mounts::fill::{fill, find_new};
 use pontoon_mounts::host_mounts::check_propagation;
@@ -87,6 +88,13 @@ impl PodWorker {
     pub(super) async fn start(&mut self, name: &str) {
         // The start of another container has found that the sandbox cannot be used.
         if self.state.sandbox != SandboxState::Ready {
+            return;
+        }
+        if self.shared.waiting_clients.is_awaited_by(&self.pod) {
+            let (reason, retry_at) =
+                (REASON_AWAITS_CLIENT.to_owned(), after(self.shared.now(), LEASE));
+            let wait = Wait { reason, message: None, retry_at: Some(retry_at) };
+            self.state.container_mut(name).run = ContainerRun::Waiting(wait);
             return;
         }
         if self.needs_new_sandbox(name) {

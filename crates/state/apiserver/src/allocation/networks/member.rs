@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use pontoon_model::names::{
-    ANNOTATION_ATTACHMENTS, ANNOTATION_NETWORKS, ANNOTATION_SHARED, LABEL_HOSTNAME,
-    NAMESPACE_DEFAULT,
+    ANNOTATION_ATTACHMENTS, ANNOTATION_NETWORKS, ANNOTATION_ONE_OFF_UNTIL, ANNOTATION_SHARED,
+    LABEL_HOSTNAME, NAMESPACE_DEFAULT,
 };
 use pontoon_model::networks::{
     DRIVER_BRIDGE, NetworkAttachment, NetworkRequest, OverlayNetwork, attachments, parse_requests,
@@ -305,8 +305,11 @@ impl NewMember<'_> {
         }
         let mut owners =
             self.object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-        let has_controller = owners.any(|owner| owner["controller"] == true);
-        if spec.attachable == Some(false) && !has_controller {
+        // A one-off task has its service as an owner, but not as its controller.
+        let is_one_off =
+            self.object["metadata"]["annotations"][ANNOTATION_ONE_OFF_UNTIL].is_string();
+        let is_task = owners.any(|owner| owner["controller"] == true || is_one_off);
+        if spec.attachable == Some(false) && !is_task {
             let why = format!(
                 "the network {label} is not attachable: only pods with a controller can join it"
             );

@@ -15,6 +15,7 @@ pub(in crate::cluster) const PEBBLE_PORT: u16 = 14000;
 const MANAGEMENT_PORT: u16 = 15000;
 pub(super) const DNS_PORT: u16 = 8053;
 const DNS_MANAGEMENT_PORT: u16 = 8055;
+pub(super) const CLOUDFLARE_PORT: u16 = 8443;
 /// The secret of the TSIG key `acme`, and of the external account `tester`.
 pub(super) const SECRET: &str = "c2VjcmV0LW9mLXRoZS10ZXN0LXdpdGgtMzMtYnl0ZXMu";
 
@@ -100,6 +101,15 @@ impl Servers {
         let body = json!({"host": host, "addresses": [address.to_string()]}).to_string();
         curl(&["--data", &body, &format!("http://{}/add-a", self.at(DNS_MANAGEMENT_PORT))])
             .unwrap();
+    }
+
+    /// Starts a stand-in for Cloudflare's API in front of [`Servers::start_test_dns`].
+    pub(super) fn start_cloudflare(&mut self) {
+        let mut command = Command::new(require("python3"));
+        command.args(["-c", include_str!("cloudflare.py")]);
+        command.args([self.address.to_string(), CLOUDFLARE_PORT.to_string(), self.path("")]);
+        command.arg(format!("http://{}", self.at(DNS_MANAGEMENT_PORT)));
+        self.spawn(command, &[CLOUDFLARE_PORT]);
     }
 
     /// Starts Knot with the zone `example.com`, which the key `acme` may update.

@@ -233,6 +233,7 @@ pub(super) fn a_deployer_stays_in_the_namespace(cluster: &Cluster) {
     project(cluster, "boat", &file);
     mate("deploy -n crew --name inn").expect_ok();
     assert!(cluster.kubectl("-n crew get pvc -o name").contains("inn-safe-data"));
+    assert_refused(mate("volume restore inn_safe_data -n crew"), &["crew/inn-safe-data"]);
 }
 
 pub(super) fn a_stack_of_docker_is_not_taken_over(cluster: &Cluster) {

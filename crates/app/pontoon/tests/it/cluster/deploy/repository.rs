@@ -51,6 +51,11 @@ impl Repository {
         format!("--git {} --git-ca {forge}/server.pem --git-token-file {forge}/token", self.url)
     }
 
+    /// Runs Git in the clone.
+    pub(in crate::cluster) fn git(&self, line: &str) {
+        git(&self.forge.join("work"), line);
+    }
+
     /// Pushes a commit with these files, and returns its ID.
     pub(in crate::cluster) fn push(&self, files: &[(&str, &str)]) -> String {
         let work = self.forge.join("work");

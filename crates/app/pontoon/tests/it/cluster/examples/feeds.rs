@@ -1,7 +1,7 @@
 //! nginx, Miniflux and PostgreSQL. The data is a category of feeds.
 
 use super::installation::{Form, Installation, PASSWORD, request};
-use super::{Application, Part, cluster_for, keeps_its_data, templates};
+use super::{Application, Part, cluster_for, keeps_its_data, previews, templates};
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
 
@@ -22,6 +22,7 @@ scenario!(keeps_its_data: || cluster_for(&FEEDS) => [
     with_pontoon_compose,
     with_kubectl,
     templates::postgres,
+    previews::a_branch_gets_a_copy_of_the_rows_and_leaves_nothing,
 ]);
 
 fn with_docker_compose(world: &World) {

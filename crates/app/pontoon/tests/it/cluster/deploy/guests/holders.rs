@@ -82,6 +82,9 @@ pub(in crate::cluster::deploy) fn only_holders_of_its_grants_touch_a_stack(clust
     for line in enter(&task) {
         assert_refused(cluster.kubectl_as("editor", &line), &[&grant]);
     }
+    for line in ["exec inn_safe_db -- true", "exec --new inn_safe_db -- true"] {
+        assert_refused(cluster.dev(&directory, line), &[&grant]);
+    }
 
     // A role can give that one grant.
     let rule = json!({"apiGroups": ["pontoon.io"], "resources": ["grants/host-path"], "verbs": ["use"],

@@ -1,0 +1,307 @@
+//! What users may do with backups and volumes. Whatever is not named here needs `cluster-admin`:
+//! the backups hold all Secrets, and a target or a bind is a path on the servers.
+//!
+//! A namespace's name may have been another team's, so its users get nothing from before its start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use http::{Method, Response, request};
+use jiff::Timestamp;
+use pontoon_backup::offsite::partial_status;
+use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_http::{Body, UrlQuery};
+use pontoon_model::backup_moment::Moment;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
+use pontoon_volumes::DeletedChoice;
+use serde_json::Value;
+
+use crate::backups::NowRequest;
+use crate::caller::Caller;
+use crate::daemon::Daemon;
+use crate::{backups, volumes};
+
+/// The options of a restore that concern only the volume's namespace.
+const RESTORE_OPTIONS: [&str; 5] = ["as", "backup", "copy", "only", "skipDamaged"];
+/// Where a snapshot is, which a user who only reads does not learn.
+const PLACE_FIELDS: [&str; 2] = ["repository", "paths"];
+/// Each list of snapshots is a process that reads the target.
+const USER_LISTS_MAX: usize = 4;
+
+/// `path` has the segments after `backups`.
+pub(crate) async fn serve_backups(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+    (method, path, query): (&Method, &[&str], &UrlQuery),
+    body: Body,
+) -> Result<Response<Body>, RpcError> {
+    let option = |name: &str| query.first(name).map(String::as_str);
+    let namespace = option("namespace").unwrap_or(NAMESPACE_DEFAULT);
+
+    match (method, path) {
+        _ if caller.is_administrator() => {}
+        (&Method::GET, []) if option("partial") == Some("true") => {
+            let own = own_namespaces(caller)?;
+            return Ok(json(&partial_status(&caller.manager.view.read(), &own, option("node"))));
+        }
+        (&Method::GET, ["snapshots"]) => {
+            let snapshots = own_snapshots(caller, namespace, option("volume")).await?;
+            return Ok(json(&serde_json::json!({ "snapshots": snapshots })));
+        }
+        (&Method::POST, ["now"]) => {
+            let request = own_volumes(caller, body).await?;
+            let turn = caller.take_turn("backups", 1)?;
+            return backups::back_up(caller.manager, request, Some(turn));
+        }
+        (&Method::POST, ["verify"]) => {
+            let request = own_volumes(caller, body).await?;
+            let turn = caller.take_common_turn("test restores")?;
+            return backups::verify(caller.manager, request, Some(turn));
+        }
+        _ => caller.require_everything()?,
+    }
+    backups::serve(daemon, method, path, query, body).await
+}
+
+/// `path` has the segments after `volumes`.
+pub(crate) async fn serve_volumes(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+    (parts, path, query): (&request::Parts, &[&str], &UrlQuery),
+    body: Body,
+) -> Result<Response<Body>, RpcError> {
+    let namespace = query.first("namespace").map(String::as_str);
+
+    match (&parts.method, path) {
+        _ if caller.is_administrator() => {}
+        (&Method::GET, []) => return Ok(json(&list(caller, namespace).await?)),
+        (&Method::GET, ["deleted"]) => return Ok(json(&list_deleted(caller, namespace).await?)),
+        (&Method::POST, [namespace, name, "restore" | "check-copy"]) => {
+            require_restore(caller, namespace, name, query).await?;
+        }
+        _ => caller.require_everything()?,
+    }
+    volumes::serve(daemon, parts, path, query, body).await
+}
+
+/// The namespaces whose volumes the caller may list. Fails if there are none.
+fn own_namespaces(caller: Caller<'_>) -> Result<BTreeSet<String>, RpcError> {
+    let own = caller.namespaces(PERSISTENT_VOLUME_CLAIMS);
+    if own.is_empty() {
+        caller.require("list", PERSISTENT_VOLUME_CLAIMS, NAMESPACE_DEFAULT)?;
+    }
+    Ok(own)
+}
+
+fn require_claim(
+    caller: Caller<'_>,
+    verb: &str,
+    namespace: &str,
+    name: &str,
+) -> Result<(), RpcError> {
+    // `NAMESPACE/NAME` names a volume of any namespace, and `/PATH` a bind.
+    if name.contains('/') || namespace.is_empty() {
+        caller.require_everything()?;
+    }
+    caller.require(verb, PERSISTENT_VOLUME_CLAIMS, namespace)
+}
+
+/// Whoever can mount a claim in a pod can read and replace its data anyway.
+fn require_data(caller: Caller<'_>, namespace: &str, name: &str) -> Result<(), RpcError> {
+    require_claim(caller, "update", namespace, name)?;
+    caller.require("create", PODS, namespace)
+}
+
+/// Reads a request that names volumes, all of which must be the caller's.
+async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<NowRequest, RpcError> {
+    let request: NowRequest = read_json(body).await?;
+    if request.volumes.is_empty() {
+        return Err(RpcError::forbidden(format!(
+            "{} lacks the role cluster-admin; name your own volumes, which `pontoon volume ls` lists",
+            caller.user.user
+        )));
+    }
+
+    request.volumes.iter().try_for_each(|name| require_data(caller, &request.namespace, name))?;
+    Ok(request)
+}
+
+async fn require_restore(
+    caller: Caller<'_>,
+    namespace: &str,
+    name: &str,
+    query: &UrlQuery,
+) -> Result<(), RpcError> {
+    require_data(caller, namespace, name)?;
+    if query.pairs().iter().any(|(name, _)| !RESTORE_OPTIONS.contains(&name.as_str())) {
+        caller.require_everything()?;
+    }
+    if let Some(new_name) = query.first("as") {
+        require_data(caller, namespace, new_name)?;
+        caller.require("create", PERSISTENT_VOLUME_CLAIMS, namespace)?;
+    }
+
+    match query.first("backup") {
+        Some(moment) => require_own_backup(caller, namespace, name, moment).await,
+        None => require_own_copy(caller, namespace, name, query).await,
+    }
+}
+
+async fn require_own_backup(
+    caller: Caller<'_>,
+    namespace: &str,
+    name: &str,
+    moment: &str,
+) -> Result<(), RpcError> {
+    if caller.past_begins(namespace) == Timestamp::MIN {
+        return Ok(());
+    }
+
+    let claim = caller.manager.with_quorum()?.volumes.resolve(namespace, name).await?;
+    let own = own_snapshots(caller, namespace, Some(&claim.name)).await?;
+    let mut ids = own.iter().filter_map(|snapshot| snapshot["id"].as_str());
+    let is_own = match moment.parse().map_err(RpcError::bad_request)? {
+        Moment::Newest => ids.next().is_some(),
+        Moment::Snapshot(start) => ids.any(|id| id.starts_with(&start)),
+        Moment::Until(_) => return caller.require_everything(),
+    };
+    is_own.then_some(()).ok_or_else(|| no_such_source(name))
+}
+
+async fn require_own_copy(
+    caller: Caller<'_>,
+    namespace: &str,
+    name: &str,
+    query: &UrlQuery,
+) -> Result<(), RpcError> {
+    let begin = caller.past_begins(namespace);
+    if begin == Timestamp::MIN {
+        return Ok(());
+    }
+
+    let volumes = &caller.manager.with_quorum()?.volumes;
+    let claim = volumes.resolve(namespace, name).await?;
+    let copy = query.first("copy").map(String::as_str);
+    let only = query.first("only").is_some_and(|value| value == "true");
+    let is_own = volumes.choose_copy(&claim, copy, only).await?.1.created >= begin;
+    is_own.then_some(()).ok_or_else(|| no_such_source(name))
+}
+
+fn no_such_source(name: &str) -> RpcError {
+    RpcError::not_found(format!("{name:.253} has no such backup or copy"))
+}
+
+/// The backups of one volume, or of all that the caller may list.
+async fn own_snapshots(
+    caller: Caller<'_>,
+    namespace: &str,
+    name: Option<&str>,
+) -> Result<Vec<Value>, RpcError> {
+    let own = match name {
+        Some(name) => {
+            require_data(caller, namespace, name)
+                .or_else(|_| require_claim(caller, "list", namespace, name))?;
+            BTreeSet::from([namespace.to_owned()])
+        }
+        None => own_namespaces(caller)?,
+    };
+    let begins =
+        own.iter().map(|namespace| (namespace.as_str(), caller.past_begins(namespace))).collect();
+
+    let _turn = caller.take_turn("lists of backups", USER_LISTS_MAX)?;
+    let mut list = caller.manager.with_quorum()?.backups.list(namespace, name).await?;
+    keep_own_snapshots(&mut list["snapshots"], &begins);
+    let mut snapshots = list["snapshots"].as_array_mut().map(std::mem::take).unwrap_or_default();
+
+    if name.is_none_or(|name| require_data(caller, namespace, name).is_err()) {
+        for snapshot in snapshots.iter_mut().filter_map(Value::as_object_mut) {
+            snapshot.retain(|field, _| !PLACE_FIELDS.contains(&field.as_str()));
+        }
+    }
+    Ok(snapshots)
+}
+
+async fn list(caller: Caller<'_>, namespace: Option<&str>) -> Result<Value, RpcError> {
+    caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
+    let mut list = caller.manager.with_quorum()?.volumes.list(namespace).await?;
+    keep_own_copies(&mut list["volumes"], caller.past_begins(namespace.unwrap_or_default()));
+    Ok(list)
+}
+
+async fn list_deleted(caller: Caller<'_>, namespace: Option<&str>) -> Result<Value, RpcError> {
+    caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
+    let choice = DeletedChoice { namespace: namespace.map(str::to_owned), name: None, id: None };
+    let mut list = caller.manager.with_quorum()?.volumes.list_deleted(&choice).await;
+
+    let begin = caller.past_begins(namespace.unwrap_or_default());
+    retain(&mut list["deleted"], |volume| is_since(&volume["deleted"], begin));
+    Ok(list)
+}
+
+/// Keeps the snapshots of volumes in these namespaces, from each one's beginning on.
+fn keep_own_snapshots(snapshots: &mut Value, begins: &BTreeMap<&str, Timestamp>) {
+    retain(snapshots, |snapshot| {
+        let time = snapshot["time"].clone();
+        retain(&mut snapshot["volumes"], |volume| {
+            let begin = volume["claim"]["namespace"].as_str().and_then(|name| begins.get(name));
+            begin.is_some_and(|begin| is_since(&time, *begin))
+        });
+        snapshot["volumes"][0].is_object()
+    });
+}
+
+/// Drops the earlier copies, and the entries that have no claim and only such copies.
+fn keep_own_copies(volumes: &mut Value, begin: Timestamp) {
+    retain(volumes, |volume| {
+        retain(&mut volume["copies"], |copy| is_since(&copy["created"], begin));
+        volume["name"].is_string() || volume["copies"][0].is_object()
+    });
+}
+
+fn retain(list: &mut Value, keep: impl FnMut(&mut Value) -> bool) {
+    if let Some(list) = list.as_array_mut() {
+        list.retain_mut(keep);
+    }
+}
+
+fn is_since(time: &Value, begin: Timestamp) -> bool {
+    time.as_str().and_then(|time| time.parse::<Timestamp>().ok()).is_some_and(|time| time >= begin)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const BEFORE: &str = "2026-01-01T00:00:00Z";
+    const BEGIN: &str = "2026-01-02T00:00:00Z";
+
+    #[test]
+    fn snapshots_show_nothing_of_other_or_earlier_namespaces() {
+        let snapshot = |time: &str, namespaces: &[&str]| {
+            let volumes = namespaces.iter().map(|name| json!({"claim": {"namespace": name}}));
+            json!({"time": time, "volumes": Vec::from_iter(volumes)})
+        };
+        let mut snapshots = json!([
+            snapshot(BEFORE, &["shop"]),
+            snapshot(BEGIN, &[]),
+            snapshot(BEGIN, &["blog"]),
+            snapshot(BEGIN, &["blog", "shop"]),
+        ]);
+
+        keep_own_snapshots(&mut snapshots, &BTreeMap::from([("shop", BEGIN.parse().unwrap())]));
+        assert_eq!(snapshots, json!([snapshot(BEGIN, &["shop"])]));
+    }
+
+    #[test]
+    fn copies_of_an_earlier_namespace_are_hidden() {
+        let deleted = |time: &str| json!({"claim": "old", "copies": [{"created": time}]});
+        let present = json!({"name": "db", "copies": [{"created": BEFORE}]});
+        let mut volumes = json!([present, deleted(BEFORE), deleted(BEGIN)]);
+
+        keep_own_copies(&mut volumes, BEGIN.parse().unwrap());
+        assert_eq!(volumes, json!([{"name": "db", "copies": []}, deleted(BEGIN)]));
+    }
+}

@@ -1,0 +1,171 @@
+//! `/pontoon/v1/projects/`: understands the projects of clients, which only send files.
+//! [`pontoon_model::stack_order`] has the orders. Nothing here writes an object.
+
+mod caller;
+mod lists;
+mod session;
+mod templates;
+mod versions;
+
+use std::sync::{Arc, Weak};
+
+use futures::future::BoxFuture;
+use http::{Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
+use pontoon_build_wire::{PROJECT_PROTOCOL, ProjectClient};
+use pontoon_cluster::rpc::{RpcError, json};
+use pontoon_dialect::MountedApi;
+use pontoon_http::Body;
+use pontoon_model::stack_order::{
+    CommitOrder, DockerfileOrder, NameOrder, PROJECTS_PATH, ProjectOrder, TemplateOrder,
+    TemplateSourceOrder, UnusedVariablesOrder, VersionOrder,
+};
+use pontoon_rbac::Identity;
+use pontoon_stacks::StackHost;
+
+use self::caller::Caller;
+use self::session::Session;
+use crate::builds::RemoteBuilds;
+use crate::upgrade;
+
+/// The most orders of one user at a time, and of a kind that may fetch a repository.
+const ORDERS_MAX: usize = 16;
+const FETCHES_MAX: usize = 4;
+/// The most orders of all users but root. Each keeps its files in memory.
+const TOTAL_MAX: usize = 64;
+
+/// The user and the kind of an order that runs.
+type Turn = (String, &'static str);
+
+pub(crate) struct Projects {
+    builds: Arc<RemoteBuilds>,
+    host: Arc<StackHost>,
+    turns: Turns,
+}
+
+impl MountedApi for Projects {
+    fn serve(
+        self: Arc<Self>,
+        user: Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        Box::pin(
+            async move { self.handle(user, request).await.unwrap_or_else(RpcError::into_response) },
+        )
+    }
+}
+
+impl Projects {
+    pub(crate) fn new(builds: Arc<RemoteBuilds>, host: Arc<StackHost>) -> Self {
+        Self { builds, host, turns: Turns::default() }
+    }
+
+    async fn handle(
+        &self,
+        user: Identity,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
+        if user.is_anonymous() {
+            return Err(RpcError::new(StatusCode::UNAUTHORIZED, "Unauthorized"));
+        }
+        let (is_read, uri) = (request.method() == Method::GET, request.uri().clone());
+        let (builds, host) = (Arc::clone(&self.builds), Arc::clone(&self.host));
+        let caller = Caller { user, stack: caller::stack_of(&uri)?, builds, host };
+
+        match uri.path().strip_prefix(PROJECTS_PATH).unwrap_or_default() {
+            "problems" if is_read => Ok(json(&lists::problems(&caller).await?)),
+            "templates" if is_read => Ok(json(&lists::templates(&caller).await?)),
+            NameOrder::KIND => self.accept(caller.with_any_stack().await?, request, versions::name),
+            VersionOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_project),
+            CommitOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_commit),
+            DockerfileOrder::KIND => {
+                self.accept(caller.with_stack()?, request, versions::dockerfile)
+            }
+            UnusedVariablesOrder::KIND => {
+                self.accept(caller.with_stack()?, request, versions::unused_variables)
+            }
+            TemplateOrder::KIND => self.accept(caller.with_stack()?, request, templates::version),
+            TemplateSourceOrder::KIND => {
+                self.accept(caller.with_templates()?, request, templates::read_source)
+            }
+            _ => Err(RpcError::not_found("unknown request")),
+        }
+    }
+
+    fn accept<O, F>(
+        &self,
+        caller: Caller,
+        request: Request<Body>,
+        answer: fn(Session, O) -> F,
+    ) -> Result<Response<Body>, RpcError>
+    where
+        O: ProjectOrder + Send + 'static,
+        F: Future<Output = Result<O::Result, String>> + Send + 'static,
+    {
+        let turn = (!caller.user.is_master()).then(|| self.turns.take(&caller.user.user, O::KIND));
+        let turn = turn.transpose()?;
+
+        upgrade::accept(request, PROJECT_PROTOCOL, &self.host.stop, move |stream| {
+            Box::pin(async move {
+                let _turn = turn;
+                let Ok((client, order)) = ProjectClient::accept(stream).await else { return };
+                let session = Session { caller, client: client.clone() };
+                let answering = async move {
+                    let order = session::parse(order)?;
+                    answer(session, order).await.map(|result| serde_json::json!(result))
+                };
+
+                let result = tokio::select! {
+                    result = answering => result,
+                    () = client.closed() => return,
+                };
+                client.finish(result).await;
+            })
+        })
+    }
+}
+
+/// The orders that run. No single user can take all turns.
+#[derive(Default)]
+struct Turns(Mutex<Vec<Weak<Turn>>>);
+
+impl Turns {
+    fn take(&self, user: &str, kind: &'static str) -> Result<Arc<Turn>, RpcError> {
+        let mut all = self.0.lock();
+        all.retain(|turn| turn.strong_count() > 0);
+        let own = all.iter().filter_map(Weak::upgrade).filter(|turn| turn.0 == user);
+        let kinds = Vec::from_iter(own.map(|turn| turn.1).chain([kind]));
+
+        let fetching = [CommitOrder::KIND, TemplateSourceOrder::KIND];
+        let fetches = kinds.iter().filter(|kind| fetching.contains(kind)).count();
+        if kinds.len() > ORDERS_MAX || fetches > FETCHES_MAX || all.len() >= TOTAL_MAX {
+            let message = format!(
+                "a manager reads {TOTAL_MAX} projects at a time, and {ORDERS_MAX} projects or \
+                 {FETCHES_MAX} repositories for one user; try again when another command has ended"
+            );
+            return Err(RpcError::new(StatusCode::TOO_MANY_REQUESTS, message));
+        }
+
+        let turn = Arc::new((user.to_owned(), kind));
+        all.push(Arc::downgrade(&turn));
+        Ok(turn)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_takes_only_their_own_turns() {
+        for (kind, most) in [(VersionOrder::KIND, ORDERS_MAX), (CommitOrder::KIND, FETCHES_MAX)] {
+            let turns = Turns::default();
+            let mut held = Vec::from_iter((0..most).map(|_| turns.take("ann", kind).unwrap()));
+            assert!(turns.take("ann", kind).is_err());
+            assert!(turns.take("bob", kind).is_ok());
+
+            held.pop();
+            assert!(turns.take("ann", kind).is_ok());
+        }
+    }
+}

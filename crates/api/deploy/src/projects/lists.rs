@@ -1,0 +1,54 @@
+//! What a client shows of templates and stacks, and cannot work out itself.
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use pontoon_apiserver::ListOptions;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_diagnosis::stack::findings;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::resource::{CONFIG_MAPS, STACKS};
+use pontoon_model::selector::ParsedLabelSelector;
+use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName};
+use pontoon_model::status::Status;
+use pontoon_stacks::off_runtime;
+use serde_json::{Value, json};
+
+use super::caller::Caller;
+
+/// The sentences about what is wrong, by namespace and stack.
+pub(super) async fn problems(caller: &Caller) -> Result<Value, RpcError> {
+    let (objects, name) = (&caller.host.objects, caller.stack.name.as_str());
+    let namespace = Some(caller.stack.namespace.as_str()).filter(|name| !name.is_empty());
+    let stacks: Vec<Stack> = if name.is_empty() {
+        caller.require("list", STACKS)?;
+        objects.list_as(namespace, &ListOptions::default()).await?
+    } else {
+        caller.require("get", STACKS)?;
+        match objects.get_as::<Stack>(namespace, name).await {
+            Err(status) if status.is_not_found() => Vec::new(),
+            stack => vec![stack?],
+        }
+    };
+
+    let mut problems = json!({});
+    for stack in &stacks {
+        let StackName { namespace, name } = StackName::of(stack);
+        problems[namespace][name] =
+            findings(stack).iter().map(|finding| finding.cause.sentence()).collect();
+    }
+    Ok(problems)
+}
+
+/// The built-in templates, and the added ones if the user may list their ConfigMaps.
+pub(super) async fn templates(caller: &Caller) -> Result<Value, RpcError> {
+    let is_complete = caller.may("list", CONFIG_MAPS, NAMESPACE_DEFAULT, "");
+    let mut sources = Vec::<ConfigMap>::new();
+    if is_complete {
+        let labels = ParsedLabelSelector::parse(LABEL_TEMPLATES).ok();
+        let options = ListOptions { labels, ..ListOptions::default() };
+        sources = caller.host.objects.list_as(Some(NAMESPACE_DEFAULT), &options).await?;
+    }
+
+    let templates = off_runtime(move || Ok(pontoon_compose::templates(&sources))).await;
+    let templates = templates.map_err(Status::internal)?;
+    Ok(json!({"templates": templates, "isComplete": is_complete}))
+}

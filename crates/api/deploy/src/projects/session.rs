@@ -1,0 +1,110 @@
+//! The files, repositories and builds of one order.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
+use pontoon_compose::ProjectOptions;
+use pontoon_git::{GitCommit, GitRequest};
+use pontoon_model::rehearsal::Outlet;
+use pontoon_model::stack_order::ProjectChoice;
+use pontoon_stacks::{Checkout, ClientTree, SourceBuilder, SourceTree, build_checkout};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::caller::Caller;
+
+const PATH_BYTES_MAX: usize = 4095;
+
+pub(super) struct Session {
+    pub caller: Caller,
+    pub client: ProjectClient,
+}
+
+/// Reads an order, or a part of it.
+pub(super) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
+    serde_json::from_value(value).map_err(|why| {
+        format!("the manager cannot read the order ({why}); if it is older, see `pontoon upgrade`")
+    })
+}
+
+impl Session {
+    /// The only way to a client's paths, which mean nothing on this computer.
+    pub(super) async fn open(
+        &self,
+        project: ProjectChoice,
+    ) -> Result<(SourceTree, ProjectOptions), String> {
+        let ProjectChoice { directory, files, env_files, profiles } = project;
+        if !Path::new(&directory).is_absolute() || directory.len() > PATH_BYTES_MAX {
+            return Err(format!(
+                "a project's directory needs an absolute path of at most {PATH_BYTES_MAX} bytes"
+            ));
+        }
+
+        let paths = |all: Vec<String>| all.into_iter().map(PathBuf::from).collect();
+        let options = ProjectOptions {
+            directory: directory.into(),
+            files: paths(files),
+            env_files: paths(env_files),
+            profiles,
+            ..ProjectOptions::default()
+        };
+        let tree = ClientTree::open(self.client.clone()).await?;
+        Ok((SourceTree::Client(Arc::new(tree)), options))
+    }
+
+    /// Fetches a repository. That needs the right to build, as following a branch does.
+    pub(super) async fn fetch(&self, request: GitRequest) -> Result<(GitCommit, Checkout), String> {
+        drop(self.caller.build_server()?);
+        let host = &self.caller.host;
+        if !host.reader.may_fetch() {
+            return Err(Outlet::Git.refusal());
+        }
+
+        let mut request = GitRequest { wants_files: true, ..request };
+        let checkout = Checkout::prepare(host, &mut request)?;
+        let commit = pontoon_git::run(&request).await;
+        Ok((commit.map_err(|why| format!("read the repository: {why}"))?, checkout))
+    }
+}
+
+/// Builds from the client's directories.
+pub(super) struct ClientBuilder<'s> {
+    pub session: &'s Session,
+    pub ignores_cache: bool,
+    pub pulls: bool,
+}
+
+impl SourceBuilder for ClientBuilder<'_> {
+    fn note(&mut self, text: &str) {
+        self.session.client.note(text);
+    }
+
+    fn build(&mut self, mut build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        build.order.ignores_cache |= self.ignores_cache;
+        build.order.pulls |= self.pulls;
+        let Session { caller, client } = self.session;
+        Box::pin(async move { client.build(build, caller.build_server()?).await })
+    }
+}
+
+/// Builds from a repository that this manager has fetched.
+pub(super) struct CheckoutBuilder<'s>(pub &'s Session);
+
+impl SourceBuilder for CheckoutBuilder<'_> {
+    fn note(&mut self, text: &str) {
+        self.0.client.note(text);
+    }
+
+    fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        let (server, client) = (self.0.caller.build_server(), self.0.client.clone());
+        let log =
+            move |text: &str| text.trim_matches('\n').lines().for_each(|line| client.note(line));
+        match server {
+            Ok(server) => Box::pin(build_checkout(build, server, log).map(|(built, _)| built)),
+            Err(why) => Box::pin(std::future::ready(Err(why))),
+        }
+    }
+}

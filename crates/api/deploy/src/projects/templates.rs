@@ -1,0 +1,127 @@
+//! The orders about templates.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+
+use pontoon_compose::{ProjectFiles, ProjectOptions, Template, TemplateVariable, VariableKind};
+use pontoon_git::GitRequest;
+use pontoon_model::stack::{StackName, StackSpec, StackVersion};
+use pontoon_model::stack_order::{ProjectChoice, TemplateOrder, TemplateSourceOrder};
+use pontoon_stacks::{SourceTree, off_runtime};
+use serde_json::{Value, json};
+
+use super::session::{Session, parse};
+
+/// The size of a ConfigMap.
+const SOURCE_BYTES_MAX: usize = 1 << 20;
+const FILES_MAX: usize = 1_000;
+
+/// Texts by the names of their templates.
+type Texts = BTreeMap<String, String>;
+
+pub(super) async fn version(session: Session, order: TemplateOrder) -> Result<Value, String> {
+    let stack = session.caller.stack;
+    off_runtime(move || fill_in(&stack, order).map(|version| json!(version))).await
+}
+
+/// Variables that the stack has stay as they are.
+fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, String> {
+    let TemplateOrder { name, text, spec, hosts, variables, old_volume } = order;
+    let StackSpec { version: mut earlier, git, .. } = parse(spec)?;
+    let template = Template::parse(&name, "", &text).map_err(|why| why.to_string())?;
+    let of_kind = |kind| template.variables.iter().filter(move |variable| variable.kind == kind);
+
+    let sites = Vec::from_iter(of_kind(VariableKind::Host).map(|site| site.name.clone()));
+    if hosts.len() > sites.len() {
+        return Err(format!(
+            "the template {name} takes {} hosts; `pontoon stack domain` adds others",
+            sites.len()
+        ));
+    }
+
+    let mut present = earlier.files.values().flat_map(|text| Template::parse(&name, "", text));
+    let is_same = present.any(|other| other.title == template.title);
+    if !is_same && (earlier.has_source() || git.is_some()) {
+        return Err(format!(
+            "the stack {} runs something else; choose another name with --name",
+            stack.name
+        ));
+    }
+
+    earlier.variables.extend(sites.into_iter().zip(hosts).chain(variables));
+    let missing = of_kind(VariableKind::Password)
+        .find(|password| !is_same && !earlier.variables.contains_key(&password.name));
+    if let Some((volume, TemplateVariable { name, .. })) = old_volume.zip(missing) {
+        return Err(format!(
+            "the volume {volume} exists, and a new password would not open its data; give the old \
+             one with --env {name}=…, or choose another --name"
+        ));
+    }
+
+    let password =
+        |kind| (kind == VariableKind::Password).then(|| uuid::Uuid::new_v4().simple().to_string());
+    template.version(stack, &earlier, password).map_err(|why| why.to_string())
+}
+
+pub(super) async fn read_source(
+    session: Session,
+    order: TemplateSourceOrder,
+) -> Result<Texts, String> {
+    let (texts, notes) = match order {
+        TemplateSourceOrder::Directory(directory) => {
+            let project = ProjectChoice { directory, ..ProjectChoice::default() };
+            let (tree, options) = session.open(project).await?;
+            tree.load(&options, read_directory).await?
+        }
+        TemplateSourceOrder::Repository(url) => {
+            let (_, checkout) = session.fetch(GitRequest { url, ..GitRequest::default() }).await?;
+            let options = ProjectOptions { directory: "/".into(), ..ProjectOptions::default() };
+            SourceTree::Confined(checkout.files.clone()).load(&options, read_directory).await?
+        }
+    };
+
+    for note in notes {
+        session.client.note(&note);
+    }
+    match texts.is_empty() {
+        true => Err("found no file NAME.yaml with a section x-template".to_owned()),
+        false => Ok(texts),
+    }
+}
+
+/// The templates of a directory, and notes about its other YAML files.
+fn read_directory(
+    ProjectOptions { directory, .. }: &ProjectOptions,
+    tree: &SourceTree,
+) -> Result<(Texts, Vec<String>), String> {
+    let files = tree.names(directory);
+    let files = files.map_err(|error| format!("read {}: {error}", directory.display()))?;
+
+    let (mut texts, mut notes, mut bytes) = (Texts::new(), Vec::new(), 0);
+    for file in files {
+        let Some(name) = file.strip_suffix(".yaml").or(file.strip_suffix(".yml")) else { continue };
+        let failed = |why: &dyn std::fmt::Display| format!("read {file}: {why}");
+        match tree.read(&directory.join(&file)) {
+            // As for a symlink out of the source.
+            Err(why) if matches!(why.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+                notes.push(format!("skipped {file}, which is not a readable file of the source"));
+            }
+            Err(why) => return Err(failed(&why)),
+            Ok(content) => {
+                let text = pontoon_model::text::decode(&content).map_err(|why| failed(&why))?;
+                if text.contains("x-template") {
+                    Template::parse(name, "", text).map_err(|why| failed(&why))?;
+                    bytes += text.len();
+                    texts.insert(name.to_owned(), text.to_owned());
+                } else {
+                    notes.push(format!("skipped {file}, which has no section x-template"));
+                }
+            }
+        }
+
+        if bytes > SOURCE_BYTES_MAX || texts.len() + notes.len() > FILES_MAX {
+            return Err(format!("a source has at most {FILES_MAX} YAML files and 1 MiB; split it"));
+        }
+    }
+    Ok((texts, notes))
+}

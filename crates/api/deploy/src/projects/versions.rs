@@ -1,0 +1,116 @@
+//! The orders that read a project.
+
+use std::sync::Arc;
+
+use pontoon_compose::{has_compose_file, kept_name, load_kept};
+use pontoon_model::stack::{AppSettings, StackName, StackSpec, StackVersion};
+use pontoon_model::stack_order::{
+    BuiltVersion, CommitOrder, DockerfileOrder, GeneratedDockerfile, NameOrder, ONLY_FOR_APPS,
+    UnusedVariablesOrder, VersionOrder,
+};
+use pontoon_stacks::{Generated, Source, build_commit, git_request, off_runtime};
+use serde_json::{Value, json};
+
+use super::session::{CheckoutBuilder, ClientBuilder, Session, parse};
+
+/// Each variable takes two loads of the project. Further ones get no warning.
+const CHECKED_VARIABLES_MAX: usize = 200;
+
+pub(super) async fn name(session: Session, order: NameOrder) -> Result<String, String> {
+    let (tree, options) = session.open(order.project).await?;
+    tree.load(&options, |options, tree| kept_name(options, tree).map_err(|why| why.to_string()))
+        .await
+}
+
+pub(super) async fn of_project(
+    session: Session,
+    order: VersionOrder,
+) -> Result<BuiltVersion, String> {
+    let (stack, earlier) = (session.caller.stack.clone(), parse(order.earlier)?);
+    let (tree, mut options) = session.open(order.project).await?;
+    options.name = Some(stack.name.clone());
+    let source = Source {
+        stack: &stack,
+        tree: &tree,
+        options: &options,
+        earlier: &earlier,
+        commit: &order.commit,
+    };
+    if !source.earlier.app.as_ref().is_some_and(AppSettings::names_source) {
+        check_kind(&source, order.has_app_options).await?;
+    }
+
+    let mut builder =
+        ClientBuilder { session: &session, ignores_cache: order.ignores_cache, pulls: order.pulls };
+    let version = source.build(&mut builder).await?;
+    off_runtime(move || {
+        let loaded = load_kept(&stack, &version).map_err(|why| why.to_string())?;
+        Ok(BuiltVersion { version: json!(version), pulled_images: loaded.pulled_images() })
+    })
+    .await
+}
+
+/// Refuses a command that does not fit what the directory has.
+async fn check_kind(source: &Source<'_>, has_app_options: bool) -> Result<(), String> {
+    let is_compose = source.tree.load(source.options, |options, tree| {
+        has_compose_file(options, tree).map_err(|why| why.to_string())
+    });
+    if is_compose.await? && has_app_options { Err(ONLY_FOR_APPS.to_owned()) } else { Ok(()) }
+}
+
+pub(super) async fn of_commit(session: Session, order: CommitOrder) -> Result<Value, String> {
+    let StackSpec { git, version: earlier, .. } = parse(order.spec)?;
+    let git = git.ok_or("the order names no repository")?;
+    let request = git_request(&git, order.credentials, order.host_key);
+    let (commit, checkout) = session.fetch(request).await?;
+
+    let (stack, builder) = (&session.caller.stack, &mut CheckoutBuilder(&session));
+    let version = build_commit(stack, &git, &earlier, &commit, &checkout.files, builder).await?;
+    Ok(json!(version))
+}
+
+pub(super) async fn dockerfile(
+    session: Session,
+    order: DockerfileOrder,
+) -> Result<GeneratedDockerfile, String> {
+    let (stack, earlier) = (&session.caller.stack, parse(order.earlier)?);
+    let (tree, options) = session.open(order.project).await?;
+    let source = Source { stack, tree: &tree, options: &options, earlier: &earlier, commit: "" };
+    let Generated { dockerfile, ignored, summary, warnings, .. } = source.generate().await?;
+
+    for warning in warnings {
+        session.client.note(&format!("warning: {warning}"));
+    }
+    Ok(GeneratedDockerfile { dockerfile, ignored, summary })
+}
+
+pub(super) async fn unused_variables(
+    session: Session,
+    order: UnusedVariablesOrder,
+) -> Result<Vec<String>, String> {
+    let version = Arc::new(parse::<StackVersion>(order.version)?);
+    let mut unused = Vec::new();
+    for name in order.names.into_iter().take(CHECKED_VARIABLES_MAX) {
+        let (stack, version) = (session.caller.stack.clone(), Arc::clone(&version));
+        let check = move || Ok(is_unused(&stack, &version, &name).then_some(name));
+        unused.extend(off_runtime(check).await?);
+    }
+    Ok(unused)
+}
+
+fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
+    // What only builds use is in no service.
+    let forms = [format!("${name}"), format!("${{{name}")];
+    let is_written =
+        version.files.values().any(|text| forms.iter().any(|form| text.contains(form)));
+    if is_written || !version.has_source() {
+        return false;
+    }
+
+    let loaded = |value: &str| {
+        let mut version = version.clone();
+        version.variables.insert(name.to_owned(), value.to_owned());
+        load_kept(stack, &version).ok()
+    };
+    loaded("1").is_some_and(|first| Some(first) == loaded("2"))
+}

@@ -1,0 +1,82 @@
+//! The choice of a cluster, and the options of `login` and `context`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+/// The most characters of a name, as for a domain.
+const NAME_MAX: usize = 253;
+
+/// Which cluster a command is for.
+#[derive(Args, Clone, Default)]
+#[command(next_help_heading = "Cluster")]
+pub struct ClusterChoice {
+    /// Credentials for a remote cluster [default: this node's daemon, else $KUBECONFIG, those of
+    /// `pontoon login`, or ~/.kube/config]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Context of `pontoon login` or of the kubeconfig [default: the project's x-context, else the
+    /// current one]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub context: Option<String>,
+    /// The directory or Compose file whose `x-context` counts; by default the current directory.
+    #[arg(skip)]
+    pub project: Option<PathBuf>,
+}
+
+/// Options of `login`.
+#[derive(Args)]
+pub struct LoginOptions {
+    /// A manager as ssh knows it, or the link of an invitation; - reads the link from standard input
+    #[arg(value_name = "[USER@]HOST|LINK")]
+    pub target: String,
+    /// Name of the context [default: the host]
+    #[arg(long, value_parser = plain_name)]
+    pub name: Option<String>,
+    /// Port of the ssh server [default: as in ~/.ssh/config]
+    #[arg(long, short, help_heading = "With ssh")]
+    pub port: Option<u16>,
+    /// File with the key for ssh [default: as in ~/.ssh/config]
+    #[arg(long, short, value_name = "FILE", help_heading = "With ssh")]
+    pub identity: Option<PathBuf>,
+    /// Your name in the cluster [default: YOU@THIS-COMPUTER]
+    #[arg(long, value_name = "NAME", value_parser = plain_name, help_heading = "With ssh")]
+    pub user: Option<String>,
+    /// A ClusterRole that the user gets [default: cluster-admin for a new user without --user, else
+    /// none]
+    #[arg(long, value_parser = plain_name, help_heading = "With ssh")]
+    pub role: Option<String>,
+    /// The namespace in which the user gets the role [default: the whole cluster]
+    #[arg(long, short, requires = "role", value_parser = plain_name, help_heading = "With ssh")]
+    pub namespace: Option<String>,
+}
+
+/// Commands on the clusters that this computer is logged in to.
+#[derive(Subcommand)]
+pub enum ContextCommand {
+    /// List the contexts
+    #[command(visible_alias = "list", after_help = "Examples:\n  pontoon context ls")]
+    Ls,
+    /// Make a context the current one
+    #[command(after_help = "Examples:\n  pontoon context use staging")]
+    Use {
+        /// The context's name
+        name: String,
+    },
+    /// Remove a context and its credentials from this computer
+    #[command(after_help = "Examples:\n  pontoon context rm staging")]
+    Rm {
+        /// The context's name
+        name: String,
+    },
+}
+
+/// A name that needs no quotes in any shell.
+fn plain_name(text: &str) -> Result<String, String> {
+    let is_plain = text.len() <= NAME_MAX
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._@+:".contains(&byte));
+    is_plain.then(|| text.to_owned()).ok_or_else(|| {
+        format!("use up to {NAME_MAX} letters, digits and -._@+:, and begin with a letter or digit")
+    })
+}

@@ -1,0 +1,80 @@
+//! Options of `pontoon exec` and `pontoon port-forward`.
+
+use std::net::IpAddr;
+
+use clap::Args;
+
+use super::ClusterChoice;
+
+/// Options of `exec`.
+#[derive(Args, Default)]
+pub struct Exec {
+    /// A pod, or a service or application for one of its running pods; also a stack that has one
+    /// service
+    #[arg(value_name = "NAME")]
+    pub pod: String,
+    /// Namespace
+    #[arg(long, short, default_value = "default")]
+    pub namespace: String,
+    /// Run it in a new task with the service's image, variables, networks and volumes
+    #[arg(long, conflicts_with = "container")]
+    pub new: bool,
+    /// Container, when the pod has several
+    #[arg(long, short)]
+    pub container: Option<String>,
+    /// Forward standard input
+    #[arg(long, short = 'i')]
+    pub stdin: bool,
+    /// Allocate a terminal
+    #[arg(long, short = 't')]
+    pub tty: bool,
+    /// The command
+    #[arg(last = true, required = true)]
+    pub command: Vec<String>,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+/// Options of `port-forward`.
+#[derive(Args)]
+pub struct PortForward {
+    /// A service, an application or a pod
+    pub name: String,
+    /// Its TCP port, after the one on this computer if that differs; 0 takes a free one
+    #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
+    pub ports: (u16, u16),
+    /// Namespace
+    #[arg(long, short, default_value = "default")]
+    pub namespace: String,
+    /// Listen on this address; whoever reaches it needs no login
+    #[arg(long, default_value = "127.0.0.1")]
+    pub address: IpAddr,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+/// The local and the remote port.
+fn ports(text: &str) -> Result<(u16, u16), String> {
+    let (local, remote) = text.split_once(':').unwrap_or((text, text));
+    let local = if local.is_empty() { Ok(0) } else { local.parse() };
+    match (local, remote.parse()) {
+        (Ok(local), Ok(remote @ 1..)) => Ok((local, remote)),
+        _ => Err("expected a port such as 5432, or two as in 15432:5432".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_local_port_can_be_left_open() {
+        assert_eq!(
+            ["80", "81:80", "0:80", ":80"].map(ports),
+            [80, 81, 0, 0].map(|local| Ok((local, 80)))
+        );
+        for wrong in ["", "0", "80:", "80:0", "65536", "http", "1:2:3"] {
+            assert!(ports(wrong).is_err(), "{wrong}");
+        }
+    }
+}

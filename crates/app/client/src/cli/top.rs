@@ -1,0 +1,50 @@
+//! The options of `pontoon top`.
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::{ClusterChoice, NamespaceOptions};
+
+/// Options of `top`.
+#[derive(Args)]
+pub struct Top {
+    #[command(subcommand)]
+    pub subject: Option<TopSubject>,
+    /// Only those with these labels, such as app=web
+    #[arg(long, short = 'l', global = true, value_name = "LABELS")]
+    pub selector: Option<String>,
+    /// Show the largest first, instead of sorting by name
+    #[arg(long, global = true, value_enum, value_name = "RESOURCE")]
+    pub sort_by: Option<TopOrder>,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+/// What `top` shows.
+#[derive(Subcommand)]
+pub enum TopSubject {
+    /// Show what each node uses, and which share that is of what pods can have
+    #[command(visible_alias = "node", after_help = "Examples:\n  pontoon top nodes --sort-by cpu")]
+    Nodes,
+    /// Show what each pod uses
+    #[command(
+        visible_alias = "pod",
+        after_help = "Examples:\n  pontoon top pods shop_web\n  pontoon top pods -A --sort-by memory\n  pontoon top pods -l app=web --containers"
+    )]
+    Pods {
+        /// Only the pods of this stack, service or application
+        #[arg(conflicts_with = "all_namespaces")]
+        name: Option<String>,
+        #[command(flatten)]
+        scope: NamespaceOptions,
+        /// Show each container
+        #[arg(long)]
+        containers: bool,
+    },
+}
+
+/// What `top` sorts by.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum TopOrder {
+    Cpu,
+    Memory,
+}

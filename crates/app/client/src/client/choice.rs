@@ -1,0 +1,104 @@
+//! Decides which cluster a command is for. docs/guides/laptop.md lists the order.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use super::contexts::Contexts;
+use super::kubeconfig::{ClusterContext, Kubeconfig};
+use super::pin::pinned_context;
+use crate::cli::ClusterChoice;
+use crate::output;
+
+/// Where this computer has clusters.
+#[derive(Clone, Default)]
+pub(super) struct ClusterSources {
+    /// Whether this is root on a node. Its daemon may be down, which must not lead elsewhere.
+    pub owns_node: bool,
+    /// Whether the command line has `--run-dir`, which comes before the files in the home directory.
+    pub names_daemon: bool,
+    /// The existing files of `$KUBECONFIG`, if that is set.
+    pub listed: Option<Vec<PathBuf>>,
+    /// Pontoon's own file.
+    pub own: Option<PathBuf>,
+    /// `~/.kube/config`, if it exists.
+    pub of_kubectl: Option<PathBuf>,
+}
+
+impl ClusterSources {
+    pub(super) fn of_process() -> Self {
+        let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
+        let of_kubectl = std::env::home_dir().map(|home| home.join(".kube").join("config"));
+        Self {
+            owns_node: false,
+            names_daemon: false,
+            listed: listed
+                .map(|list| std::env::split_paths(&list).filter(|path| path.is_file()).collect()),
+            own: Contexts::path().ok(),
+            of_kubectl: of_kubectl.filter(|path| path.is_file()),
+        }
+    }
+
+    /// The context for these options; `None` leaves only this node's daemon.
+    pub(super) fn choose(&self, choice: &ClusterChoice) -> anyhow::Result<Option<ClusterContext>> {
+        if let Some(path) = &choice.kubeconfig {
+            return context_in(std::slice::from_ref(path), choice.context.as_deref()).map(Some);
+        }
+
+        let own = self.own.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
+        if let Some(name) = &choice.context {
+            return self.find(&own, name)?.map_or_else(|| own.get(name), Ok).map(Some);
+        }
+
+        let is_logged_in = !own.names().is_empty();
+        let may_leave_node = is_logged_in && choice.project.is_some();
+        if (self.owns_node && !may_leave_node) || (self.names_daemon && self.listed.is_none()) {
+            return Ok(None);
+        }
+        if let Some(name) = pinned_context(choice.project.as_deref().unwrap_or(Path::new(".")))? {
+            if let Some(context) = self.find(&own, &name)? {
+                return Ok(Some(context));
+            }
+            ensure!(
+                !is_logged_in || self.owns_node,
+                "the project has `x-context: {name}`, but this computer has no such context; run \
+                 `pontoon login USER@SERVER --name {name}`, or name another with --context"
+            );
+            output::note(&format!(
+                "warning: the project's `x-context: {name}` names no context here"
+            ));
+        }
+
+        if self.owns_node {
+            return Ok(None);
+        }
+        if is_logged_in && self.listed.is_none() {
+            let Some(name) = own.current() else {
+                bail!("no context is the current one; choose it with `pontoon context use NAME`");
+            };
+            return own.get(name).map(Some);
+        }
+        let files = self.kubectl_files();
+        (!files.is_empty()).then(|| context_in(files, None)).transpose()
+    }
+
+    fn find(&self, own: &Contexts, name: &str) -> anyhow::Result<Option<ClusterContext>> {
+        let is_own = own.names().contains(&name);
+        let files = self.kubectl_files();
+        if (self.listed.is_some() || !is_own) && Kubeconfig::read(files)?.has_context(name) {
+            return context_in(files, Some(name)).map(Some);
+        }
+        is_own.then(|| own.get(name)).transpose()
+    }
+
+    fn kubectl_files(&self) -> &[PathBuf] {
+        self.listed.as_deref().unwrap_or(self.of_kubectl.as_slice())
+    }
+}
+
+fn context_in(files: &[PathBuf], name: Option<&str>) -> anyhow::Result<ClusterContext> {
+    Kubeconfig::read(files).and_then(|config| config.context(name)).context("use the kubeconfig")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+//! `x-context`, which pins a project to a cluster. It is the only field of a Compose file that the
+//! client reads, since no manager is known before.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use serde_json::Value;
+
+const FIELD: &str = "x-context";
+/// The names of Compose files in the order of their precedence, as stem and extension.
+const FILES: [(&str, &str); 4] = [
+    ("compose", "yaml"),
+    ("compose", "yml"),
+    ("docker-compose", "yml"),
+    ("docker-compose", "yaml"),
+];
+/// Managers refuse larger files.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// The context that a project names, given as its Compose file or a directory in it.
+pub(super) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
+    for path in compose_files(project) {
+        let action = || format!("read `{FIELD}` in {}", path.display());
+        let mut content = Vec::new();
+        File::open(&path)
+            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content))
+            .with_context(action)?;
+        if let Some(name) = pin_in(&String::from_utf8_lossy(&content)).with_context(action)? {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// The nearest Compose files at or above a path, within its repository. An override comes first.
+fn compose_files(project: &Path) -> Vec<PathBuf> {
+    if project.is_file() {
+        return vec![project.to_owned()];
+    }
+
+    let Ok(project) = project.canonicalize() else { return Vec::new() };
+    for directory in project.ancestors() {
+        let find = |infix: &str| {
+            let paths =
+                FILES.map(|(stem, ending)| directory.join(format!("{stem}{infix}.{ending}")));
+            paths.into_iter().find(|path| path.is_file())
+        };
+        let files = Vec::from_iter([".override", ""].into_iter().filter_map(find));
+        if !files.is_empty() || directory.join(".git").exists() {
+            return files;
+        }
+    }
+    Vec::new()
+}
+
+fn pin_in(text: &str) -> anyhow::Result<Option<String>> {
+    let text = text.trim_start_matches('\u{feff}');
+    let parse = |text: &str| serde_saphyr::from_str::<Value>(text).ok();
+    let line = text.lines().find(|line| line.split(':').next() == Some(FIELD));
+
+    // A mistake elsewhere in the file must not lift the pin.
+    let document = match (parse(text), line) {
+        (Some(document), _) => document,
+        (None, Some(line)) => parse(line).context("the line is not valid YAML")?,
+        (None, None) => return Ok(None),
+    };
+    Ok(match &document[FIELD] {
+        Value::String(name) => Some(name.clone()),
+        Value::Number(name) => Some(name.to_string()),
+        // Some projects keep an anchor under this name.
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pin_holds_in_subdirectories_but_not_in_other_repositories() {
+        let project = tempfile::tempdir().unwrap();
+        std::fs::write(project.path().join("compose.yaml"), "x-context: prod").unwrap();
+        std::fs::create_dir_all(project.path().join("web/other/.git")).unwrap();
+
+        let pin = |directory: &str| pinned_context(&project.path().join(directory)).unwrap();
+        assert_eq!((pin("web").as_deref(), pin("web/other")), (Some("prod"), None));
+    }
+
+    #[test]
+    fn only_a_name_at_the_top_level_is_a_pin() {
+        for (text, expected) in [
+            ("\u{feff}x-context: 'prod' # live\r\nservices: {}\r\n", Some("prod")),
+            (r#"{"x-context": "prod"}"#, Some("prod")),
+            ("x-context: 192.0.2.1\nservices: [", Some("192.0.2.1")),
+            ("# x-context: prod\nservices:\n  x-context: prod", None),
+            ("x-context: &build {context: .}", None),
+            ("", None),
+        ] {
+            assert_eq!(pin_in(text).unwrap().as_deref(), expected, "{text}");
+        }
+        assert!(pin_in("x-context: 'prod").is_err());
+    }
+}

@@ -1,0 +1,79 @@
+//! Dispatches commands to their modules.
+
+pub mod backup;
+pub mod build;
+mod context;
+mod deploy;
+mod dockerfile;
+mod entry;
+pub mod exec;
+pub mod git_head;
+mod history;
+pub mod licenses;
+mod login;
+mod logs;
+mod namespaces;
+pub mod new_file;
+mod notify;
+mod port_forward;
+mod project;
+pub mod pod_problem;
+pub mod ps;
+mod registry;
+pub mod resolver;
+pub mod secret;
+mod stack;
+mod status;
+mod template;
+mod top;
+pub mod transfer;
+mod volume;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use crate::cli::{ClientCommand, Global};
+use crate::output::Stdout;
+
+/// Runs a command.
+///
+/// # Errors
+/// An error with a message for the user.
+pub async fn run(global: &Global, command: ClientCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        ClientCommand::Login(options) => login::run(global.output, &options).await?,
+        ClientCommand::Context(command) => context::run(global.output, &command)?,
+        ClientCommand::Deploy(options) => deploy::run(global, *options).await?,
+        ClientCommand::Dockerfile(options) => dockerfile::run(global, options).await?,
+        ClientCommand::Rollback(options) => stack::roll_back(global, options).await?,
+        ClientCommand::Stack(options) => stack::run(global, options).await?,
+        ClientCommand::Template(options) => template::run(global, options).await?,
+        ClientCommand::Registry(options) => registry::run(global, options).await?,
+        ClientCommand::Build(options) => build::run(global, options).await?,
+        ClientCommand::Ps(options) => ps::run(global, &options).await?,
+        ClientCommand::Top(options) => top::run(global, options).await?,
+        ClientCommand::Logs(options) => logs::run(global, &options).await?,
+        ClientCommand::Exec(options) => return exec::run(global, options).await,
+        ClientCommand::Status(cluster) => status::run(global, &cluster).await?,
+        ClientCommand::Backup(options) => return backup::run(global, options).await,
+        ClientCommand::Volume(options) => volume::run(global, options).await?,
+        ClientCommand::PortForward(options) => port_forward::run(global, options).await?,
+        ClientCommand::Problems(options) => history::problems(global, &options).await?,
+        ClientCommand::Changes(options) => history::changes(global, &options).await?,
+        ClientCommand::Notify(options) => notify::run(global, options).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints a shell's completion script for the commands of a binary.
+///
+/// # Errors
+/// When writing fails.
+pub fn print_completion(
+    shell: clap_complete::Shell,
+    mut parser: clap::Command,
+) -> std::io::Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut parser, "pontoon", &mut script);
+    Stdout.write_all(&script)
+}

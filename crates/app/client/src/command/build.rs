@@ -1,0 +1,244 @@
+//! `pontoon build`, and the builds of `pontoon deploy` and `pontoon compose up`.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::Path;
+
+use anyhow::{Context, bail};
+use http::header::{CONNECTION, UPGRADE};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use pontoon_build_wire::{
+    BUILDS_PATH, BuildEvent, BuildLines, BuildOrder, BuildSummary, DockerLogins, LocalBuild,
+    LocalProject, Mentions, ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
+};
+use pontoon_dockerfile::{DOCKERFILE_BYTES_MAX, MAIN_CONTEXT};
+use pontoon_http::{Body, BoxedStream, client, full};
+use pontoon_image_name::ImageReference;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_units::format_progress;
+use serde_json::{Value, json};
+
+use crate::cli::{BuildOptions, Global, SecretSource};
+use crate::client::{DaemonClient, error_for_status, is_not_found, request};
+use crate::output::{self, Spinner};
+
+const CANNOT_BUILD: &str = "the daemon cannot build for this version of the command; upgrade the \
+    daemon, or use its own binary";
+
+/// Builds a Dockerfile.
+pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Result<()> {
+    let directory = std::fs::canonicalize(&options.directory)
+        .with_context(|| format!("open {}", options.directory.display()))?;
+    // Not `latest`: a directory is often named after the image that its Dockerfile begins with.
+    let default_name =
+        || directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase() + ":local";
+    let names = if options.tag.is_empty() { vec![default_name()] } else { options.tag };
+
+    let order = BuildOrder {
+        names: parse_names(&names)?,
+        target: options.target,
+        arguments: options.build_arg.into_iter().filter_map(with_variable).collect(),
+        labels: options.label.into_iter().collect(),
+        ignores_cache: options.no_cache,
+        pulls: options.pull,
+        network: options.network,
+        ..BuildOrder::default()
+    };
+    let directories = [(MAIN_CONTEXT.to_owned(), directory.clone())].into();
+    let mut build = LocalBuild { order, directories, ..LocalBuild::default() };
+    let dockerfile = options.file.unwrap_or_else(|| directory.join("Dockerfile"));
+    read_dockerfile(&dockerfile, &mut build)?;
+    build.secrets = options.secret.into_iter().map(read_secret).collect::<anyhow::Result<_>>()?;
+
+    if let Some(warning) = symlink_warning(&directory) {
+        output::note(&format!("warning: {warning}"));
+    }
+
+    let mut choice = options.cluster;
+    choice.project = Some(directory);
+    let cluster = DaemonClient::choose(global, &choice).await?;
+    build.confinement = cluster.is_remote().then(|| mentions_of(&build.order));
+    let stream = match cluster.is_remote() {
+        true => connect_to_manager(&cluster, NAMESPACE_DEFAULT, "").await?,
+        false => connect_to_node(global).await?,
+    };
+    let id = self::order(stream, build).await?.id;
+    let result = json!({ "id": id.to_string(), "references": names });
+    output::print_result(
+        global.output,
+        &result,
+        &format!("built {} ({})", names.join(", "), id.short()),
+    )
+}
+
+/// Reads a Dockerfile, and its own list of ignored files if it has one.
+fn read_dockerfile(path: &Path, build: &mut LocalBuild) -> anyhow::Result<()> {
+    let text = read_text(path).or_else(|error| match error.kind() {
+        ErrorKind::NotFound if path.ends_with("Dockerfile") => {
+            read_text(&path.with_file_name("dockerfile"))
+        }
+        _ => Err(error),
+    });
+    build.order.dockerfile = text.with_context(|| format!("read {}", path.display()))?;
+
+    let list = path.with_added_extension("dockerignore");
+    build.ignored = match read_text(&list) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        text => Some(text.with_context(|| format!("read {}", list.display()))?),
+    };
+    Ok(())
+}
+
+/// Reads more than a builder accepts, so that its error names the limit.
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(2 * DOCKERFILE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn mentions_of(order: &BuildOrder) -> Mentions {
+    let mut mentions = Mentions::default();
+    for text in order.arguments.values().chain([&order.dockerfile]) {
+        mentions.add(text.as_bytes());
+    }
+    mentions
+}
+
+/// # Errors
+/// If a name is invalid.
+pub fn parse_names(names: &[String]) -> anyhow::Result<Vec<ImageReference>> {
+    let parse = |name: &String| {
+        name.parse()
+            .with_context(|| format!("{name:?} cannot name an image; choose another with --tag"))
+    };
+    names.iter().map(parse).collect()
+}
+
+/// `NAME=VALUE`, or `NAME` with the value of that variable if it is set.
+fn with_variable(argument: String) -> Option<(String, String)> {
+    match argument.split_once('=') {
+        Some((name, value)) => Some((name.to_owned(), value.to_owned())),
+        None => std::env::var(&argument).ok().map(|value| (argument, value)),
+    }
+}
+
+fn read_secret((id, source): (String, SecretSource)) -> anyhow::Result<(String, Vec<u8>)> {
+    let value = match source {
+        SecretSource::File(path) => std::fs::read(&path)
+            .with_context(|| format!("read the secret {id} from {}", path.display()))?,
+        SecretSource::Variable(name) => {
+            let value = std::env::var_os(&name)
+                .with_context(|| format!("the variable {name} of the secret {id} is not set"))?;
+            value.into_encoded_bytes()
+        }
+    };
+    Ok((id, value))
+}
+
+/// Has a builder build, with the user's logins at registries, and shows its progress.
+///
+/// # Errors
+/// Why the build has failed.
+pub async fn order(stream: BoxedStream, build: LocalBuild) -> anyhow::Result<BuildSummary> {
+    let build = LocalBuild { logins: DockerLogins::of_user(), ..build };
+    let (spinner, mut lines) = (output::spinner(""), BuildLines::default());
+    let built = order_build(stream, &build, &mut |event| show(&spinner, &mut lines, &event)).await;
+    built.map_err(anyhow::Error::msg)
+}
+
+/// Sends a manager an order for a project, answers its questions, and shows its progress.
+pub(super) async fn order_project(
+    stream: BoxedStream,
+    order: &Value,
+    project: &mut LocalProject,
+) -> anyhow::Result<Value> {
+    let (spinner, mut lines) = (output::spinner(""), BuildLines::default());
+    let mut report = |event| match event {
+        ProjectEvent::Note(text) => spinner.note(&text),
+        ProjectEvent::Build(event) => show(&spinner, &mut lines, &event),
+    };
+    let result = pontoon_build_wire::order_project(stream, order, project, &mut report).await;
+    result.map_err(anyhow::Error::msg)
+}
+
+/// Opens a stream to this node's builder.
+///
+/// # Errors
+/// If the daemon cannot be reached.
+#[cfg(unix)]
+pub async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
+    let socket = global.run_dir.join("docker.sock");
+    let stream = tokio::net::UnixStream::connect(&socket)
+        .await
+        .with_context(|| format!("connect to {}", socket.display()))?;
+    let request = upgrade_request("/build/stream", STREAM_PROTOCOL)?;
+    let (response, _connection) = client::send(Box::new(stream), request).await?;
+    upgraded(response).await
+}
+
+#[cfg(windows)]
+async fn connect_to_node(_: &Global) -> anyhow::Result<BoxedStream> {
+    bail!("this computer is not a node; choose a cluster with `pontoon login`")
+}
+
+/// Opens a stream to a manager's builder, for a stack or for none.
+///
+/// # Errors
+/// If the manager cannot be reached, or refuses.
+pub async fn connect_to_manager(
+    cluster: &DaemonClient,
+    namespace: &str,
+    stack: &str,
+) -> anyhow::Result<BoxedStream> {
+    cluster.announce();
+    let path = format!("{BUILDS_PATH}/{stack}?namespace={namespace}");
+    match upgrade(cluster, &path, STREAM_PROTOCOL).await {
+        Err(error) if is_not_found(&error) => bail!(CANNOT_BUILD),
+        stream => stream,
+    }
+}
+
+/// Opens a stream on which a manager speaks this protocol.
+pub(super) async fn upgrade(
+    cluster: &DaemonClient,
+    path: &str,
+    protocol: &'static str,
+) -> anyhow::Result<BoxedStream> {
+    let response = cluster.send(upgrade_request(path, protocol)?).await?;
+    upgraded(error_for_status(response).await?).await
+}
+
+fn upgrade_request(path: &str, protocol: &'static str) -> anyhow::Result<Request<Body>> {
+    let mut request = request(Method::POST, path, full(""))?;
+    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    request.headers_mut().insert(UPGRADE, HeaderValue::from_static(protocol));
+    Ok(request)
+}
+
+async fn upgraded(response: Response<Incoming>) -> anyhow::Result<BoxedStream> {
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        bail!(CANNOT_BUILD);
+    }
+    Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
+}
+
+/// Shows an event of a build on standard error.
+fn show(spinner: &Spinner, lines: &mut BuildLines, event: &BuildEvent) {
+    let text = lines.text(event);
+    if !text.is_empty() {
+        spinner.suspend(|| drop(io::stderr().write_all(&text)));
+    }
+
+    let (step, amount) = match event {
+        BuildEvent::Begin { step, .. } => (step, String::new()),
+        BuildEvent::Transfer { step, current, total, .. } => {
+            (step, format!(": {}", format_progress(*current, *total)))
+        }
+        BuildEvent::Output { .. } | BuildEvent::End { .. } => return,
+    };
+    lines
+        .title(*step)
+        .into_iter()
+        .for_each(|title| spinner.set_message(format!("{title}{amount}")));
+}

@@ -1,0 +1,285 @@
+//! `pontoon deploy`: makes a version of a stack from a directory or an image, or has the stack follow
+//! a branch.
+
+pub(super) mod git;
+mod settings;
+
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{ProjectOrigin, Stack, StackName, StackSpec, StackVersion};
+use pontoon_model::stack_git::project_name;
+use pontoon_model::stack_order::{ProjectChoice, VersionOrder};
+use serde_json::json;
+
+use super::project::{self, SharedFiles};
+use super::stack::client::{StackClient, new_request};
+use super::stack::plan::Deployer;
+use super::stack::whole::Whole;
+use super::stack::{grants, previews, wait};
+use super::{git_head, registry, resolver};
+use crate::cli::{AppOptions, DeployOptions, Global};
+use crate::client::{DaemonClient, is_not_found};
+use crate::output;
+
+const NAMESPACES: &str = "/api/v1/namespaces";
+
+pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::Result<()> {
+    if let Some(path) = options.file.iter().find(|path| is_dockerfile(path)) {
+        bail!("--file takes a Compose file; use --dockerfile {}", path.display());
+    }
+
+    // With --git, the directory is in the repository.
+    if options.repository.git.is_none() {
+        let directory = options.project_directory();
+        let file = options.file.first().map(|file| directory.join(file));
+        options.cluster.project = Some(file.unwrap_or_else(|| directory.to_owned()));
+    }
+    let cluster = &DaemonClient::choose(global, &options.cluster).await?;
+    cluster.announce();
+
+    let mut name = name(cluster, &options).await?;
+    if let Some(why) = (STACKS.validate_name)(&name).first() {
+        return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
+    }
+    if let Some(preview) = &options.preview {
+        let parent = StackName::new(&options.namespace.namespace, &name);
+        name = previews::open(cluster, &parent, preview, options.plan.dry_run).await?;
+    }
+    let client = StackClient { cluster, namespace: &options.namespace.namespace, name: &name };
+    create_namespace(client, options.plan.dry_run).await?;
+
+    let deployer = Deployer { client, options: options.plan, output: global.output };
+    let written = match (&options.repository.git, &options.template) {
+        (Some(url), _) => git::follow(deployer, &options, url).await?,
+        (None, Some(template)) => super::template::deploy(deployer, &options, template).await?,
+        (None, None) => send(deployer, &options).await?,
+    };
+    let Some(stack) = written else { return Ok(()) };
+
+    if options.detach {
+        let text = format!(
+            "{name} is being deployed; see `pontoon stack history {}`",
+            client.id().argument()
+        );
+        return output::print_result(global.output, &json!({ "stack": name }), &text);
+    }
+    match options.repository.git {
+        Some(_) => wait::for_commit(client, &stack, global.output).await,
+        None => wait::for_version(client, &stack, global.output).await,
+    }
+}
+
+fn is_dockerfile(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let has_part = |parts: &[&str]| name.split(['.', '-', '_']).any(|part| parts.contains(&part));
+    has_part(&["dockerfile", "containerfile"]) && !has_part(&["yaml", "yml", "json"])
+}
+
+/// Creates the stack's namespace if it is missing. Whoever may not look it up learns that later.
+async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::Result<()> {
+    let name = client.namespace;
+    if name == NAMESPACE_DEFAULT
+        || !client
+            .cluster
+            .get(&format!("{NAMESPACES}/{name}"))
+            .await
+            .is_err_and(|error| is_not_found(&error))
+    {
+        return Ok(());
+    }
+
+    ensure!(!is_dry_run, "a dry run needs its namespace; run `kubectl create namespace {name}`");
+    let created = client.cluster.post(NAMESPACES, &json!({"metadata": {"name": name}})).await;
+    created.with_context(|| format!("create the namespace {name}"))?;
+    output::note(&format!("created namespace {name}"));
+    Ok(())
+}
+
+/// Sets what the options say for all sources of a stack.
+pub(super) fn apply_options(spec: &mut StackSpec, options: &DeployOptions) {
+    spec.version.variables.extend(options.env.clone());
+    spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
+    grants::add(spec, &options.grant);
+}
+
+fn project_of(options: &DeployOptions) -> anyhow::Result<ProjectChoice> {
+    Ok(ProjectChoice {
+        files: settings::paths(&options.file).unwrap_or_default(),
+        env_files: settings::paths(&options.env_file).unwrap_or_default(),
+        profiles: options.profile.clone(),
+        ..project::in_directory(options.project_directory())?
+    })
+}
+
+/// The project, and what the command line names. For an image, the working directory counts as a
+/// project only if the stack has kept env files in it.
+fn share<'c>(
+    cluster: &'c DaemonClient,
+    options: &DeployOptions,
+    has_project: bool,
+) -> anyhow::Result<SharedFiles<'c>> {
+    let directory = options.project_directory();
+    let mut named = [&options.file[..], &options.env_file].concat();
+    if let Some(dockerfile) = &options.app.dockerfile {
+        named.extend([dockerfile.into(), format!("{dockerfile}.dockerignore").into()]);
+    }
+    if !has_project && !options.env_file.is_empty() {
+        // Their values can use its variables.
+        named.push(".env".into());
+    }
+
+    // The manager says which file is missing.
+    let named = named.iter().map(|path| directory.join(path)).filter(|path| path.exists());
+    let others = Vec::from_iter(named.chain(options.allow_path.iter().cloned()));
+    let mut files = SharedFiles::of(cluster, has_project.then_some(directory), &others)?;
+
+    let values = json!({"image": options.app.image, "values": [options.env, options.build_arg]});
+    files.local.mention(&values.to_string());
+    Ok(files)
+}
+
+async fn name(cluster: &DaemonClient, options: &DeployOptions) -> anyhow::Result<String> {
+    let remote = options.repository.git.as_deref().or(options.app.image.as_deref().map(repository));
+    Ok(match (options.name.as_ref().or(options.template.as_ref()), remote) {
+        (Some(name), _) => name.clone(),
+        (None, None) => {
+            let project = project_of(options)?;
+            refuse_pipes(options)?;
+            let mut files = share(cluster, options, true)?;
+            files.stack_name(&options.namespace.namespace, project).await?
+        }
+        (None, Some(url)) => {
+            let last = url.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
+            last.trim_end_matches(".git").to_lowercase().replace('.', "-")
+        }
+    })
+}
+
+/// The order for the name would empty a pipe, and the version would lack its content.
+fn refuse_pipes(options: &DeployOptions) -> anyhow::Result<()> {
+    for path in options.file.iter().chain(&options.env_file) {
+        let place = options.project_directory().join(path);
+        let is_special = place.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
+        ensure!(
+            !is_special || path == Path::new("/dev/null"),
+            "{} can be read only once; name the stack with --name",
+            path.display()
+        );
+    }
+    Ok(())
+}
+
+/// The name of an image without its tag and digest.
+fn repository(image: &str) -> &str {
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+}
+
+/// Makes a directory or an image the stack's version. `None` after a dry run.
+async fn send(deployer: Deployer<'_>, options: &DeployOptions) -> anyhow::Result<Option<Stack>> {
+    let client = deployer.client;
+    let present = client.find_whole().await?.unwrap_or_default();
+    if let Some(git) = &present.known.spec.git {
+        output::note(&format!(
+            "warning: {} follows {}, whose next commit replaces this version",
+            client.name, git.url
+        ));
+    }
+
+    let version = make_version(client, &present.version(), options).await;
+    if version.is_err() && options.preview.is_some() && !present.known.spec.version.has_source() {
+        let stack = client.id().argument();
+        output::note(&format!("the preview stays empty; `pontoon stack rm {stack}` removes it"));
+    }
+
+    let version = version?;
+    let request = new_request();
+    let replace = |stack: &mut Stack| {
+        // A preview that has ended would come back as an ordinary stack, without its isolation.
+        let was_preview = options.preview.is_some() || present.known.preview().is_some();
+        ensure!(
+            !was_preview || stack.preview().is_some(),
+            "the preview {} has ended meanwhile; nothing was deployed",
+            client.name
+        );
+
+        let spec = &mut stack.spec;
+        // Others may have changed them during the build.
+        spec.version = version.known.inheriting(&spec.version);
+        (spec.request, spec.rollback_to) = (request.clone(), None);
+        apply_options(spec, options);
+        Ok(())
+    };
+    deployer.submit_version(&version, replace).await
+}
+
+/// Has the manager read the project with the settings of the present version, and build its images.
+async fn make_version(
+    client: StackClient<'_>,
+    present: &Whole<StackVersion>,
+    options: &DeployOptions,
+) -> anyhow::Result<Whole<StackVersion>> {
+    let (mut project, mut earlier) = (project_of(options)?, present.known.clone());
+    settings::update_version(&mut earlier, options);
+    settings::inherit(&mut project, &earlier, options)?;
+
+    let image =
+        earlier.app.as_ref().map(|app| repository(&app.image)).filter(|name| !name.is_empty());
+    let head = image.is_none().then(|| git_head::read(options.project_directory()));
+    let head = head.flatten().unwrap_or_default();
+
+    if image.is_some() && options.app.image.is_none() {
+        ensure!(
+            resolver::directory_stack(client.cluster, client.namespace).await?.is_none(),
+            "{} runs an image, and this directory has a project; add `.` to deploy that, or --image",
+            client.name
+        );
+    }
+    let keeps_env_files = options.env_file.is_empty() && !project.env_files.is_empty();
+    let mut files = share(client.cluster, options, image.is_none() || keeps_env_files)?;
+    let order = VersionOrder {
+        project,
+        earlier: present.edited(&earlier),
+        commit: head.id,
+        has_app_options: options.app != AppOptions::default(),
+        ignores_cache: options.no_cache,
+        pulls: options.pull,
+    };
+    let built = files.order(&client.id(), &order).await?;
+    let mut version = Whole::<StackVersion>::new(built.version)?;
+    check_version(client.name, &version.known, options)?;
+
+    if !options.no_registry_auth && !options.plan.dry_run {
+        let (cluster, images) = (client.cluster, &built.pulled_images);
+        registry::store_own_logins(cluster, client.namespace, images, &files.local).await;
+    }
+
+    let remote = head.origin.map(|(url, directory)| project_name(&url, &directory));
+    let place = image.map(str::to_owned).or(remote).unwrap_or(order.project.directory);
+    version.known.origin = Some(ProjectOrigin { project: place, branch: head.branch });
+    version.known.message = head.subject;
+    Ok(version)
+}
+
+/// Refuses options that had no effect, and names the variables that an earlier shell has left.
+fn check_version(
+    stack: &str,
+    version: &StackVersion,
+    options: &DeployOptions,
+) -> anyhow::Result<()> {
+    ensure!(
+        !version.builds.is_empty()
+            || (options.build_arg.is_empty() && options.app.target.is_none()),
+        "--build-arg and --target are for builds, and {stack} builds nothing"
+    );
+
+    for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {
+        output::note(&format!(
+            "{name} is not set here, and keeps its value; `--reset shell` forgets that"
+        ));
+    }
+    Ok(())
+}

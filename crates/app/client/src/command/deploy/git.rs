@@ -1,0 +1,239 @@
+//! `pontoon deploy --git`: has a stack follow a branch.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use http::Method;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
+use pontoon_model::stack_git::{
+    KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, KEY_WEBHOOK, webhook_path,
+};
+use pontoon_model::stack_order::{CommitOrder, ONLY_FOR_APPS};
+use pontoon_model::stack_plan::{ACCEPT_ALL, DeploymentPlan};
+use serde_json::{Value, json};
+
+use super::{NAMESPACES, apply_options, settings};
+use crate::cli::{AppOptions, DeployOptions, GitOptions, KeptOption};
+use crate::command::project::SharedFiles;
+use crate::command::stack::client::{StackClient, new_request};
+use crate::command::stack::plan::{Deployer, accept};
+use crate::command::stack::whole::Whole;
+use crate::output;
+
+const NEEDS_EDIT: &str = "the repository's credentials need a Secret; if you may not create one, ask somebody with the role edit";
+
+type SecretData = BTreeMap<String, ByteString>;
+
+/// `None` after a dry run.
+pub(super) async fn follow(
+    deployer: Deployer<'_>,
+    options: &DeployOptions,
+    url: &str,
+) -> anyhow::Result<Option<Stack>> {
+    let (client, given) = (deployer.client, &options.repository);
+    let present = client.find_whole().await?.unwrap_or_default();
+    let (git, credentials) = (source(&present.known.spec, options, url)?, credentials(given)?);
+    let edit = |spec: &mut StackSpec| {
+        if options.reset.contains(&KeptOption::Shell) {
+            spec.version.environment.clear();
+        }
+        apply_options(spec, options);
+    };
+
+    let commit = NextCommit { deployer, present: &present, git: &git, credentials: &credentials };
+    let Some(accepted) = commit.review(edit).await? else { return Ok(None) };
+    let change = |stack: &mut Stack| {
+        edit(&mut stack.spec);
+        accept(stack, &accepted);
+    };
+    let stack = write(client, git, &credentials, change).await?;
+
+    if let Some(secret) = credentials.get(KEY_WEBHOOK) {
+        let path = webhook_path(&client.id());
+        output::note(&format!(
+            "webhook: https://HOST{path}, where HOST is the page's, or a manager with port 6443"
+        ));
+        if given.webhook {
+            output::note(&format!("secret of the webhook: {}", String::from_utf8_lossy(&secret.0)));
+        }
+    }
+    Ok(Some(stack))
+}
+
+/// The settings of the repository after the options.
+fn source(present: &StackSpec, options: &DeployOptions, url: &str) -> anyhow::Result<GitSource> {
+    // The credentials of one repository are not sent to another.
+    let same = present.git.clone().filter(|git| git.url == url).unwrap_or_default();
+    let mut git = GitSource { url: url.to_owned(), request: new_request(), ..same };
+    settings::update_git(&mut git, present.version.app.clone(), options);
+
+    let has_compose_file = present.version.has_source()
+        && present.version.app.is_none()
+        && !git.app.as_ref().is_some_and(AppSettings::names_source);
+    ensure!(!has_compose_file || options.app == AppOptions::default(), ONLY_FOR_APPS);
+    let has_key = !git.secret_name.is_empty() || options.repository.git_key_file.is_some();
+    ensure!(
+        git.ssh_authority().is_none() || has_key,
+        "{url} is read over SSH; name a key for it with --git-key-file"
+    );
+    Ok(git)
+}
+
+/// The commit that the leader is about to be asked for.
+pub(in crate::command) struct NextCommit<'n> {
+    pub deployer: Deployer<'n>,
+    pub present: &'n Whole<Stack>,
+    pub git: &'n GitSource,
+    /// Those that are not in the repository's Secret yet.
+    pub credentials: &'n SecretData,
+}
+
+impl NextCommit<'_> {
+    /// Returns the harms that the user accepts; `None` after a dry run.
+    ///
+    /// The leader plans each commit. But by then the stack follows the new branch, and has the new
+    /// variables. So the command looks first if that branch might take a running stack over.
+    pub(in crate::command) async fn review(
+        &self,
+        edit: impl Fn(&mut StackSpec),
+    ) -> anyhow::Result<Option<String>> {
+        let (deployer, present, git) = (self.deployer, &self.present.known, self.git);
+        if deployer.options.dry_run {
+            let plan = self.plan(edit).await?;
+            deployer.show(plan.as_ref())?;
+            return deployer.consent(&plan.unwrap_or_default()).map(|_| None);
+        }
+
+        let is_followed = present.spec.git.as_ref().is_some_and(|old| {
+            (&old.url, &old.branch, &old.directory) == (&git.url, &git.branch, &git.directory)
+        });
+        if deployer.options.yes {
+            // Whoever has read why a commit waits accepts that, and not what a later push brings.
+            let known =
+                present.status.git.iter().filter(|_| is_followed).flat_map(|git| &git.harms);
+            let ids = Vec::from_iter(known.map(|harm| harm.id.as_str())).join(",");
+            return Ok(Some(if ids.is_empty() { ACCEPT_ALL.to_owned() } else { ids }));
+        }
+        if is_followed || present.status.current == 0 {
+            return Ok(Some(String::new()));
+        }
+        let plan = self.plan(edit).await.unwrap_or_else(|why| {
+            output::note(&format!("warning: only the leader can check the commit: {why:#}"));
+            None
+        });
+        deployer.show(plan.as_ref().filter(|plan| !plan.harms.is_empty()))?;
+        deployer.consent(&plan.unwrap_or_default()).map(Some)
+    }
+
+    /// Has the manager fetch, build and plan the commit.
+    async fn plan(&self, edit: impl Fn(&mut StackSpec)) -> anyhow::Result<Option<DeploymentPlan>> {
+        let (client, mut stack) = (self.deployer.client, self.present.known.clone());
+        edit(&mut stack.spec);
+        stack.spec.git = Some(self.git.clone());
+        let order = CommitOrder {
+            spec: self.present.edited(&stack)["spec"].take(),
+            credentials: self.all_credentials().await?,
+            host_key: stack.status.host_key,
+        };
+        client.cluster.announce();
+        let version = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
+        let version = Whole::<StackVersion>::new(version)?;
+
+        let change = |stack: &mut Stack| {
+            let spec = &mut stack.spec;
+            spec.version = StackVersion { stopped: spec.version.stopped, ..version.known.clone() };
+            (spec.request, spec.rollback_to) = (new_request(), None);
+            edit(spec);
+            Ok(())
+        };
+        client.plan(Some(&version), change).await
+    }
+
+    async fn all_credentials(&self) -> anyhow::Result<SecretData> {
+        let (client, name) = (self.deployer.client, &self.git.secret_name);
+        let mut data = SecretData::new();
+        if !name.is_empty() {
+            let secret = client.cluster.get(&format!("{}/{name}", secrets_path(client))).await;
+            let secret = secret.context("read the repository's credentials")?;
+            data = serde_json::from_value::<Secret>(secret)?.data.unwrap_or_default();
+        }
+
+        data.extend(self.credentials.clone());
+        Ok(data)
+    }
+}
+
+fn secrets_path(client: StackClient<'_>) -> String {
+    format!("{NAMESPACES}/{}/secrets", client.namespace)
+}
+
+/// Writes the repository's Secret, and the stack with this source.
+async fn write(
+    client: StackClient<'_>,
+    mut git: GitSource,
+    credentials: &SecretData,
+    change: impl Fn(&mut Stack),
+) -> anyhow::Result<Stack> {
+    let is_new = git.secret_name.is_empty() && !credentials.is_empty();
+    if is_new {
+        git.secret_name = format!("{}-git-{:.6}", client.name.replace('_', "-"), git.request);
+    }
+    let path = format!("{}/{}", secrets_path(client), git.secret_name);
+    let secret = json!({"metadata": {"name": git.secret_name}, "data": credentials});
+    if is_new {
+        client.cluster.post(&secrets_path(client), &secret).await.context(NEEDS_EDIT)?;
+    } else if !credentials.is_empty() {
+        client.cluster.merge(&path, &secret).await?;
+    }
+
+    let follow = |stack: &mut Stack| {
+        stack.spec.git = Some(git.clone());
+        change(stack);
+        Ok(())
+    };
+    let stack = client.change(follow).await;
+
+    if is_new {
+        match &stack {
+            Ok(stack) => drop(client.cluster.merge(&path, &owned_by(stack)).await?),
+            Err(_) => drop(client.cluster.call(Method::DELETE, &path, None).await),
+        }
+    }
+    stack
+}
+
+/// The patch by which an object is deleted together with a stack.
+fn owned_by(stack: &Stack) -> Value {
+    let (name, uid) = (&stack.metadata.name, &stack.metadata.uid);
+    let owner =
+        json!({"apiVersion": STACKS.api_version(), "kind": STACKS.kind, "name": name, "uid": uid});
+    json!({"metadata": {"ownerReferences": [owner]}})
+}
+
+/// What the options add to the repository's Secret.
+fn credentials(options: &GitOptions) -> anyhow::Result<SecretData> {
+    let read = |path: &PathBuf| {
+        let text = match path == Path::new("-") {
+            true => std::io::read_to_string(std::io::stdin()),
+            false => std::fs::read_to_string(path),
+        };
+        text.with_context(|| format!("read {}", path.display()))
+    };
+    let generated = options.webhook.then(|| new_request() + &new_request());
+    let values = [
+        (KEY_USERNAME, options.git_user.clone()),
+        (KEY_PASSWORD, options.git_token_file.as_ref().map(read).transpose()?),
+        (KEY_CA, options.git_ca.as_ref().map(read).transpose()?),
+        (KEY_SSH_KEY, options.git_key_file.as_ref().map(read).transpose()?),
+        (KEY_KNOWN_HOSTS, options.git_known_hosts.as_ref().map(read).transpose()?),
+        (KEY_WEBHOOK, options.webhook_secret_file.as_ref().map(read).transpose()?.or(generated)),
+    ];
+    Ok(values
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?.into_bytes()))))
+        .collect())
+}

@@ -1,0 +1,63 @@
+//! `pontoon exec`: a command in a running container, or in a new task.
+
+mod new_task;
+mod session;
+
+use std::io::IsTerminal;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+
+use super::entry::{Target, no_running_pod};
+use crate::cli::{Exec, Global};
+use crate::client::DaemonClient;
+
+/// Runs the command and returns its exit code.
+///
+/// # Errors
+/// When there is no such pod or application, or its node does not answer.
+pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<ExitCode> {
+    if options.tty && options.stdin && !std::io::stdin().is_terminal() {
+        bail!("-it requires a terminal as standard input; use -i alone for a pipe or file");
+    }
+
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    let target = Target::find(&client, &options.namespace, &options.pod).await?;
+    client.announce();
+    let _awake = target.wake(&client).await?;
+    if options.new {
+        return new_task::run(&client, &target, options).await;
+    }
+
+    let pod = target.pod(&client).await?;
+    let pod = pod.with_context(|| no_running_pod(&options.namespace, &options.pod))?;
+    if let Some(name) = pod.metadata.name.filter(|name| *name != options.pod) {
+        // Sidecars come after a service's own container.
+        let own = pod.spec.and_then(|spec| spec.containers.into_iter().next());
+        options.container = options.container.or(own.map(|container| container.name));
+        options.pod = name;
+    }
+    session::until_interrupted(session::run(&client, &options)).await
+}
+
+/// Runs a command without input and returns its standard output.
+///
+/// # Errors
+/// When the command cannot be started or fails.
+pub async fn capture(
+    client: &DaemonClient,
+    namespace: &str,
+    pod: &str,
+    command: &[String],
+) -> anyhow::Result<String> {
+    let (pod, namespace) = (pod.to_owned(), namespace.to_owned());
+    let options = Exec { pod, namespace, command: command.to_vec(), ..Exec::default() };
+    let mut socket = session::open(client, &options).await?;
+
+    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let status = session::receive(&mut socket, &mut stdout, &mut stderr).await?;
+    if session::exit_code(&status)? != ExitCode::SUCCESS {
+        bail!("{} failed: {}", command.join(" "), String::from_utf8_lossy(&stderr).trim());
+    }
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
+}

@@ -1,0 +1,152 @@
+//! A login with the link of an invitation, whose secret ends with the digest of the cluster's CA.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::header::HOST;
+use http::{Method, Uri};
+use jiff::Timestamp;
+use pontoon_dial::tls::{self, Trust};
+use pontoon_http::{BoxedStream, client, full};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::client::kubeconfig::ClusterContext;
+use crate::client::login::{ANY_MANAGER, LOGIN_PATH, Login, PageSession};
+use crate::client::route::{CONNECT_TIMEOUT, connect_tcp, host_of, server_url, within};
+use crate::client::{error_for_status, request};
+
+/// The characters of a secret's random part, and of the digest after it.
+const RANDOM_LENGTH: usize = 22;
+const DIGEST_LENGTH: usize = 43;
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Invitation<'l> {
+    /// `https://HOST[:PORT]`
+    origin: &'l str,
+    url: Uri,
+    secret: &'l str,
+}
+
+/// What a manager gives for an invitation.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Credentials {
+    user: String,
+    expires: Timestamp,
+    cookie: String,
+    session_key: String,
+    certificate: Option<String>,
+    certificate_key: Option<String>,
+    api_port: u16,
+    managers: Vec<String>,
+}
+
+/// Uses up an invitation. Its secret goes only to a verified server.
+pub(super) async fn redeem(link: &str) -> anyhow::Result<ClusterContext> {
+    let invitation = Invitation::parse(link)?;
+    let ca = invitation.fetch_ca().await?;
+    let (stream, is_public) = invitation.connect_verified(&ca).await?;
+
+    let body = json!({ "once": invitation.secret }).to_string();
+    let answer = invitation.ask(stream, Method::POST, body).await?;
+    let given: Credentials = serde_json::from_value(answer).context("read the manager's answer")?;
+
+    let (url, host) = (invitation.origin.to_owned(), host_of(&invitation.url));
+    let login = Login {
+        user: given.user,
+        expires: Some(given.expires),
+        other_servers: given.managers.iter().map(|ip| server_url(ip, given.api_port)).collect(),
+        session: Some(PageSession { url, is_public, cookie: given.cookie, key: given.session_key }),
+        ..Login::default()
+    };
+    Ok(ClusterContext {
+        name: host.to_owned(),
+        server: server_url(host, given.api_port),
+        server_name: Some(ANY_MANAGER.to_owned()),
+        ca: Some(ca.into_bytes()),
+        certificate: given.certificate.map(String::into_bytes),
+        key: given.certificate_key.map(String::into_bytes),
+        token: None,
+        login: Some(login),
+    })
+}
+
+impl<'l> Invitation<'l> {
+    fn parse(link: &'l str) -> anyhow::Result<Self> {
+        let usage = "the link of an invitation looks like https://HOST/ui/#once=SECRET";
+        let parts = link.split_once("/ui/#once=").filter(|_| link.starts_with("https://"));
+        let (origin, secret) = parts.context(usage)?;
+        ensure!(
+            secret.is_ascii() && secret.len() == RANDOM_LENGTH + DIGEST_LENGTH,
+            "the link was not copied whole, or its manager is too old for `pontoon login LINK`"
+        );
+        Ok(Self { origin, url: origin.parse().context(usage)?, secret })
+    }
+
+    /// Gets the CA from a server that is not verified yet.
+    async fn fetch_ca(&self) -> anyhow::Result<String> {
+        let origin = self.origin;
+        let stream = self.connect(host_of(&self.url), Trust::Any).await.map_err(|error| {
+            anyhow!(
+                "reach {origin}: {error}; if that port is closed, `pontoon ui --host NAME` on a \
+                 manager publishes the page on port 443"
+            )
+        })?;
+        let answer = self.ask(stream, Method::GET, String::new()).await;
+        let answer = answer.with_context(|| format!("ask {origin} for its CA"))?;
+
+        let ca = answer["ca"].as_str().unwrap_or_default();
+        ensure!(
+            URL_SAFE_NO_PAD.encode(Sha256::digest(ca)) == self.secret[RANDOM_LENGTH..],
+            "{origin} does not have the CA that the link names: it is another cluster, or its CA \
+             was rotated; ask for a new invitation"
+        );
+        Ok(ca.to_owned())
+    }
+
+    /// Connects to a manager of this CA, or else to a host that a browser would trust. Returns
+    /// whether it is the latter.
+    async fn connect_verified(&self, ca: &str) -> anyhow::Result<(BoxedStream, bool)> {
+        if let Ok(stream) = self.connect(ANY_MANAGER, Trust::from_pem(ca.as_bytes())?).await {
+            return Ok((stream, false));
+        }
+
+        let connected = self.connect(host_of(&self.url), Trust::system_and(&[])?).await;
+        let stream = connected.map_err(|error| {
+            anyhow!(
+                "verify {}: {error}; the link is not used up: try again when `pontoon ingress ls` \
+                 shows the host's certificate, or name a private CA in $SSL_CERT_FILE",
+                self.origin
+            )
+        })?;
+        Ok((stream, true))
+    }
+
+    async fn connect(&self, name: &str, trust: Trust) -> std::io::Result<BoxedStream> {
+        let stream = connect_tcp(&self.url, CONNECT_TIMEOUT).await?;
+        Ok(Box::new(within(CONNECT_TIMEOUT, tls::connect(stream, name, trust, &[])).await?))
+    }
+
+    async fn ask(
+        &self,
+        stream: BoxedStream,
+        method: Method,
+        body: String,
+    ) -> anyhow::Result<Value> {
+        let mut request = request(method, LOGIN_PATH, full(body))?;
+        request.headers_mut().insert(HOST, self.origin.trim_start_matches("https://").parse()?);
+
+        let asking = async {
+            let (response, _connection) = client::send(stream, request).await?;
+            let body = error_for_status(response).await?.into_body();
+            let bytes = client::read_body(body, ANSWER_BYTES_MAX).await?;
+            serde_json::from_slice(&bytes).context("the answer is not from Pontoon")
+        };
+        tokio::time::timeout(ANSWER_TIMEOUT, asking).await.context("wait for the manager")?
+    }
+}

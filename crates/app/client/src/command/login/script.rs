@@ -1,0 +1,141 @@
+//! The script that adds a user on a manager, in one login. It uses only commands that released
+//! versions have.
+
+use std::io::{self, IsTerminal, Write};
+use std::process::Stdio;
+
+use anyhow::{Context, bail, ensure};
+use serde_json::Value;
+use tokio::io::AsyncReadExt;
+
+use crate::client::ssh::{self, SshHost};
+
+/// Separates the answer from what the shell's profile prints.
+const MARKER: &str = "--pontoon-login--";
+const OUTPUT_BYTES_MAX: usize = 4 << 20;
+/// The exit codes of the script, and that of ssh itself.
+const NOT_INSTALLED: i32 = 71;
+const NEEDS_ROOT: i32 = 72;
+const REFUSED: i32 = 73;
+const SSH_FAILED: i32 = 255;
+
+/// A user to add. No value may need quotes.
+pub(super) struct NewUser {
+    pub name: String,
+    /// The options of `pontoon user add` if the user is new, and if the user exists.
+    pub options_if_new: String,
+    pub options_if_known: String,
+}
+
+pub(super) struct Answer {
+    pub is_root: bool,
+    /// The JSON of `pontoon user add`, and of `pontoon user ls` after it.
+    pub added: Value,
+    pub users: Value,
+}
+
+pub(super) async fn run(host: &SshHost, user: &NewUser) -> anyhow::Result<Answer> {
+    let (mut code, mut printed) = execute(host, user, false).await?;
+    if code == Some(NEEDS_ROOT) && io::stdin().is_terminal() {
+        (code, printed) = execute(host, user, true).await?;
+    }
+
+    let destination = &host.destination;
+    match code {
+        Some(NOT_INSTALLED) => {
+            bail!("Pontoon is not installed on {destination}; run `pontoon install` there first")
+        }
+        Some(NEEDS_ROOT) => bail!(
+            "{destination} could not run pontoon with sudo; log in as root, in a terminal if sudo \
+             needs a password, or with the link of an invitation"
+        ),
+        Some(REFUSED) => {
+            bail!("Pontoon on {destination} did not add the user, for the reason above")
+        }
+        Some(SSH_FAILED) | None => bail!("ssh could not log in to {destination}"),
+        Some(_) => parse(&printed).with_context(|| {
+            // What follows the marker has a key.
+            let before = printed.split(MARKER).next().unwrap_or_default();
+            let last_line = before.trim().lines().last().unwrap_or("it printed nothing");
+            format!("{destination} did not run the command: {last_line}")
+        }),
+    }
+}
+
+/// Returns the exit code and the output. With a terminal, sudo can ask for a password.
+async fn execute(
+    host: &SshHost,
+    user: &NewUser,
+    has_terminal: bool,
+) -> anyhow::Result<(Option<i32>, String)> {
+    let (option, sudo, input) = match has_terminal {
+        true => ("-t", "sudo", Stdio::inherit()),
+        false => ("-T", "sudo -n", Stdio::null()),
+    };
+    let mut process = ssh::spawn(host.command(&[option]).arg(script(user, sudo)).stdin(input))?;
+    let mut output = process.stdout.take().expect("the output is a pipe");
+
+    let (mut printed, mut shown) = (Vec::new(), 0);
+    while output.read_buf(&mut printed).await.context("read from ssh")? > 0 {
+        ensure!(printed.len() <= OUTPUT_BYTES_MAX, "the server prints more than 4 MiB at a login");
+        if has_terminal {
+            let prompt = before_marker(&printed[shown..]);
+            drop(io::stderr().write_all(prompt));
+            shown += prompt.len();
+        }
+    }
+
+    let status = process.wait().await.context("wait for ssh")?;
+    Ok((status.code(), String::from_utf8_lossy(&printed).into_owned()))
+}
+
+/// One line without backslashes or inner single quotes, which fish and csh pass on unchanged, too.
+fn script(user: &NewUser, sudo: &str) -> String {
+    let NewUser { name, options_if_new, options_if_known } = user;
+    let steps = [
+        "PATH=$PATH:/usr/local/bin".to_owned(),
+        format!("program=$(command -v pontoon) || exit {NOT_INSTALLED}"),
+        format!("[ $(id -u) = 0 ] || program=\"{sudo} $program\""),
+        format!("$program --version >/dev/null || exit {NEEDS_ROOT}"),
+        format!("users=$($program user ls) || exit {REFUSED}"),
+        format!("options=\"{options_if_new}\""),
+        format!(
+            "for word in $users; do [ \"$word\" = {name} ] && options=\"{options_if_known}\"; done"
+        ),
+        format!("added=$($program user add {name} $options -o json) || exit {REFUSED}"),
+        format!("users=$($program user ls -o json) || exit {REFUSED}"),
+        format!("printf %s \"{MARKER}[$(id -u),$added,$users]\""),
+    ];
+    format!("sh -fc '{}'", steps.join("; "))
+}
+
+/// The bytes before the marker, which may not have arrived whole.
+fn before_marker(printed: &[u8]) -> &[u8] {
+    let may_begin = |start: &usize| {
+        printed[*start..].iter().zip(MARKER.as_bytes()).all(|(byte, expected)| byte == expected)
+    };
+    &printed[..(0..printed.len()).find(may_begin).unwrap_or(printed.len())]
+}
+
+fn parse(printed: &str) -> Option<Answer> {
+    let documents = serde_json::Deserializer::from_str(printed.rsplit_once(MARKER)?.1);
+    let (user_id, added, users) = documents.into_iter::<(u32, Value, Value)>().next()?.ok()?;
+    Some(Answer { is_root: user_id == 0, added, users })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_is_found_in_noise_and_never_shown() {
+        let printed = format!("{{hello}} -- Password: {MARKER}[1000,{{\r\n}},{{}}]bye\r\n");
+        assert!(!parse(&printed).unwrap().is_root);
+        assert!(parse("Please login as the user \"ubuntu\"").is_none());
+
+        let prompt = printed.split(MARKER).next().unwrap().as_bytes();
+        for end in prompt.len()..=printed.len() {
+            assert_eq!(before_marker(&printed.as_bytes()[..end]), prompt);
+        }
+    }
+}

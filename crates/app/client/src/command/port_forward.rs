@@ -1,0 +1,105 @@
+//! `pontoon port-forward`: a port of a service on this computer. Each connection has a WebSocket of
+//! its own, to a task that is ready at that time.
+
+mod relay;
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use serde_json::json;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::entry::{self, Socket, Target, no_running_pod};
+use crate::cli::{Global, PortForward};
+use crate::client::DaemonClient;
+use crate::{output, terminal};
+
+/// Further connections wait until one ends.
+const CONNECTIONS_MAX: usize = 100;
+/// How long a connection waits for a ready task, as in the gap of a deployment.
+const TASK_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+struct Forwarder {
+    client: DaemonClient,
+    target: Target,
+    options: PortForward,
+}
+
+/// Forwards connections until Ctrl-C.
+///
+/// # Errors
+/// When the local port is taken, or the user cannot enter the service.
+pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result<()> {
+    let (name, (local, port)) = (options.name.clone(), options.ports);
+    let address = SocketAddr::new(options.address, local);
+    let listener = TcpListener::bind(address).await;
+    let listener =
+        listener.with_context(|| format!("listen on {address}; 0:{port} takes a free port"))?;
+
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    let target = Target::find(&client, &options.namespace, &name).await?;
+    client.announce();
+    let _awake = target.wake(&client).await?;
+
+    // A refusal or a wrong port must not wait for the first connection.
+    let forwarder = Forwarder { client, target, options };
+    relay::probe(forwarder.connect(Duration::ZERO).await?).await?;
+
+    let address = listener.local_addr()?;
+    let result =
+        json!({"name": name, "port": port, "address": address.ip(), "localPort": address.port()});
+    let message = format!("{address} leads to port {port} of {name}, until Ctrl-C.");
+    output::print_result(global.output, &result, &message)?;
+    forwarder.serve(&listener).await;
+    Ok(())
+}
+
+impl Forwarder {
+    async fn serve(&self, listener: &TcpListener) {
+        let mut connections = FuturesUnordered::new();
+        let mut interrupted = std::pin::pin!(terminal::interrupted());
+        loop {
+            tokio::select! {
+                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((stream, _)) => connections.push(self.forward(stream)),
+                    Err(error) => {
+                        output::note(&format!("cannot accept a connection: {error}"));
+                        tokio::time::sleep(RETRY_PAUSE).await;
+                    }
+                },
+                Some(()) = connections.next() => {}
+                () = &mut interrupted => return,
+            }
+        }
+    }
+
+    async fn forward(&self, mut stream: TcpStream) {
+        let forwarded = async { relay::run(&mut stream, self.connect(TASK_TIMEOUT).await?).await };
+        if let Err(error) = forwarded.await {
+            // A reset, so that the program does not take what it has got for all.
+            stream.set_zero_linger().ok();
+            output::note(&format!("a connection has failed: {error:#}"));
+        }
+    }
+
+    /// Waits this long for a ready task, and then takes any that runs.
+    async fn connect(&self, timeout: Duration) -> anyhow::Result<Socket> {
+        let PortForward { name, namespace, ports: (_, port), .. } = &self.options;
+        let begun = Instant::now();
+        let pod = loop {
+            let pod = self.target.pod(&self.client).await?;
+            if pod.iter().any(|pod| self.target.is_served_by(pod)) || begun.elapsed() >= timeout {
+                break pod.with_context(|| no_running_pod(namespace, name))?;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
+
+        let pod = entry::pod_path(namespace, &pod.metadata.name.unwrap_or_default());
+        entry::open(&self.client, &format!("{pod}/portforward?ports={port}"), relay::PROTOCOLS)
+            .await
+    }
+}

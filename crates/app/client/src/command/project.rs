@@ -1,0 +1,122 @@
+//! Sends orders about a project to a manager, which asks for the files that it needs.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use pontoon_build_wire::{LocalProject, PROJECT_PROTOCOL, ProjectScope};
+use pontoon_http::percent::encode;
+use pontoon_model::stack::StackName;
+use pontoon_model::stack_order::{NameOrder, PROJECTS_PATH, ProjectChoice, ProjectOrder};
+use serde_json::Value;
+
+use super::build;
+use crate::client::{DaemonClient, is_not_found, suggest_namespace};
+
+/// The manager does not know a request.
+#[derive(Debug)]
+pub(super) struct ManagerTooOld;
+
+impl std::fmt::Display for ManagerTooOld {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(
+            "the manager is too old for this command; upgrade it with `pontoon upgrade`, or use \
+             its own version of pontoon",
+        )
+    }
+}
+
+impl std::error::Error for ManagerTooOld {}
+
+fn explain(namespace: &str, error: anyhow::Error) -> anyhow::Error {
+    if is_not_found(&error) { ManagerTooOld.into() } else { suggest_namespace(namespace, error) }
+}
+
+fn path(kind: &str, stack: &StackName) -> String {
+    let (namespace, name) = (encode(&stack.namespace), encode(&stack.name));
+    format!("{PROJECTS_PATH}{kind}?namespace={namespace}&stack={name}")
+}
+
+/// Reads the manager's list of `templates` or `problems`. An empty part of the name means all.
+pub(super) async fn list(
+    cluster: &DaemonClient,
+    kind: &str,
+    stack: &StackName,
+) -> anyhow::Result<Value> {
+    cluster.get(&path(kind, stack)).await.map_err(|error| explain(&stack.namespace, error))
+}
+
+/// What the manager may read of this computer, for one or more orders.
+pub(super) struct SharedFiles<'c> {
+    cluster: &'c DaemonClient,
+    pub local: LocalProject,
+}
+
+impl<'c> SharedFiles<'c> {
+    pub(super) fn new(cluster: &'c DaemonClient, scope: ProjectScope) -> Self {
+        Self { cluster, local: LocalProject::new(scope) }
+    }
+
+    pub(super) fn none(cluster: &'c DaemonClient) -> Self {
+        Self::new(cluster, ProjectScope::default())
+    }
+
+    /// A project's directory or repository, and other paths. This node's own daemon may read any
+    /// file, as it could without the client.
+    pub(super) fn of(
+        cluster: &'c DaemonClient,
+        project: Option<&Path>,
+        others: &[PathBuf],
+    ) -> anyhow::Result<Self> {
+        if !cluster.is_remote() {
+            return Ok(Self::new(cluster, ProjectScope::unconfined()));
+        }
+
+        let mut scope = ProjectScope::default();
+        for path in others {
+            scope.allow(path).with_context(|| format!("open {}", path.display()))?;
+        }
+        if let Some(path) = project {
+            scope.allow_project(path).with_context(|| format!("open {}", path.display()))?;
+        }
+        Ok(Self::new(cluster, scope))
+    }
+
+    pub(super) async fn order<O: ProjectOrder>(
+        &mut self,
+        stack: &StackName,
+        order: &O,
+    ) -> anyhow::Result<O::Result> {
+        let stream = build::upgrade(self.cluster, &path(O::KIND, stack), PROJECT_PROTOCOL).await;
+        let stream = stream.map_err(|error| explain(&stack.namespace, error))?;
+
+        let order = serde_json::to_value(order)?;
+        let result = build::order_project(stream, &order, &mut self.local).await?;
+        serde_json::from_value(result).context("read the manager's result")
+    }
+
+    pub(super) async fn stack_name(
+        &mut self,
+        namespace: &str,
+        project: ProjectChoice,
+    ) -> anyhow::Result<String> {
+        self.order(&StackName::new(namespace, ""), &NameOrder { project }).await
+    }
+}
+
+/// The project in a directory, with its default files.
+pub(super) fn in_directory(directory: &Path) -> anyhow::Result<ProjectChoice> {
+    let place =
+        directory.canonicalize().with_context(|| format!("open {}", directory.display()))?;
+    let directory = pontoon_build_wire::wire_path(&place);
+    Ok(ProjectChoice { directory, ..ProjectChoice::default() })
+}
+
+/// The name that `deploy` gives the stack of the working directory. The stack may not exist.
+pub(super) async fn current_stack(
+    cluster: &DaemonClient,
+    namespace: &str,
+) -> anyhow::Result<String> {
+    let directory = Path::new(".");
+    let mut files = SharedFiles::of(cluster, Some(directory), &[])?;
+    files.stack_name(namespace, in_directory(directory)?).await
+}

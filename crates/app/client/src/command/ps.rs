@@ -1,0 +1,103 @@
+//! `pontoon ps`, and other lists whose tables the Kubernetes API renders.
+
+use anyhow::Context;
+use http::{Method, header};
+use http_body_util::BodyExt;
+use pontoon_http::full;
+use pontoon_http::percent::encode;
+use serde_json::Value;
+
+use super::namespaces::{self, Listing};
+use super::{pod_problem, resolver};
+use crate::cli::{Global, NamespaceOptions, OutputFormat, Ps};
+use crate::client::{DaemonClient, error_for_status, is_not_found, request};
+use crate::output::{self, Stdout};
+
+/// The Accept header for a table, with which kubectl prints lists, too.
+const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
+
+pub(super) async fn run(global: &Global, options: &Ps) -> anyhow::Result<()> {
+    let Ps { name, scope, cluster } = options;
+    let client = DaemonClient::choose(global, cluster).await?;
+    let selector = resolver::selector(&client, &scope.namespace, name.as_deref()).await?;
+    print_list(&client, global.output, scope, "pods", selector.as_deref()).await
+}
+
+/// Prints a list of objects: as the table that the server renders, or as JSON or YAML.
+///
+/// # Errors
+/// When the server rejects the request.
+pub async fn print_list(
+    client: &DaemonClient,
+    output: OutputFormat,
+    scope: &NamespaceOptions,
+    resource: &str,
+    selector: Option<&str>,
+) -> anyhow::Result<()> {
+    let query = selector.map(|labels| format!("?labelSelector={}", encode(labels)));
+    let query = query.unwrap_or_default();
+    let path = |namespace: Option<&str>| {
+        format!("/api/v1{}/{resource}{query}", namespaces::segment(namespace))
+    };
+
+    if output == OutputFormat::Json || output == OutputFormat::Yaml {
+        let fetch = async |namespace: Option<&str>| client.get(&path(namespace)).await;
+        let objects = namespaces::list(client, scope, "items", fetch).await?;
+        return output::print_objects(output, objects.document);
+    }
+
+    let fetch = async |namespace: Option<&str>| get_table(client, &path(namespace)).await;
+    let Listing { document: table, has_namespaces } =
+        namespaces::list(client, scope, "rows", fetch).await?;
+    if table["rows"].as_array().is_none_or(Vec::is_empty) {
+        let namespace = format!("/api/v1/namespaces/{}", encode(&scope.namespace));
+        let is_missing = !has_namespaces
+            && client.get(&namespace).await.is_err_and(|error| is_not_found(&error));
+        let cause = is_missing.then(|| format!(": namespace {:?} does not exist", scope.namespace));
+        output::note(&format!("none found{}", cause.unwrap_or_default()));
+        return Ok(());
+    }
+
+    print_table(&table, output, has_namespaces)?;
+    if resource == "pods" {
+        pod_problem::print_reasons(client, &table).await;
+    }
+    Ok(())
+}
+
+async fn get_table(client: &DaemonClient, path: &str) -> anyhow::Result<Value> {
+    let mut request = request(Method::GET, path, full(""))?;
+    request.headers_mut().insert(header::ACCEPT, header::HeaderValue::from_static(AS_TABLE));
+    let response = error_for_status(client.send(request).await?).await?;
+    Ok(serde_json::from_slice(&response.into_body().collect().await?.to_bytes())?)
+}
+
+/// Prints a table of the server, with its lower-priority columns for `--output wide`. Priority 0 is
+/// the highest.
+fn print_table(table: &Value, output: OutputFormat, with_namespace: bool) -> anyhow::Result<()> {
+    let columns =
+        table["columnDefinitions"].as_array().context("the server did not send a table")?;
+    let columns_shown: Vec<usize> = (0..columns.len())
+        .filter(|column| {
+            output == OutputFormat::Wide || columns[*column]["priority"].as_i64().unwrap_or(0) == 0
+        })
+        .collect();
+    let mut headings: Vec<String> = columns_shown
+        .iter()
+        .map(|column| output::text(&columns[*column]["name"]).to_uppercase())
+        .collect();
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    for row in table["rows"].as_array().into_iter().flatten() {
+        let mut cells: Vec<String> =
+            columns_shown.iter().map(|column| output::text(&row["cells"][*column])).collect();
+        if with_namespace {
+            cells.insert(0, output::text(&row["object"]["metadata"]["namespace"]));
+        }
+        rows.push(cells);
+    }
+    if with_namespace {
+        headings.insert(0, "NAMESPACE".to_owned());
+    }
+    output::print_columns(&headings, rows.iter().map(Vec::as_slice), &mut Stdout)?;
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! `pontoon registry`: a namespace's logins to registries.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+
+use anyhow::{Context, ensure};
+use http::Method;
+use jiff::Timestamp;
+use pontoon_build_wire::LocalProject;
+use pontoon_http::percent::encode;
+use pontoon_image_name::{DefaultRegistry, ImageReference, RegistryCredentials};
+use pontoon_model::registry_logins::LOGINS_PATH;
+use serde_json::{Value, json};
+
+use crate::cli::{Global, RegistryCommand, RegistryOptions};
+use crate::client::DaemonClient;
+use crate::output::{self, TextTable, age, text};
+
+fn path(namespace: &str, registry: &str) -> String {
+    format!("{LOGINS_PATH}{}/{}", encode(namespace), encode(registry))
+}
+
+pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Result<()> {
+    let cluster = DaemonClient::choose(global, &options.cluster).await?;
+    let namespace = &options.namespace.namespace;
+    match options.command {
+        RegistryCommand::Ls => {
+            let list = cluster.get(&format!("{LOGINS_PATH}{}", encode(namespace))).await?;
+            output::print(global.output, &list, table)
+        }
+        RegistryCommand::Login { registry, username, .. } => {
+            ensure!(
+                !std::io::stdin().is_terminal(),
+                "pipe the password into the command, as in `cat token.txt | pontoon registry login …`"
+            );
+            let password =
+                std::io::read_to_string(std::io::stdin()).context("read the password")?;
+            let password = password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+
+            let login = json!({"username": username, "password": password});
+            let stored =
+                cluster.call(Method::PUT, &path(namespace, &registry), Some(&login)).await?;
+            if let Some(warning) = stored["warning"].as_str() {
+                output::note(&format!("warning: {warning}"));
+            }
+
+            let note = format!(
+                "the namespace {namespace} pulls from {} as {username}",
+                text(&stored["registry"])
+            );
+            output::print_result(global.output, &stored, &note)
+        }
+        RegistryCommand::Logout { registry } => {
+            let removed = cluster.call(Method::DELETE, &path(namespace, &registry), None).await?;
+            let note = format!("the login to {} is removed", text(&removed["registry"]));
+            output::print_result(global.output, &removed, &note)
+        }
+    }
+}
+
+fn table(list: &Value) -> TextTable {
+    let mut table = TextTable::new(&["REGISTRY", "USERNAME", "STORED BY", "AGE"]);
+    for login in list["logins"].as_array().into_iter().flatten() {
+        let how = if login["isAutomatic"] == true { " (deploy)" } else { "" };
+        table.row(vec![
+            text(&login["registry"]),
+            text(&login["username"]),
+            text(&login["storedBy"]) + how,
+            age(&login["storedAt"], Timestamp::now()),
+        ]);
+    }
+    table
+}
+
+/// Stores this computer's `docker login` for the registries of these images, if the project names
+/// them. A failure is only a warning: the images may be public.
+pub(super) async fn store_own_logins(
+    cluster: &DaemonClient,
+    namespace: &str,
+    images: &[String],
+    project: &LocalProject,
+) {
+    let images = images.iter().filter_map(|image| image.parse::<ImageReference>().ok());
+    let images = images.map(|image| image.fully_qualified(&DefaultRegistry::default()));
+    let registries =
+        BTreeSet::from_iter(images.filter_map(|image| image.registry().map(str::to_owned)));
+
+    for registry in registries {
+        let Some(RegistryCredentials { username, password }) = project.login(&registry) else {
+            continue;
+        };
+        let login = json!({"username": username, "password": password, "isAutomatic": true});
+        match cluster.call(Method::PUT, &path(namespace, &registry), Some(&login)).await {
+            Ok(answer) if answer["isStored"] == true => output::note(&format!(
+                "stored your login to {registry} in the namespace {namespace}, for its pulls; --no-registry-auth declines that"
+            )),
+            Ok(_) => {}
+            Err(error) => {
+                output::note(&format!("warning: your login to {registry} is not stored: {error:#}"))
+            }
+        }
+    }
+}

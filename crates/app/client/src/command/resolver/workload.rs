@@ -1,0 +1,106 @@
+//! A workload, with its names in Kubernetes, in Docker and in its stack.
+
+use futures::future::try_join_all;
+use pontoon_http::percent::encode;
+use pontoon_model::names::{ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
+use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
+use pontoon_model::stack::StackName;
+use serde_json::Value;
+
+use crate::client::{DaemonClient, is_not_found};
+
+/// A CronJob counts if it is a service of Swarm: nothing else selects its pods.
+pub const KINDS: [&Resource; 5] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS, CRON_JOBS];
+
+pub struct Workload {
+    pub resource: &'static Resource,
+    pub object: Value,
+}
+
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+pub(super) fn collection(resource: &Resource, namespace: &str) -> String {
+    format!("/apis/{}/namespaces/{}/{}", resource.api_version(), encode(namespace), resource.plural)
+}
+
+impl Workload {
+    /// The workload of this kind that has the name in Kubernetes, or else in Docker.
+    pub(super) async fn find(
+        client: &DaemonClient,
+        resource: &'static Resource,
+        namespace: &str,
+        name: &str,
+    ) -> anyhow::Result<Option<Self>> {
+        match client.get(&format!("{}/{}", collection(resource, namespace), encode(name))).await {
+            Err(error) if is_not_found(&error) => {
+                let services = Self::services(client, resource, namespace).await?;
+                Ok(services.into_iter().find(|service| service.docker_name() == Some(name)))
+            }
+            result => Ok(Some(Self { resource, object: result? })),
+        }
+    }
+
+    /// The workloads of this kind that are services of Swarm. The runs of a schedule are not.
+    async fn services(
+        client: &DaemonClient,
+        resource: &'static Resource,
+        namespace: &str,
+    ) -> anyhow::Result<Vec<Self>> {
+        let (path, selector) = (collection(resource, namespace), encode(LABEL_DOCKER_SERVICE));
+        let list = client.get(&format!("{path}?labelSelector={selector}")).await?;
+
+        let services = items(&list["items"])
+            .filter(|object| object["metadata"]["ownerReferences"][0]["kind"] != CRON_JOBS.kind);
+        Ok(services.map(|object| Self { resource, object: object.clone() }).collect())
+    }
+
+    /// The services of Swarm, of all kinds.
+    pub(super) async fn all_services(
+        client: &DaemonClient,
+        namespace: &str,
+    ) -> anyhow::Result<Vec<Self>> {
+        let lists = try_join_all(KINDS.map(|resource| Self::services(client, resource, namespace)));
+        Ok(lists.await?.into_iter().flatten().collect())
+    }
+
+    /// Its stack, and its name in the stack's file.
+    pub fn stack_service(&self) -> Option<(StackName, &str)> {
+        let namespace = self.object["metadata"]["namespace"].as_str()?;
+        let stack = StackName::of_label(namespace, self.label(LABEL_DOCKER_STACK)?)?;
+        let service = self.docker_name()?.strip_prefix(&stack.name)?.strip_prefix('_')?;
+        Some((stack, service))
+    }
+
+    pub fn name(&self) -> &str {
+        self.object["metadata"]["name"].as_str().unwrap_or_default()
+    }
+
+    /// `None` unless it differs from the name in Kubernetes.
+    pub fn docker_name(&self) -> Option<&str> {
+        self.object["metadata"]["annotations"][ANNOTATION_DOCKER_NAME].as_str()
+    }
+
+    pub fn label(&self, name: &str) -> Option<&str> {
+        self.object["metadata"]["labels"][name].as_str()
+    }
+
+    pub fn path(&self) -> String {
+        let namespace = self.object["metadata"]["namespace"].as_str().unwrap_or_default();
+        format!("{}/{}", collection(self.resource, namespace), encode(self.name()))
+    }
+
+    /// A name that a command resolves to this workload.
+    pub(super) fn title(&self) -> String {
+        let with_kind = || format!("{}/{}", self.resource.singular, self.name());
+        self.docker_name().map_or_else(with_kind, str::to_owned)
+    }
+
+    pub(super) fn selector(&self) -> Option<String> {
+        match (self.resource.pod_selector)(&self.object["spec"]["selector"]) {
+            Some(selector) if !selector.is_empty() => Some(selector.to_string()),
+            _ => Some(format!("{LABEL_DOCKER_SERVICE}={}", self.label(LABEL_DOCKER_SERVICE)?)),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Reads tokens from files, which keeps them out of the command line.
+
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::{Context, bail};
+use pontoon_model::text;
+
+/// The size limit of a token in bytes.
+const TOKEN_MAX: u64 = 1024;
+
+/// Reads a token from a file, or from standard input for `-`.
+///
+/// # Errors
+/// When the file cannot be read, is too large, or is not text.
+pub fn read(path: &Path) -> anyhow::Result<String> {
+    let mut content = Vec::new();
+    // One byte more than allowed shows that the file is too large.
+    let limit = TOKEN_MAX + 1;
+    let read = match path == Path::new("-") {
+        true => std::io::stdin().take(limit).read_to_end(&mut content),
+        false => {
+            let file = std::fs::File::open(path);
+            file.and_then(|file| file.take(limit).read_to_end(&mut content))
+        }
+    };
+    let action = || format!("read the token in {}", path.display());
+    read.with_context(action)?;
+    if content.len() as u64 > TOKEN_MAX {
+        bail!("{} has more than {TOKEN_MAX} bytes, so it is not a token", path.display());
+    }
+    Ok(text::decode(&content).with_context(action)?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_may_come_from_a_windows_editor() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        std::fs::write(&file, "\u{feff}b1gs33cr3t\r\n").unwrap();
+        assert_eq!(read(&file).unwrap(), "b1gs33cr3t");
+        std::fs::write(&file, b"\xff\xfeb\x001\x00").unwrap();
+        assert!(format!("{:#}", read(&file).unwrap_err()).contains("UTF-16"));
+    }
+
+    #[test]
+    fn a_large_file_is_rejected_instead_of_truncated() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        std::fs::write(&file, "x".repeat(1024)).unwrap();
+        assert_eq!(read(&file).unwrap().len(), 1024);
+        std::fs::write(&file, "x".repeat(1025)).unwrap();
+        assert!(read(&file).unwrap_err().to_string().contains("more than 1024 bytes"));
+    }
+}

@@ -1,0 +1,379 @@
+//! `pontoon stack` and `pontoon rollback`.
+
+pub(super) mod client;
+mod data;
+pub(super) mod grants;
+pub(super) mod plan;
+pub(super) mod previews;
+mod show;
+pub(crate) mod sleep;
+pub(super) mod wait;
+pub(super) mod whole;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use http::Method;
+use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec, StackVersion};
+use pontoon_model::stack_order::UnusedVariablesOrder;
+use pontoon_model::stack_plan::ANNOTATION_EXACT;
+use pontoon_model::stack_rollback::{has_only_lasting_changes, rollback_target};
+use serde_json::json;
+
+use self::client::{StackClient, new_request};
+use self::plan::{Deployer, accept};
+use super::deploy::git::NextCommit;
+use super::project::{self, ManagerTooOld, SharedFiles};
+use crate::cli::{Global, OutputFormat, PlanOptions, RollbackOptions, StackCommand, StackOptions};
+use crate::client::{DaemonClient, explain_not_found};
+use crate::output;
+
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Result<()> {
+    let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
+    let namespace = &options.namespace.namespace;
+    let of = |name| StackClient { cluster, namespace, name };
+    let deployer = |name, plan: &PlanOptions| Deployer { client: of(name), options: *plan, output };
+    match &options.command {
+        StackCommand::Ls { all_namespaces } => {
+            show::list(cluster, (!all_namespaces).then_some(namespace), output).await
+        }
+        StackCommand::Show { stack } => show::stack(of(stack), output).await,
+        StackCommand::History { stack } => show::history(of(stack), output).await,
+        StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
+        StackCommand::Set { stack, variables, plan } => {
+            note_unused(of(stack), variables.iter().map(|(name, _)| name)).await?;
+            let set = |Stack { spec, .. }: &mut Stack| {
+                spec.version.variables.extend(variables.clone());
+                Ok(())
+            };
+            deploy_variables(deployer(stack, plan), set).await
+        }
+        StackCommand::Unset { stack, names, plan } => {
+            let unset = |Stack { spec, .. }: &mut Stack| {
+                names.iter().try_for_each(|name| {
+                    let removed = spec.version.variables.remove(name).map(drop);
+                    removed.with_context(|| {
+                        format!(
+                            "variable {name} not found; see `pontoon stack show {}`",
+                            of(stack).id().argument()
+                        )
+                    })
+                })
+            };
+            deploy_variables(deployer(stack, plan), unset).await
+        }
+        StackCommand::Domain { stack, host, target, plan, .. } => {
+            let set = |Stack { spec, .. }: &mut Stack| {
+                let before = spec.version.domains.remove(host);
+                ensure!(
+                    before.is_some() || target.is_some(),
+                    "{host} was not added to {stack} as a domain; if the stack's file has this host, \
+                     remove it there"
+                );
+                spec.version.domains.extend(target.clone().map(|target| (host.clone(), target)));
+                Ok(())
+            };
+            deploy_change(deployer(stack, plan), set).await
+        }
+        StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
+        StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
+        StackCommand::Stop { stack, plan } => set_stopped(deployer(stack, plan), true).await,
+        StackCommand::Start { stack, plan } => set_stopped(deployer(stack, plan), false).await,
+        StackCommand::Sleep { stack, after, .. } => sleep::set(of(stack), *after, output).await,
+        StackCommand::Wake { stack } => sleep::wake(of(stack), output).await,
+        StackCommand::Grant { stack, grants } => grants::give(of(stack), grants, output).await,
+        StackCommand::Revoke { stack, grants } => grants::revoke(of(stack), grants, output).await,
+        StackCommand::Previews(options) => previews::run(of(&options.stack), options, output).await,
+        StackCommand::Unfollow { stack } => unfollow(of(stack), output).await,
+        StackCommand::Rm { stack } => remove(of(stack), output).await,
+    }
+}
+
+async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let (name, argument) = (client.name, client.id().argument());
+    let unfollow = |spec: &mut StackSpec| {
+        ensure!(
+            spec.version.has_source(),
+            "{name} has never been built; `pontoon stack rm {argument}` removes it"
+        );
+        spec.git.take().map(drop).with_context(|| format!("{name} follows no branch"))
+    };
+    change(client, unfollow).await?;
+    output::print_result(
+        output,
+        &json!({ "stack": name }),
+        &format!("{name} follows no branch now"),
+    )
+}
+
+/// Deploys the last good deployment again, with its images, and without its steps and jobs.
+async fn restore(deployer: Deployer<'_>) -> anyhow::Result<()> {
+    let client = deployer.client;
+    let (stack, name) = (client.get().await?, client.name);
+    let current = client.deployment(stack.status.current).await?;
+    let current = current.with_context(|| format!("no deployment of {name} has succeeded"))?;
+    if current.spec.version != stack.spec.version {
+        output::note(&format!("giving up the version of deployment {}", stack.status.latest));
+    }
+    go_back(deployer, &current, true).await
+}
+
+/// Unless the rollback is exact, the manager adds the stack's domains and variables.
+async fn go_back(
+    deployer: Deployer<'_>,
+    target: &StackDeployment,
+    is_exact: bool,
+) -> anyhow::Result<()> {
+    let restore = |stack: &mut Stack| {
+        set_rollback(stack, target, is_exact);
+        Ok(())
+    };
+    deploy_change(deployer, restore).await
+}
+
+fn set_rollback(
+    Stack { metadata, spec, .. }: &mut Stack,
+    target: &StackDeployment,
+    is_exact: bool,
+) {
+    (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(target.spec.number));
+    let exact = is_exact.then(|| (ANNOTATION_EXACT.to_owned(), "true".to_owned()));
+    metadata.annotations.get_or_insert_default().extend(exact);
+}
+
+/// Stops or starts the version that has last succeeded. A start is like any deployment, since a
+/// commit may have brought a migration meanwhile.
+async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result<()> {
+    let (client, name) = (deployer.client, deployer.client.name);
+    let stack = client.get().await?;
+    ensure!(stack.spec.version.has_source(), "{name} has never been built");
+    let current = client.deployment(stack.status.current).await?.map(|current| current.spec);
+
+    let is_running = current.as_ref().is_some_and(|current| !current.version.stopped);
+    if is_running && !is_stopped && !stack.spec.version.stopped {
+        let result = json!({"namespace": client.namespace, "stack": name});
+        return output::print_result(deployer.output, &result, &format!("{name} is not stopped"));
+    }
+
+    let set = |Stack { spec, .. }: &mut Stack| {
+        if let Some(current) = current.as_ref().filter(|_| is_stopped) {
+            spec.version = current.version.inheriting(&spec.version);
+            spec.rollback_to = Some(current.number);
+        }
+        spec.version.stopped = is_stopped;
+        Ok(())
+    };
+    deploy_change(deployer, set).await
+}
+
+/// Deploys other variables with the same images, and says if a build has read the old values.
+async fn deploy_variables(
+    deployer: Deployer<'_>,
+    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let builds = deployer.client.get().await?.spec.version.builds;
+    if builds.values().any(|built| !built.recipe.is_empty()) {
+        output::note(
+            "note: values that are built in, such as VITE_* and NEXT_PUBLIC_*, change only with \
+             the next `pontoon deploy` or commit",
+        );
+    }
+    deploy_change(deployer, edit).await
+}
+
+/// Warns of variables that the stack's files do not use.
+async fn note_unused(
+    client: StackClient<'_>,
+    names: impl Iterator<Item = &String>,
+) -> anyhow::Result<()> {
+    let stack = client.find_whole().await?.with_context(|| client.not_found())?;
+    let order =
+        UnusedVariablesOrder { version: stack.version().json(), names: names.cloned().collect() };
+    let unused = match SharedFiles::none(client.cluster).order(&client.id(), &order).await {
+        Err(error) if error.is::<ManagerTooOld>() => Vec::new(),
+        unused => unused?,
+    };
+
+    for name in order.names.iter().filter(|name| unused.contains(name)) {
+        output::note(&format!(
+            "warning: {name} has no effect on a service until the Compose file uses ${{{name}}}"
+        ));
+    }
+    Ok(())
+}
+
+/// Changes a stack that exists.
+async fn change(
+    client: StackClient<'_>,
+    change: impl Fn(&mut StackSpec) -> anyhow::Result<()>,
+) -> anyhow::Result<Stack> {
+    let existing = |stack: &mut Stack| {
+        ensure!(stack.metadata.uid.is_some(), client.not_found());
+        change(&mut stack.spec)
+    };
+    client.change(existing).await
+}
+
+/// Changes a stack's version, and waits for its deployment.
+async fn deploy_change(
+    deployer: Deployer<'_>,
+    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (Deployer { client, output, .. }, request) = (deployer, new_request());
+    let requested = |stack: &mut Stack| {
+        ensure!(stack.metadata.uid.is_some(), client.not_found());
+        (stack.spec.request, stack.spec.rollback_to) = (request.clone(), None);
+        edit(stack)?;
+
+        let spec = &mut stack.spec;
+        if let Some(git) = spec.git.as_mut().filter(|_| !spec.version.has_source()) {
+            git.request.clone_from(&request);
+        }
+        Ok(())
+    };
+
+    let Some(stack) = deployer.submit(requested).await? else { return Ok(()) };
+    let result = match stack.spec.version.has_source() {
+        true => wait::for_version(client, &stack, output).await,
+        false => wait::for_commit(client, &stack, output).await,
+    };
+
+    result.map_err(|error| {
+        let text = format!("{error:#}");
+        let mut domains = stack.spec.version.domains.keys();
+        match domains.find(|host| text.contains(&format!("the site {host}"))) {
+            Some(host) => anyhow!(
+                "{text}\nThe stack keeps the domain, so later deployments may fail, too; \
+                 `pontoon stack domain {} {host} --remove` removes it.",
+                client.id().argument()
+            ),
+            None => error,
+        }
+    })
+}
+
+async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
+    let client = deployer.client;
+    let present = &client.find_whole().await?.with_context(|| client.not_found())?;
+    let Some(git) = &present.known.spec.git else {
+        return deploy_change(deployer, |_| Ok(())).await;
+    };
+
+    let commit = NextCommit { deployer, present, git, credentials: &[].into() };
+    let Some(accepted) = commit.review(|_| {}).await? else { return Ok(()) };
+    let again = |stack: &mut Stack| {
+        let git = stack.spec.git.as_mut().context("the stack follows no branch now")?;
+        git.request = new_request();
+        accept(stack, &accepted);
+        Ok(())
+    };
+    wait::for_commit(client, &client.change(again).await?, deployer.output).await
+}
+
+pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
+    let cluster = &DaemonClient::choose(global, &options.cluster).await?;
+    let namespace = &options.namespace.namespace;
+    let name = match options.stack {
+        Some(name) => name,
+        None => project::current_stack(cluster, namespace)
+            .await
+            .context("name the stack, or run this in its directory")?,
+    };
+    let client = StackClient { cluster, namespace, name: &name };
+    let (stack, history) = (client.get().await?, client.history().await?);
+
+    let advice = format!("see `pontoon stack history {}`", client.id().argument());
+    let wanted = match (options.to, options.restore_data) {
+        (None, Some(migration)) => data::implied_target(&history, migration)?,
+        (number, _) => number,
+    };
+    let target = match wanted {
+        Some(number) => history
+            .iter()
+            .find(|one| one.spec.number == number)
+            .with_context(|| format!("deployment {number} not found; {advice}"))?,
+        None if !options.exact && has_only_lasting_changes(&history) => bail!(
+            "the last deployment has changed only domains or options that a rollback keeps; add \
+             --exact to undo that, or --to NUMBER for an earlier version"
+        ),
+        None => rollback_target(&history, options.exact)
+            .with_context(|| format!("{name} has no other version that has worked; {advice}"))?,
+    };
+    let number = target.spec.number;
+    ensure!(
+        target.status.phase == DeploymentPhase::Succeeded,
+        "deployment {number} has not succeeded; {advice}"
+    );
+
+    let migration = options.restore_data.map(|chosen| data::choose(&history, number, chosen));
+    let migration = migration.transpose()?;
+
+    let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
+    output::note(&format!("going back to deployment {number}{until}"));
+    note_reverted(&stack.spec.version, &target.spec.version);
+
+    let deployer = Deployer { client, options: options.plan, output: global.output };
+    if let Some(migration) = migration {
+        data::note_mismatch(&history, number, migration.spec.number);
+        return data::roll_back(deployer, target, migration, options.exact).await;
+    }
+    let result = go_back(deployer, target, options.exact).await;
+    data::offer(client, &history, number);
+    result
+}
+
+/// Warns of what later deployments would have kept, and what goes back because it chooses the
+/// version, as a variable `TAG` does.
+fn note_reverted(present: &StackVersion, target: &StackVersion) {
+    for (name, value) in &present.environment {
+        if target.environment.get(name) != Some(value) && !present.variables.contains_key(name) {
+            output::note(&format!(
+                "warning: {name} came from a shell, and goes back, too; `pontoon stack set` gives \
+                 it a value that stays"
+            ));
+        }
+    }
+
+    for (option, present, target) in [
+        ("--file", &present.compose_files, &target.compose_files),
+        ("--env-file", &present.env_files, &target.env_files),
+        ("--profile", &present.profiles, &target.profiles),
+    ] {
+        if present != target {
+            output::note(&format!("warning: {option} goes back, too, also for later deployments"));
+        }
+    }
+}
+
+async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let (name, began) = (client.name, Instant::now());
+    let deleted = client.cluster.call(Method::DELETE, &client.path(), None).await;
+    let spec = deleted.map_err(explain_not_found("stack", name, "stack ls"))?["spec"].take();
+    let rest = match (spec["version"]["preview"].is_object(), spec["previews"].is_object()) {
+        (true, _) => " with its volumes",
+        (_, true) => " with its previews; its own volumes stay",
+        _ => "; its volumes stay",
+    };
+
+    let spinner = output::spinner(format!("removing {name}"));
+    while let Some(stack) =
+        client.find().await?.filter(|stack| stack.metadata.deletion_timestamp.is_some())
+    {
+        if began.elapsed() > REMOVAL_TIMEOUT {
+            bail!(
+                "{name} is not removed yet, and the cluster keeps trying: {}",
+                stack.status.cause
+            );
+        }
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+    }
+    drop(spinner);
+    output::print_result(
+        output,
+        &json!({"stack": name, "state": "removed"}),
+        &format!("{name} is removed{rest}"),
+    )
+}

@@ -1,0 +1,200 @@
+//! Reads and changes one stack.
+
+use std::cell::Cell;
+
+use anyhow::{Context, anyhow, ensure};
+use http::Method;
+use pontoon_http::percent::encode;
+use pontoon_model::grant::{self, Grants};
+use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName, StackVersion};
+use pontoon_model::stack_plan::{ANNOTATION_PLAN, DeploymentPlan};
+
+use super::whole::Whole;
+use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
+use crate::output;
+
+pub(in crate::command) const API: &str = "/apis/pontoon.io/v1";
+/// The leader writes the status meanwhile.
+const ATTEMPTS: u32 = 20;
+
+#[derive(Clone, Copy)]
+pub(in crate::command) struct StackClient<'c> {
+    pub cluster: &'c DaemonClient,
+    pub namespace: &'c str,
+    pub name: &'c str,
+}
+
+/// A text that tells a request from all others.
+pub(in crate::command) fn new_request() -> String {
+    uuid::Uuid::new_v4().simple().to_string()
+}
+
+/// Says which grants a stack has got since it had these.
+pub(super) fn note_grants(stack: &Stack, before: &Grants) {
+    let new = grant::arguments(stack.spec.granted().difference(before));
+    if !new.is_empty() {
+        output::note(&format!("granted {new}"));
+    }
+}
+
+impl StackClient<'_> {
+    pub(in crate::command) fn id(&self) -> StackName {
+        StackName::new(self.namespace, self.name)
+    }
+
+    fn collection(&self, plural: &str) -> String {
+        format!("{API}/namespaces/{}/{plural}", self.namespace)
+    }
+
+    pub(in crate::command) fn path(&self) -> String {
+        format!("{}/{}", self.collection("stacks"), encode(self.name))
+    }
+
+    pub(in crate::command) async fn find(&self) -> anyhow::Result<Option<Stack>> {
+        Ok(self.find_whole().await?.map(|stack| stack.known))
+    }
+
+    pub(in crate::command) async fn find_whole(&self) -> anyhow::Result<Option<Whole<Stack>>> {
+        match self.cluster.get(&self.path()).await {
+            Err(error) if is_not_found(&error) => Ok(None),
+            Err(error) => Err(suggest_namespace(self.namespace, error)),
+            Ok(stack) => Ok(Some(Whole::new(stack)?)),
+        }
+    }
+
+    pub(in crate::command) async fn get(&self) -> anyhow::Result<Stack> {
+        self.find().await?.with_context(|| self.not_found())
+    }
+
+    pub(in crate::command) fn not_found(&self) -> String {
+        let (name, namespace) = (self.name, self.namespace);
+        format!("stack {name:?} not found in the namespace {namespace}; see `pontoon stack ls -A`")
+    }
+
+    /// The deployments, the oldest first.
+    pub(in crate::command) async fn history(&self) -> anyhow::Result<Vec<StackDeployment>> {
+        let selector = encode(&format!("{LABEL_STACK}={}", self.name));
+        let mut list = self
+            .cluster
+            .get(&format!("{}?labelSelector={selector}", self.collection("stackdeployments")))
+            .await?;
+        let mut all: Vec<StackDeployment> = serde_json::from_value(list["items"].take())?;
+        all.sort_by_key(|one| one.spec.number);
+        Ok(all)
+    }
+
+    pub(in crate::command) async fn deployment(
+        &self,
+        number: u32,
+    ) -> anyhow::Result<Option<StackDeployment>> {
+        Ok(self.whole_deployment(number).await?.map(|deployment| deployment.known))
+    }
+
+    async fn whole_deployment(
+        &self,
+        number: u32,
+    ) -> anyhow::Result<Option<Whole<StackDeployment>>> {
+        let name = pontoon_model::stack::deployment_name(self.name, number);
+        match self
+            .cluster
+            .get(&format!("{}/{}", self.collection("stackdeployments"), encode(&name)))
+            .await
+        {
+            Err(error) if is_not_found(&error) => Ok(None),
+            deployment => Ok(Some(Whole::new(deployment?)?)),
+        }
+    }
+
+    /// Changes the newest state of the stack, or of a new one, which has no uid. Returns the result.
+    pub(in crate::command) async fn change(
+        &self,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Stack> {
+        self.change_version(None, change).await
+    }
+
+    /// Like [`Self::change`], for a change that may put a new `version` in place.
+    pub(super) async fn change_version(
+        &self,
+        version: Option<&Whole<StackVersion>>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Stack> {
+        let (stack, before) = self.write("", version, change).await?;
+        note_grants(&stack, &before);
+        Ok(stack)
+    }
+
+    /// The plan of a change, which is not made. `None` if it deploys nothing, or the manager is
+    /// older than plans.
+    pub(in crate::command) async fn plan(
+        &self,
+        version: Option<&Whole<StackVersion>>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<DeploymentPlan>> {
+        let needs_plans = Cell::new(false);
+        let change = |stack: &mut Stack| {
+            change(stack).map(|()| needs_plans.set(stack.spec.version.has_new_features()))
+        };
+        let (stack, _) = self.write("?dryRun=All", version, change).await?;
+
+        let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
+        // Such a manager would drop the fields that it does not know.
+        ensure!(
+            plan.is_some() || !needs_plans.get(),
+            "the manager is too old for these options; see `pontoon upgrade`"
+        );
+        Ok(plan.as_deref().map(serde_json::from_str).transpose()?)
+    }
+
+    /// Returns the result, and the grants that the stack had before.
+    async fn write(
+        &self,
+        query: &str,
+        version: Option<&Whole<StackVersion>>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<(Stack, Grants)> {
+        for _ in 0..ATTEMPTS {
+            let present = self.find_whole().await?.unwrap_or_default();
+            let mut stack = present.known.clone();
+            if stack.metadata.deletion_timestamp.is_some() {
+                return Err(anyhow!(
+                    "{} is being removed; see `pontoon stack show {}`",
+                    self.name,
+                    self.id().argument()
+                ));
+            }
+            stack.metadata.name = Some(self.name.to_owned());
+            let before = stack.spec.granted();
+            change(&mut stack)?;
+
+            // A version has its own unknown fields, and not those of the version that it replaces.
+            let mut document = present.edited(&stack);
+            let restored = self.restored_version(&present.known, &stack).await?;
+            if let Some(version) = version.or(restored.as_ref()) {
+                document["spec"]["version"] = version.edited(&stack.spec.version);
+            }
+
+            let (method, path) = match stack.metadata.uid {
+                Some(_) => (Method::PUT, self.path()),
+                None => (Method::POST, self.collection("stacks")),
+            };
+            match self.cluster.call(method, &(path + query), Some(&document)).await {
+                Err(error) if is_conflict(&error) || already_exists(&error) => {}
+                written => return Ok((serde_json::from_value(written?)?, before)),
+            }
+        }
+        Err(anyhow!("others keep changing {}; try again", self.name))
+    }
+
+    /// The version to which a change goes back.
+    async fn restored_version(
+        &self,
+        old: &Stack,
+        new: &Stack,
+    ) -> anyhow::Result<Option<Whole<StackVersion>>> {
+        let number = new.spec.rollback_to.filter(|_| new.spec.request != old.spec.request);
+        let Some(number) = number else { return Ok(None) };
+        let target = self.whole_deployment(number).await?;
+        Ok(Some(target.with_context(|| format!("deployment {number} not found"))?.version()))
+    }
+}

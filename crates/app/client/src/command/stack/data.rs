@@ -1,0 +1,307 @@
+//! The data in a rollback: offers the copies from before a migration, and restores them on request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, bail, ensure};
+use pontoon_model::stack::{DataCopy, DeploymentPhase, Stack, StackDeployment};
+use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_units::format_size;
+use serde_json::{Value, json};
+
+use super::client::{StackClient, new_request};
+use super::plan::Deployer;
+use super::{go_back, set_rollback, wait};
+use crate::command::volume::VolumeClaim;
+use crate::output;
+
+/// The first deployment after `target` that has run steps, and so has copied the data as the target
+/// left it. `None` if the history lacks a deployment before that.
+fn first_migration(history: &[StackDeployment], target: u32) -> Option<&StackDeployment> {
+    let later = history.iter().filter(|deployment| deployment.spec.number > target);
+    let known = later.zip(target + 1..).take_while(|(later, number)| later.spec.number == *number);
+    known.map(|(deployment, _)| deployment).find(|deployment| deployment.status.copies.is_some())
+}
+
+/// The deployment whose version had the data before this one. `None` if the history lacks it.
+fn predecessor(history: &[StackDeployment], number: u32) -> Option<u32> {
+    let mut wanted = number.checked_sub(1)?;
+    for StackDeployment { spec, status, .. } in history.iter().rev() {
+        if spec.number != wanted {
+            continue;
+        }
+
+        let has_succeeded = status.phase == DeploymentPhase::Succeeded;
+        if has_succeeded && !spec.version.stopped {
+            return Some(wanted);
+        }
+        // A stop names the deployment whose version it has.
+        wanted = spec.rollback_to.filter(|_| has_succeeded).or(wanted.checked_sub(1))?;
+    }
+    None
+}
+
+/// Where a rollback with data leads without `--to`. `None` if it leads where any rollback does.
+pub(super) fn implied_target(
+    history: &[StackDeployment],
+    migration: Option<u32>,
+) -> anyhow::Result<Option<u32>> {
+    if let Some(number) = migration {
+        // A missing copy is the more useful error.
+        choose(history, number, migration)?;
+        return predecessor(history, number).map(Some).with_context(|| {
+            format!(
+                "the history lacks the version from before deployment {number}; add --to NUMBER"
+            )
+        });
+    }
+
+    // Going further back by default would undo more writes than the last rollback has offered to.
+    if let Some(origin) = history.last().and_then(|last| last.spec.rollback_to)
+        && first_migration(history, origin).is_some()
+    {
+        bail!(
+            "the last rollback was to deployment {origin}; add --to {origin} for its data, or a \
+             lower number to go further back"
+        );
+    }
+    Ok(None)
+}
+
+/// Whether the data from before a migration is as the target's version has known it.
+fn is_matching(history: &[StackDeployment], target: u32, migration: u32) -> bool {
+    predecessor(history, migration) == Some(target)
+        || first_migration(history, target).is_some_and(|first| first.spec.number == migration)
+}
+
+/// Warns if the user has paired a version with the data of another.
+pub(super) fn note_mismatch(history: &[StackDeployment], target: u32, migration: u32) {
+    if !is_matching(history, target, migration) {
+        output::note(&format!(
+            "warning: the data from before deployment {migration} may not fit deployment \
+             {target}; without --to, it gets the version that ran on it"
+        ));
+    }
+}
+
+/// Shows the restored volumes as changed. The manager's plan knows only of the version.
+fn add_restores(plan: &mut DeploymentPlan, migration: &StackDeployment) {
+    let names = BTreeSet::from_iter(copies(migration).iter().flat_map(|copy| copy.volumes.clone()));
+    plan.changes.retain(|change| {
+        (change.kind, change.action) != (PlannedKind::Volume, PlannedAction::Keep)
+            || !names.contains(&change.name)
+    });
+
+    let detail = format!("gets the data from before deployment {}", migration.spec.number);
+    for name in &names {
+        let change = PlannedChange::new(PlannedAction::Change, PlannedKind::Volume, name, &detail);
+        plan.changes.push(change);
+    }
+}
+
+fn copies(deployment: &StackDeployment) -> &[DataCopy] {
+    deployment.status.copies.as_deref().unwrap_or_default()
+}
+
+/// Such as `shop_db from before deployment 7, 5m ago`.
+fn describe(migration: &StackDeployment) -> String {
+    let copies = copies(migration);
+    let names = Vec::from_iter(copies.iter().flat_map(|copy| copy.volumes.clone())).join(", ");
+    let age = output::age(&json!(copies.first().map(|copy| copy.created)), jiff::Timestamp::now());
+    format!("{names} from before deployment {}, {age} ago", migration.spec.number)
+}
+
+/// Sends a request about each copy of a deployment, and returns the results.
+async fn for_each_copy(
+    client: StackClient<'_>,
+    migration: &StackDeployment,
+    action: &str,
+) -> anyhow::Result<Vec<Value>> {
+    let mut results = Vec::new();
+    for copy in copies(migration) {
+        let (namespace, name) = (client.namespace.to_owned(), copy.claim.clone());
+        let claim = VolumeClaim { client: client.cluster, namespace, name };
+        let result = claim.work(action, &[("copy", Some(copy.name.clone()))]).await;
+        let result = result.with_context(|| format!("restore {}", copy.volumes.join(", ")))?;
+        output::print_warning(&result);
+        results.push(result);
+    }
+    Ok(results)
+}
+
+/// Fails unless all copies exist, and their nodes have room for restoring all of them.
+async fn check(client: StackClient<'_>, migration: &StackDeployment) -> anyhow::Result<()> {
+    let mut needs: BTreeMap<String, u64> = BTreeMap::new();
+    for copy in for_each_copy(client, migration, "check-copy").await? {
+        let [bytes, room] = ["bytes", "roomBytes"].map(|field| copy[field].as_u64().unwrap_or(0));
+        let node = output::text(&copy["node"]);
+        let needed = needs.entry(node.clone()).or_default();
+        *needed = needed.saturating_add(bytes);
+        ensure!(
+            *needed < room,
+            "the restore needs {} on node {node}, which has room for {}; free some space there",
+            format_size(*needed),
+            format_size(room)
+        );
+    }
+    Ok(())
+}
+
+/// Says how to get the data back, if steps have run since the target of a rollback.
+pub(super) fn offer(client: StackClient<'_>, history: &[StackDeployment], target: u32) {
+    let Some(migration) = first_migration(history, target) else { return };
+    let (stack, number) = (client.id().argument(), migration.spec.number);
+
+    output::note(&format!("the volumes keep what the steps of deployment {number} have changed"));
+    if !copies(migration).is_empty() {
+        output::note(&format!(
+            "`pontoon rollback {stack} --to {target} --restore-data` also restores {}, if the \
+             copy is still kept",
+            describe(migration)
+        ));
+    }
+}
+
+/// The deployment whose copies are restored: that with this number, or else the first migration.
+pub(super) fn choose(
+    history: &[StackDeployment],
+    target: u32,
+    number: Option<u32>,
+) -> anyhow::Result<&StackDeployment> {
+    let chosen = match number {
+        Some(number) => history.iter().find(|deployment| deployment.spec.number == number),
+        None => first_migration(history, target),
+    };
+    if let Some(chosen) = chosen.filter(|chosen| !copies(chosen).is_empty()) {
+        return Ok(chosen);
+    }
+
+    let others = history.iter().filter(|deployment| !copies(deployment).is_empty());
+    let others = others.map(|other| {
+        format!("\n--restore-data={} asks for {}", other.spec.number, describe(other))
+    });
+    let moment = match number {
+        Some(number) => format!("from before deployment {number}"),
+        None => format!("as deployment {target} has left it"),
+    };
+    bail!("there is no copy of the data {moment}; nothing has changed{}", String::from_iter(others))
+}
+
+/// Goes back to a deployment with the data from before a migration. The stack is stopped meanwhile,
+/// so that neither version sees the data of the other.
+pub(super) async fn roll_back(
+    deployer: Deployer<'_>,
+    target: &StackDeployment,
+    migration: &StackDeployment,
+    is_exact: bool,
+) -> anyhow::Result<()> {
+    let (client, request) = (deployer.client, new_request());
+    check(client, migration).await.context("nothing has changed")?;
+    output::note(&format!(
+        "the stack stops, and gets {}; the present data stays as a copy for 7 days",
+        describe(migration)
+    ));
+    let changes = migration.status.plan.iter().flat_map(|plan| &plan.changes);
+    for skipped in changes.filter(|change| change.action == PlannedAction::Skip) {
+        output::note(&format!("warning: {} has no copy, and stays as it is", skipped.name));
+    }
+
+    let stop = |stack: &mut Stack| {
+        ensure!(stack.metadata.uid.is_some(), client.not_found());
+        set_rollback(stack, target, is_exact);
+        stack.spec.request.clone_from(&request);
+        // A dry run shows where the rollback ends.
+        stack.spec.version.stopped |= !deployer.options.dry_run;
+        Ok(())
+    };
+    let amend = |plan: &mut DeploymentPlan| add_restores(plan, migration);
+    let Some(stack) = deployer.submit_amended(None, stop, amend).await? else { return Ok(()) };
+    let mut stopped = wait::until_ended(client, &stack).await?;
+    ensure!(
+        stopped.status.phase == DeploymentPhase::Succeeded,
+        "the stack has not stopped, so no data was restored: {}",
+        stopped.status.cause
+    );
+
+    for_each_copy(client, migration, "restore").await.with_context(|| {
+        format!(
+            "the stack stays stopped; `pontoon rollback {} --to {} --restore-data={}` tries again",
+            client.id().argument(),
+            target.spec.number,
+            migration.spec.number
+        )
+    })?;
+    output::note(&format!("restored {}", describe(migration)));
+
+    // The stop may have pushed the target out of the history, and has the same images.
+    stopped.spec.version.stopped = target.spec.version.stopped;
+    let origin = client.deployment(target.spec.number).await?.unwrap_or(stopped);
+    go_back(deployer, &origin, is_exact).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three deployments with migrations, and a rollback to the second.
+    fn rolled_back() -> [StackDeployment; 4] {
+        [1, 2, 3, 4].map(|number| {
+            let copy = DataCopy { volumes: vec!["db".to_owned()], ..DataCopy::default() };
+            let mut deployment = StackDeployment::default();
+            deployment.spec.number = number;
+            deployment.spec.rollback_to = (number == 4).then_some(2);
+            deployment.status.phase = DeploymentPhase::Succeeded;
+            deployment.status.copies = (number < 4).then(|| vec![copy]);
+            deployment
+        })
+    }
+
+    #[test]
+    fn data_gets_the_version_that_ran_on_it() {
+        let mut history = rolled_back();
+        assert_eq!(implied_target(&history, Some(3)).unwrap(), Some(2));
+        assert!(implied_target(&history[2..], Some(3)).is_err());
+        assert!(is_matching(&history, 2, 3));
+        assert!(!is_matching(&history, 1, 3));
+
+        history[3].spec.version.stopped = true;
+        assert_eq!(predecessor(&history, 5), Some(2));
+        history[1].status.phase = DeploymentPhase::RolledBack;
+        assert_eq!(predecessor(&history, 3), Some(1));
+    }
+
+    #[test]
+    fn data_goes_further_back_than_a_rollback_only_by_a_number() {
+        let history = rolled_back();
+        assert_eq!(implied_target(&history[..3], None).unwrap(), None);
+        assert!(implied_target(&history, None).unwrap_err().to_string().contains("--to 2"));
+    }
+
+    #[test]
+    fn the_plan_changes_the_restored_volumes() {
+        let keep = |name| PlannedChange::new(PlannedAction::Keep, PlannedKind::Volume, name, "");
+        let changes = vec![keep("db"), keep("cache")];
+        let mut plan = DeploymentPlan { changes, ..DeploymentPlan::default() };
+        add_restores(&mut plan, &rolled_back()[2]);
+
+        let lines = Vec::from_iter(plan.changes.iter().map(|line| (line.action, &*line.name)));
+        assert_eq!(lines, [(PlannedAction::Keep, "cache"), (PlannedAction::Change, "db")]);
+    }
+
+    #[test]
+    fn data_that_a_step_has_changed_is_restored_only_by_its_number() {
+        let history =
+            [(1, None), (2, None), (3, Some(1)), (4, Some(0)), (5, Some(1)), (7, Some(1))];
+        let history = history.map(|(number, count)| {
+            let mut deployment = StackDeployment::default();
+            deployment.spec.number = number;
+            deployment.status.copies = count.map(|count| vec![DataCopy::default(); count]);
+            deployment
+        });
+        let chosen = |target, number| Some(choose(&history, target, number).ok()?.spec.number);
+
+        assert_eq!(chosen(1, None), Some(3));
+        assert_eq!(chosen(3, None), None, "the steps of 4 have run without a copy");
+        assert_eq!(chosen(5, None), None, "6 may have had steps");
+        assert_eq!(chosen(3, Some(5)), Some(5));
+    }
+}

@@ -1,0 +1,198 @@
+//! Shows the plan of a change, asks about its harms, and then makes the change.
+
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::{Context, bail, ensure};
+use pontoon_model::stack::{Stack, StackVersion};
+use pontoon_model::stack_plan::{
+    ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction, PlannedChange, PlannedKind, refusal,
+};
+use serde_json::json;
+
+use super::client::StackClient;
+use super::whole::Whole;
+use crate::cli::{OutputFormat, PlanOptions};
+use crate::output::{self, one_line};
+
+/// Details begin in one column, unless a name is longer than this.
+const NAME_WIDTH_MAX: usize = 40;
+/// The most changes in a row of the history.
+const SUMMARY_MAX: usize = 3;
+
+/// A command that may deploy a stack.
+#[derive(Clone, Copy)]
+pub(in crate::command) struct Deployer<'d> {
+    pub client: StackClient<'d>,
+    pub options: PlanOptions,
+    pub output: OutputFormat,
+}
+
+impl Deployer<'_> {
+    /// Changes the stack if its plan allows that. `None` after a dry run.
+    pub(in crate::command) async fn submit(
+        &self,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<Stack>> {
+        self.submit_amended(None, change, |_| {}).await
+    }
+
+    /// Like [`Self::submit`], for a change that puts a version of the manager in place.
+    pub(in crate::command) async fn submit_version(
+        &self,
+        version: &Whole<StackVersion>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<Stack>> {
+        self.submit_amended(Some(version), change, |_| {}).await
+    }
+
+    /// Like [`Self::submit`], for a command that does more than the manager's plan says.
+    pub(super) async fn submit_amended(
+        &self,
+        version: Option<&Whole<StackVersion>>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+        amend: impl FnOnce(&mut DeploymentPlan),
+    ) -> anyhow::Result<Option<Stack>> {
+        let mut plan = self.client.plan(version, &change).await?;
+        if let Some(plan) = &mut plan {
+            amend(plan);
+        }
+
+        self.show(plan.as_ref())?;
+        let accepted = self.consent(&plan.unwrap_or_default())?;
+        if self.options.dry_run {
+            return Ok(None);
+        }
+
+        let change = |stack: &mut Stack| {
+            accept(stack, &accepted);
+            change(stack)
+        };
+        self.client.change_version(version, change).await.map(Some)
+    }
+
+    /// The plan is the result of a dry run, and otherwise part of the progress.
+    pub(in crate::command) fn show(&self, plan: Option<&DeploymentPlan>) -> anyhow::Result<()> {
+        let StackClient { namespace, name, .. } = self.client;
+        if !self.options.dry_run {
+            let text = plan.map(|plan| describe(name, plan)).unwrap_or_default();
+            text.lines().for_each(output::note);
+            return Ok(());
+        }
+
+        let plan = plan
+            .context("there is no plan: the stack has no version yet, or the manager is too old")?;
+        plan.warnings.iter().for_each(|text| output::note(&format!("warning: {text}")));
+        let result = json!({"namespace": namespace, "stack": name, "plan": plan});
+        output::print_result(self.output, &result, &describe(name, plan))
+    }
+
+    /// Fails unless the user accepts the harms. Returns their IDs.
+    pub(in crate::command) fn consent(&self, plan: &DeploymentPlan) -> anyhow::Result<String> {
+        let (harms, PlanOptions { dry_run, yes }) = (&plan.harms, self.options);
+        if harms.is_empty() {
+            return Ok(String::new());
+        }
+
+        let may_ask = !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
+        if harms.iter().any(|harm| harm.is_conflict) || !(yes || may_ask) {
+            bail!("{}\nNothing has changed.", refusal(harms, "If that is meant, add --yes."));
+        }
+        harms
+            .iter()
+            .for_each(|harm| output::note(&format!("warning: {}", one_line(&harm.message))));
+        ensure!(yes || confirm()?, "cancelled; nothing has changed");
+
+        Ok(Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(","))
+    }
+}
+
+fn confirm() -> io::Result<bool> {
+    write!(io::stderr(), "Deploy anyway? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
+}
+
+/// Lets the next write of a stack accept these harms, and no others.
+pub(in crate::command) fn accept(stack: &mut Stack, ids: &str) {
+    let annotations = stack.metadata.annotations.get_or_insert_default();
+    match ids {
+        "" => annotations.remove(ANNOTATION_ACCEPT),
+        _ => annotations.insert(ANNOTATION_ACCEPT.to_owned(), ids.to_owned()),
+    };
+}
+
+pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
+    let mut lines = vec![match plan.files.as_slice() {
+        [] => format!("plan for {stack}:"),
+        files => format!("plan for {stack}, from {}:", files.join(", ")),
+    }];
+
+    let detailed = plan.changes.iter().filter(|change| !change.detail.is_empty());
+    let widths = detailed.map(|change| change.name.chars().count());
+    let width = widths.filter(|width| *width <= NAME_WIDTH_MAX).max().unwrap_or(0);
+    let share_line = |a: &PlannedChange, b: &PlannedChange| {
+        a.kind == PlannedKind::Variable && (a.kind, a.action) == (b.kind, b.action)
+    };
+    for group in plan.changes.chunk_by(share_line) {
+        let PlannedChange { action, kind, detail, gap, .. } = &group[0];
+        let [action, kind] = [json!(action), json!(kind)].map(|word| output::text(&word));
+        let names = Vec::from_iter(group.iter().map(|change| change.name.as_str())).join(", ");
+        let gap = if *gap { "; stops first, so there is a gap" } else { "" };
+        lines.push(format!("  {action:<6} {kind:<8} {names:<width$}  {detail}{gap}"));
+    }
+
+    if plan.changes.iter().all(|change| change.action == PlannedAction::Keep) {
+        lines.push("  nothing changes".to_owned());
+    }
+    Vec::from_iter(lines.iter().map(|line| one_line(line.trim_end()))).join("\n")
+}
+
+/// Such as `+TOKEN ~shop_web`.
+pub(super) fn summary(plan: &DeploymentPlan) -> String {
+    let mut changes = Vec::from_iter(plan.changes.iter().filter_map(|change| {
+        let sign = match change.action {
+            _ if change.kind == PlannedKind::Source => return None,
+            PlannedAction::Add => '+',
+            PlannedAction::Change => '~',
+            PlannedAction::Remove => '-',
+            PlannedAction::Run | PlannedAction::Skip | PlannedAction::Keep => return None,
+        };
+        Some((change.kind, format!("{sign}{}", change.name)))
+    }));
+    // A variable is the cause of its services' change.
+    changes.sort_by_key(|(kind, _)| *kind != PlannedKind::Variable);
+
+    let mut words = Vec::from_iter(changes.iter().take(SUMMARY_MAX).map(|(_, word)| word.as_str()));
+    words.extend((changes.len() > SUMMARY_MAX).then_some("…"));
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PlannedAction::{Add, Change, Keep};
+    use super::PlannedKind::{Service, Variable, Volume};
+    use super::*;
+
+    #[test]
+    fn a_plan_has_a_line_for_each_change_and_one_for_its_variables() {
+        let changes = vec![
+            PlannedChange { gap: true, ..PlannedChange::new(Change, Service, "shop_db", "image") },
+            PlannedChange::new(Add, Variable, "A", ""),
+            PlannedChange::new(Add, Variable, "B", ""),
+            PlannedChange::new(Keep, Volume, "shop_data", "on a"),
+        ];
+        let plan = DeploymentPlan {
+            files: vec!["compose.yaml".to_owned()],
+            changes,
+            ..Default::default()
+        };
+
+        let expected = "plan for shop, from compose.yaml:
+  change service  shop_db    image; stops first, so there is a gap
+  add    variable A, B
+  keep   volume   shop_data  on a";
+        assert_eq!(describe("shop", &plan), expected);
+        assert_eq!(summary(&plan), "+A +B ~shop_db");
+    }
+}

@@ -1,0 +1,224 @@
+//! `pontoon stack previews`, and the stack that `pontoon deploy --preview` deploys to.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jiff::Timestamp;
+use pontoon_http::percent::encode;
+use pontoon_model::stack::{LABEL_PREVIEW_OF, Stack, StackName};
+use pontoon_model::stack_previews::{Preview, PreviewSettings, SITE_USER};
+use pontoon_units::format_span;
+use serde_json::{Value, json};
+
+use super::client::{API, StackClient};
+use super::show;
+use crate::cli::{OutputFormat, PreviewChanges, PreviewsOptions};
+use crate::client::{DaemonClient, already_exists};
+use crate::output::{self, TextTable, text};
+
+/// How long the leader may take to act on new settings, and how often that is checked.
+const TIMEOUT: Duration = Duration::from_secs(150);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Creates a preview unless it exists, and returns the name of its stack.
+pub(in crate::command) async fn open(
+    cluster: &DaemonClient,
+    parent: &StackName,
+    name: &str,
+    is_dry_run: bool,
+) -> anyhow::Result<String> {
+    let client = StackClient { cluster, namespace: &parent.namespace, name: &parent.name };
+    ensure!(client.get().await?.spec.previews.is_some(), are_off(client));
+
+    let wanted = Preview { parent: parent.name.clone(), name: name.into(), ..Preview::default() };
+    let own = wanted.stack_name(client.namespace);
+    let client = StackClient { name: &own, ..client };
+    if client.find().await?.is_none() {
+        ensure!(!is_dry_run, "a dry run needs its preview; deploy {name} once without --dry-run");
+        let mut stack = Stack::default();
+        (stack.metadata.name, stack.spec.version.preview) = (Some(own.clone()), Some(wanted));
+        match cluster.post(&collection(client), &json!(stack)).await {
+            Err(error) if !already_exists(&error) => return Err(error),
+            _ => {}
+        }
+    }
+
+    let stack = client.get().await?;
+    let preview = stack.preview().filter(|found| found.parent == parent.name && found.name == name);
+    let preview = preview.with_context(|| format!("{own} is taken; choose another --preview"))?;
+    output::note(&format!("the preview is the stack {own}; it reads .env only with --env-file"));
+    if !preview.password.is_empty() {
+        output::note(&format!("`pontoon stack previews {}` shows its login", parent.argument()));
+    }
+    Ok(own)
+}
+
+fn are_off(client: StackClient<'_>) -> String {
+    let command = format!("pontoon stack previews {} --domain DOMAIN", client.id().argument());
+    format!("previews are off for {}; turn them on with `{command}`", client.name)
+}
+
+fn collection(client: StackClient<'_>) -> String {
+    format!("{API}/namespaces/{}/stacks", client.namespace)
+}
+
+pub(super) async fn run(
+    client: StackClient<'_>,
+    options: &PreviewsOptions,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let mut parent = client.get().await?;
+    if options.off {
+        return turn_off(client, output).await;
+    }
+    if options.changes != PreviewChanges::default() {
+        parent = change(client, parent.spec.previews, &options.changes).await?;
+    }
+
+    let previews = children(client).await?;
+    let PreviewChanges { domain, copy_volumes, sleep_after, .. } = &options.changes;
+    let is_for_new = domain.is_some() || copy_volumes.is_some() || sleep_after.is_some();
+    if is_for_new && !previews.is_empty() {
+        output::note("--domain, --copy-volumes and --sleep-after apply only to new previews");
+    }
+    output::note(&parent.spec.previews.as_ref().map_or_else(|| are_off(client), describe));
+    list(parent, &previews, output)
+}
+
+async fn children(client: StackClient<'_>) -> anyhow::Result<Vec<Stack>> {
+    let selector = encode(&format!("{LABEL_PREVIEW_OF}={}", client.name));
+    let path = format!("{}?labelSelector={selector}", collection(client));
+    let all: Vec<Stack> = serde_json::from_value(client.cluster.get(&path).await?["items"].take())?;
+    Ok(all.into_iter().filter(|stack| stack.preview().is_some()).collect())
+}
+
+async fn write(client: StackClient<'_>, settings: Value) -> anyhow::Result<Stack> {
+    let patch = json!({"spec": {"previews": settings}});
+    Ok(serde_json::from_value(client.cluster.merge(&client.path(), &patch).await?)?)
+}
+
+async fn turn_off(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let removed =
+        Vec::from_iter(children(client).await?.iter().map(|stack| StackName::of(stack).name));
+    write(client, json!({"domain": ""})).await?;
+
+    let removal = async {
+        let _spinner = output::spinner("removing the previews");
+        while client.get().await?.status.previews.is_some() || !children(client).await?.is_empty() {
+            tokio::time::sleep(PAUSE).await;
+        }
+        anyhow::Ok(())
+    };
+    let waited = tokio::time::timeout(TIMEOUT, removal).await;
+    waited.context("previews are still being removed; see `pontoon stack ls -A`")??;
+
+    let text = format!("previews are off for {}; {} removed", client.name, removed.len());
+    output::print_result(output, &json!({"stack": client.name, "removed": removed}), &text)
+}
+
+/// Returns once the leader has listed the branches, so the next push counts as new.
+async fn change(
+    client: StackClient<'_>,
+    present: Option<PreviewSettings>,
+    changes: &PreviewChanges,
+) -> anyhow::Result<Stack> {
+    ensure!(present.is_some() || changes.domain.is_some(), are_off(client));
+    let written = write(client, patch(present.unwrap_or_default(), changes)?).await?;
+    ensure!(written.spec.previews.is_some(), "the manager is too old; see `pontoon upgrade`");
+
+    let _spinner = output::spinner("waiting for the leader");
+    let observed = async {
+        loop {
+            let stack = client.get().await?;
+            let status = stack.status.previews.clone().unwrap_or_default();
+            if Some(status.observed_generation) >= written.metadata.generation {
+                let why = status.fetch_error;
+                ensure!(why.is_empty(), "the settings are saved, but no branch is known: {why}");
+                return anyhow::Ok(stack);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    let waited = tokio::time::timeout(TIMEOUT, observed).await;
+    waited.context("the settings are saved, but not in effect yet; see `pontoon status`")?
+}
+
+/// A merge patch of the settings. A name is either set or inherited.
+fn patch(mut present: PreviewSettings, changes: &PreviewChanges) -> anyhow::Result<Value> {
+    let mut variables = json!({});
+    for name in &changes.unset {
+        let is_known = present.inherit.remove(name) || present.variables.contains_key(name);
+        ensure!(is_known, "previews have no variable {name}");
+        variables[name] = Value::Null;
+    }
+    for name in &changes.inherit {
+        present.inherit.insert(name.clone());
+        variables[name] = Value::Null;
+    }
+    for (name, value) in &changes.env {
+        present.inherit.remove(name);
+        variables[name] = json!(value);
+    }
+
+    let branches = Vec::from_iter(changes.branches.iter().filter(|pattern| !pattern.is_empty()));
+    let fields = [
+        ("domain", json!(changes.domain)),
+        ("branches", json!((!changes.branches.is_empty()).then_some(branches))),
+        ("variables", variables),
+        ("inherit", json!(present.inherit)),
+        ("copyVolumes", json!(changes.copy_volumes)),
+        ("submodules", json!(changes.submodules)),
+        ("limit", json!(changes.limit)),
+        ("expireAfterSeconds", json!(changes.expire_after)),
+        ("sleepAfterSeconds", json!(changes.sleep_after)),
+    ];
+    Ok(fields.into_iter().filter(|(_, value)| !value.is_null()).collect())
+}
+
+fn describe(settings: &PreviewSettings) -> String {
+    let source = match settings.branches.join(", ").as_str() {
+        "" => "`pontoon deploy --preview NAME`, and no branch".to_owned(),
+        branches => format!("new commits on {branches}"),
+    };
+    let inherited = settings.inherit.iter().map(|name| format!("{name} (inherited)"));
+    let variables = Vec::from_iter(settings.variables.keys().cloned().chain(inherited)).join(", ");
+    format!(
+        "up to {} previews at *.{}, for {source}; volumes: {}; variables: {}",
+        settings.limit(),
+        settings.domain,
+        if settings.copy_volumes { "copied" } else { "empty" },
+        if variables.is_empty() { "none" } else { &variables },
+    )
+}
+
+fn list(parent: Stack, previews: &[Stack], output: OutputFormat) -> anyhow::Result<()> {
+    let (settings, status) = (parent.spec.previews, parent.status.previews.unwrap_or_default());
+    let item = |stack: &Stack| {
+        let Preview { name, is_of_branch, password, .. } = stack.preview()?;
+        Some(json!({
+            "name": name, "isOfBranch": is_of_branch, "stack": stack.metadata.name,
+            "state": show::summary(stack, &Value::Null)["state"], "urls": stack.status.urls,
+            "login": (!password.is_empty()).then(|| format!("{SITE_USER}:{password}")),
+            "expires": settings.as_ref().map(|settings| settings.expiry(stack.changed_at())),
+        }))
+    };
+    let waiting = |name: &String| json!({"name": name, "isOfBranch": true, "state": "OverLimit"});
+    let items = previews.iter().filter_map(item).chain(status.waiting.iter().map(waiting));
+    let items = Vec::from_iter(items);
+
+    let warning = [status.fetch_error, status.refusal].into_iter().find(|why| !why.is_empty());
+    let document = json!({"settings": settings, "previews": items, "warning": warning});
+    output::print(output, &document, |_| {
+        let mut table = TextTable::new(&["NAME", "STACK", "STATE", "EXPIRES", "URLS", "LOGIN"]);
+        for item in &items {
+            let end = text(&item["expires"]).parse::<Timestamp>();
+            let left = end.map(|end| end.duration_since(Timestamp::now()).as_secs().max(0));
+            let left = left.map(|seconds| format!("in {}", format_span(seconds)));
+            let [name, stack, state, login] =
+                ["name", "stack", "state", "login"].map(|field| text(&item[field]));
+            let urls = show::joined(&item["urls"]);
+            table.row(vec![name, stack, state, left.unwrap_or_default(), urls, login]);
+        }
+        table
+    })
+}

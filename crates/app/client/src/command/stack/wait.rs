@@ -1,0 +1,265 @@
+//! Shows what the leader does for a request, until its deployment has ended.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use pontoon_model::grant;
+use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
+use serde_json::json;
+#[cfg(unix)]
+use tokio::signal::unix::{Signal as Interrupts, SignalKind, signal};
+#[cfg(windows)]
+use tokio::signal::windows::{CtrlC as Interrupts, ctrl_c};
+use tokio::sync::Mutex;
+
+use super::client::{StackClient, note_grants};
+use super::plan;
+use crate::cli::OutputFormat;
+use crate::output::{self, Spinner};
+
+/// The pause between two reads grows with the wait, from the first to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(150));
+/// How long the cluster may not answer, as during an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+/// How long the leader may take to withdraw the refusal of an earlier request.
+const REFUSAL_TIME: Duration = Duration::from_secs(3);
+
+#[cfg(unix)]
+fn ctrl_c() -> std::io::Result<Interrupts> {
+    signal(SignalKind::interrupt())
+}
+
+struct Waiter<'w> {
+    client: StackClient<'w>,
+    spinner: Spinner,
+    interrupts: Mutex<Interrupts>,
+    /// How much of the present log is shown.
+    position: usize,
+    /// Whether the deployment's plan is yet to be shown, as that of a commit is.
+    lacks_plan: bool,
+    began: Instant,
+}
+
+/// Waits for the deployment of a stack that was just written, and prints the result.
+pub(in crate::command) async fn for_version(
+    client: StackClient<'_>,
+    stack: &Stack,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    report(client, until_ended(client, stack).await?, output).await
+}
+
+/// The same for a stack whose newest commit is to be built first.
+pub(in crate::command) async fn for_commit(
+    client: StackClient<'_>,
+    stack: &Stack,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let mut waiter = Waiter::new(client, "fetching")?;
+    let request = &stack.spec.git.as_ref().context("the stack follows no branch")?.request;
+    let (commit, built) = waiter.commit(request).await?;
+    waiter.spinner.suspend(|| note_grants(&built, &stack.spec.granted()));
+
+    (waiter.position, waiter.lacks_plan) = (0, true);
+    let deployment = waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await;
+    drop(waiter);
+    report(client, deployment?, output).await
+}
+
+/// Waits for the deployment of a stack that was just written, and returns it.
+pub(super) async fn until_ended(
+    client: StackClient<'_>,
+    stack: &Stack,
+) -> anyhow::Result<StackDeployment> {
+    Waiter::new(client, "deploying")?.deployment(&stack.spec.request, stack.status.latest).await
+}
+
+impl<'w> Waiter<'w> {
+    fn new(client: StackClient<'w>, message: &'static str) -> anyhow::Result<Self> {
+        let interrupts = Mutex::new(ctrl_c()?);
+        Ok(Self {
+            client,
+            spinner: output::spinner(message),
+            interrupts,
+            position: 0,
+            lacks_plan: false,
+            began: Instant::now(),
+        })
+    }
+
+    /// Reads after a pause. Retries after an error, because the work continues in the cluster.
+    async fn poll<T>(&self, read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let began = Instant::now();
+        let pause = (self.began.elapsed() / 10).clamp(PAUSES.0, PAUSES.1);
+        loop {
+            let result = tokio::select! {
+                result = async {
+                    tokio::time::sleep(pause.max(began.elapsed() / 10)).await;
+                    read().await
+                } => result,
+                () = self.interrupted() => {
+                    bail!("the deployment goes on; `pontoon rollback {}` ends it", self.client.id().argument())
+                }
+            };
+            match result {
+                Err(error)
+                    if began.elapsed() < OUTAGE_MAX && !crate::client::is_refusal(&error) =>
+                {
+                    self.spinner.set_message(format!("{error:#}"));
+                }
+                result => {
+                    let name = self.client.id().argument();
+                    return result.with_context(|| {
+                        format!("follow the deployment; see `pontoon stack history {name}`")
+                    });
+                }
+            }
+        }
+    }
+
+    async fn interrupted(&self) {
+        self.interrupts.lock().await.recv().await;
+    }
+
+    async fn stack(&self) -> anyhow::Result<Stack> {
+        let stack = self.poll(async || self.client.find().await).await?;
+        let stack = stack.filter(|stack| stack.metadata.deletion_timestamp.is_none());
+        stack.with_context(|| format!("somebody has removed {}", self.client.name))
+    }
+
+    /// Shows the new lines of a log.
+    fn show(&mut self, log: &LogTail) {
+        let text = log.read(&mut self.position);
+        let (whole, rest) = text.rsplit_once('\n').unwrap_or(("", text));
+        whole.lines().for_each(|line| self.spinner.note(&output::one_line(line)));
+        self.position -= rest.len();
+    }
+
+    /// Waits until the leader has built a commit for this request, and returns its ID and the stack.
+    async fn commit(&mut self, request: &str) -> anyhow::Result<(String, Stack)> {
+        loop {
+            let stack = self.stack().await?;
+            if stack.spec.git.as_ref().is_none_or(|git| git.request != request) {
+                bail!("a newer request has replaced this one");
+            }
+            let Some(git) = stack.status.git.clone().filter(|git| git.request == request) else {
+                continue;
+            };
+            // The leader has not seen the approval yet.
+            let awaited = grant::parse_all(&git.needs);
+            if !awaited.is_empty() && grant::missing(&awaited, &stack.spec.granted()).is_empty() {
+                continue;
+            }
+            if !git.fetch_error.is_empty() {
+                let command = if stack.spec.version.has_source() { "unfollow" } else { "rm" };
+                bail!(
+                    "{}\nThe cluster tries again; `pontoon stack {command} {}` stops that.",
+                    git.fetch_error,
+                    self.client.id().argument()
+                );
+            }
+
+            self.show(&git.log);
+            self.spinner.set_message("building");
+            match (git.is_building, git.build_error.as_str()) {
+                (true, _) => {}
+                (false, "") => return Ok((git.commit, stack)),
+                (false, why) => bail!("commit {:.12} was not deployed: {why}", git.commit),
+            }
+        }
+    }
+
+    /// Waits until the deployment for a request has ended. Its number is above `after`.
+    async fn deployment(
+        &mut self,
+        request: &str,
+        mut after: u32,
+    ) -> anyhow::Result<StackDeployment> {
+        let began = Instant::now();
+        loop {
+            // Read first: if it has another request, the deployment for this one exists or never will.
+            let stack = self.stack().await?;
+            let next = self.client.deployment(after + 1).await;
+            match next {
+                Ok(Some(next)) if next.spec.request != request => after += 1,
+                Ok(Some(own)) => {
+                    if let Some(plan) = own.status.plan.as_ref().filter(|_| self.lacks_plan) {
+                        let text = plan::describe(self.client.name, plan);
+                        text.lines().for_each(|line| self.spinner.note(line));
+                        self.lacks_plan = false;
+                    }
+                    self.show(&own.status.log);
+                    if own.status.phase.is_final() {
+                        return Ok(own);
+                    }
+                    self.spinner.set_message(match own.status.progress.as_str() {
+                        "" => "deploying".to_owned(),
+                        progress => format!("waiting for {}", output::one_line(progress)),
+                    });
+                }
+                Ok(None) if stack.status.latest > after => after += 1,
+                Ok(None)
+                    if stack.spec.request != request
+                        && stack.status.phase.is_none_or(DeploymentPhase::is_final) =>
+                {
+                    bail!("a newer deployment has replaced this one");
+                }
+                Ok(None) if !stack.status.refusal.is_empty() && began.elapsed() > REFUSAL_TIME => {
+                    bail!(
+                        "the deployment is refused, and the cluster keeps trying: {}",
+                        stack.status.refusal
+                    );
+                }
+                Ok(None) => self.spinner.set_message("waiting for the leader"),
+                Err(error) if crate::client::is_refusal(&error) => return Err(error),
+                Err(error) => self.spinner.set_message(format!("{error:#}")),
+            }
+        }
+    }
+}
+
+/// Whether the last good deployment has stopped the stack.
+async fn is_stopped(client: StackClient<'_>) -> bool {
+    let current = async { client.deployment(client.get().await?.status.current).await };
+    current.await.ok().flatten().is_some_and(|current| current.spec.version.stopped)
+}
+
+async fn report(
+    client: StackClient<'_>,
+    deployment: StackDeployment,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let (name, number, status) = (client.name, deployment.spec.number, &deployment.status);
+    let result = json!({
+        "namespace": client.namespace,
+        "stack": name, "deployment": number, "phase": status.phase, "cause": status.cause,
+        "urls": status.urls, "images": status.images, "commit": deployment.spec.version.commit,
+        "plan": status.plan,
+    });
+    if status.phase == DeploymentPhase::Succeeded {
+        let state = match status.urls.as_slice() {
+            _ if deployment.spec.version.stopped => "is stopped".to_owned(),
+            [] => "runs".to_owned(),
+            urls => format!("runs at {}", urls.join(" and ")),
+        };
+        return output::print_result(
+            output,
+            &result,
+            &format!("{name} {state} (deployment {number})"),
+        );
+    }
+
+    if matches!(output, OutputFormat::Json | OutputFormat::Yaml) {
+        output::print_document(output, &result)?;
+    }
+    let outcome = match status.phase {
+        DeploymentPhase::Superseded => bail!("a newer deployment has replaced this one"),
+        DeploymentPhase::RolledBack if is_stopped(client).await => "It stays stopped.".to_owned(),
+        DeploymentPhase::RolledBack => "The previous version runs.".to_owned(),
+        _ => format!(
+            "The services stay as they are; `pontoon stack rm {}` removes them.",
+            client.id().argument()
+        ),
+    };
+    bail!("deployment {number} of {name} has failed: {}\n{outcome}", status.cause)
+}

@@ -1,0 +1,64 @@
+//! Keeps the fields of a newer manager, which this client's types would drop.
+
+use pontoon_model::stack::{Stack, StackDeployment, StackVersion};
+use pontoon_model::stack_order::restore_unknown;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+/// A document of the manager, and what this client understands of it.
+#[derive(Default)]
+pub(in crate::command) struct Whole<T> {
+    pub known: T,
+    document: Value,
+}
+
+impl<T: Serialize + DeserializeOwned> Whole<T> {
+    pub(in crate::command) fn new(document: Value) -> serde_json::Result<Self> {
+        Ok(Self { known: T::deserialize(&document)?, document })
+    }
+
+    pub(in crate::command) fn json(&self) -> Value {
+        self.edited(&self.known)
+    }
+
+    /// The document with these values in the known fields.
+    pub(in crate::command) fn edited(&self, edited: &T) -> Value {
+        let mut result = json!(edited);
+        restore_unknown(&mut result, &json!(self.known), &self.document);
+        result
+    }
+
+    fn version_of_spec(&self, known: &StackVersion) -> Whole<StackVersion> {
+        Whole { known: known.clone(), document: self.document["spec"]["version"].clone() }
+    }
+}
+
+impl Whole<Stack> {
+    pub(in crate::command) fn version(&self) -> Whole<StackVersion> {
+        self.version_of_spec(&self.known.spec.version)
+    }
+}
+
+impl Whole<StackDeployment> {
+    pub(super) fn version(&self) -> Whole<StackVersion> {
+        self.version_of_spec(&self.known.spec.version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_keeps_the_fields_of_a_newer_manager() {
+        let version = json!({"future": 2, "variables": {"A": "1"}});
+        let whole =
+            Whole::<Stack>::new(json!({"spec": {"future": 1, "version": version}})).unwrap();
+        let mut stack = whole.known.clone();
+        stack.spec.version.variables.clear();
+
+        assert_eq!(whole.edited(&stack)["spec"], json!({"future": 1, "version": {"future": 2}}));
+        assert_eq!(whole.version().json(), version);
+    }
+}

@@ -1,0 +1,194 @@
+//! `pontoon template`, and the templates of `pontoon deploy`. Each added source is a ConfigMap.
+
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use http::Method;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use pontoon_build_wire::ProjectScope;
+use pontoon_http::percent::encode;
+use pontoon_model::docker_volumes::docker_name;
+use pontoon_model::names::ANNOTATION_DOCKER_NAME;
+use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName, StackVersion};
+use pontoon_model::stack_order::{TemplateOrder, TemplateSourceOrder};
+use pontoon_model::validate::name::dns_label;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::project::{self, SharedFiles};
+use super::stack::client::{StackClient, new_request};
+use super::stack::plan::Deployer;
+use super::stack::whole::Whole;
+use crate::cli::{DeployOptions, Global, OutputFormat, TemplateCommand, TemplateOptions};
+use crate::client::{DaemonClient, already_exists, explain_not_found};
+use crate::output::{self, Stdout, TextTable};
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const PREFIX: &str = "pontoon-templates-";
+
+/// What the client uses of a template.
+#[derive(Serialize, Deserialize)]
+struct Template {
+    name: String,
+    source: String,
+    title: String,
+    description: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    note: String,
+    #[serde(flatten)]
+    rest: serde_json::Map<String, serde_json::Value>,
+    text: String,
+}
+
+pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Result<()> {
+    let (client, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
+    match options.command {
+        TemplateCommand::Ls => {
+            let all = all(client).await?;
+            output::print(output, &json!({ "templates": all }), |_| {
+                let mut table = TextTable::new(&["NAME", "TITLE", "SOURCE", "DESCRIPTION"]);
+                for Template { name, title, source, description, .. } in all {
+                    table.row(vec![name, title, source, description]);
+                }
+                table
+            })
+        }
+        TemplateCommand::Show { name } => match (find(client, &name).await?, output) {
+            (template, OutputFormat::Json | OutputFormat::Yaml) => {
+                output::print_document(output, &json!(template))
+            }
+            (template, _) => Ok(Stdout.write_all(template.text.as_bytes())?),
+        },
+        TemplateCommand::Add { source, name } => add(client, output, &source, name).await,
+        TemplateCommand::Rm { source } => {
+            let removed = client
+                .call(Method::DELETE, &format!("{CONFIG_MAPS}/{PREFIX}{}", encode(&source)), None)
+                .await;
+            removed.map_err(explain_not_found("source", &source, "template ls"))?;
+            output::print_result(
+                output,
+                &json!({ "source": source }),
+                &format!("removed the templates of {source}"),
+            )
+        }
+    }
+}
+
+async fn all(client: &DaemonClient) -> anyhow::Result<Vec<Template>> {
+    let mut list = project::list(client, "templates", &StackName::default()).await?;
+    if list["isComplete"] == false {
+        output::note("your roles show only the built-in templates; the others are ConfigMaps");
+    }
+    Ok(serde_json::from_value(list["templates"].take())?)
+}
+
+async fn find(client: &DaemonClient, name: &str) -> anyhow::Result<Template> {
+    let found = all(client).await?.into_iter().find(|template| template.name == name);
+    found.with_context(|| format!("template {name:?} not found; see `pontoon template ls`"))
+}
+
+/// Makes a template the stack's version. Variables that the stack has stay as they are.
+pub(super) async fn deploy(
+    deployer: Deployer<'_>,
+    options: &DeployOptions,
+    name: &str,
+) -> anyhow::Result<Option<Stack>> {
+    let client = deployer.client;
+    let template = find(client.cluster, name).await?;
+    let present = client.find_whole().await?.unwrap_or_default();
+    let order = TemplateOrder {
+        name: template.name,
+        text: template.text,
+        spec: present.json()["spec"].take(),
+        hosts: options.app.host.clone(),
+        variables: options.env.iter().cloned().collect(),
+        old_volume: old_volume(client).await,
+    };
+    let version = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
+    let version = Whole::<StackVersion>::new(version)?;
+
+    let (earlier, request) = (&present.known.spec, new_request());
+    let replace = |Stack { spec, .. }: &mut Stack| {
+        // Another deployment may have generated passwords, which its data needs by now.
+        ensure!(
+            (&spec.version, &spec.git) == (&earlier.version, &earlier.git),
+            "somebody has changed {} meanwhile; try again",
+            client.name
+        );
+        spec.version = version.known.clone();
+        (spec.request, spec.rollback_to) = (request.clone(), None);
+        super::deploy::apply_options(spec, options);
+        Ok(())
+    };
+    let Some(stack) = deployer.submit_version(&version, replace).await? else { return Ok(None) };
+
+    if !template.note.is_empty() {
+        output::note(&output::one_line(&template.note.replace("STACK", client.name)));
+    }
+    output::note(&format!(
+        "`pontoon stack show {} -o yaml` prints the variables",
+        client.id().argument()
+    ));
+    Ok(Some(stack))
+}
+
+/// A volume that a stack of this name has left behind, as far as the user may see.
+async fn old_volume(client: StackClient<'_>) -> Option<String> {
+    let mut list = client
+        .cluster
+        .get(&format!("/api/v1/namespaces/{}/persistentvolumeclaims", client.namespace))
+        .await
+        .ok()?;
+    let claims: Vec<PersistentVolumeClaim> = serde_json::from_value(list["items"].take()).ok()?;
+    let mut names = claims.iter().filter_map(|claim| {
+        let of_class =
+            || claim.metadata.annotations.as_ref()?.get(ANNOTATION_DOCKER_NAME).map(String::as_str);
+        docker_name(&claim.metadata).or_else(of_class)
+    });
+    names.find(|name| name.starts_with(&format!("{}_", client.name))).map(str::to_owned)
+}
+
+async fn add(
+    client: &DaemonClient,
+    output: OutputFormat,
+    source: &str,
+    name: Option<String>,
+) -> anyhow::Result<()> {
+    let mut scope = ProjectScope::default();
+    let (order, own_name) = if source.contains("://") {
+        (TemplateSourceOrder::Repository(source.to_owned()), source.to_owned())
+    } else {
+        let directory = project::in_directory(Path::new(source))?.directory;
+        scope.allow(Path::new(source)).with_context(|| format!("open {source}"))?;
+        (TemplateSourceOrder::Directory(directory.clone()), directory)
+    };
+    let last = own_name.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let name = name
+        .unwrap_or_else(|| last.trim_end_matches(".git").to_lowercase().replace(['.', '_'], "-"));
+    if let Some(why) = dns_label(&name).first() {
+        return Err(anyhow!("the name {name:?} is invalid: {why}; choose another with --name"));
+    }
+
+    client.announce();
+    let files = SharedFiles::new(client, scope).order(&StackName::default(), &order).await?;
+    let known = all(client).await?;
+    if let Some(other) = known.iter().find(|it| it.source != name && files.contains_key(&it.name)) {
+        bail!("there is a template {} already, from {}; rename its file", other.name, other.source);
+    }
+
+    let metadata = json!({"name": format!("{PREFIX}{name}"), "labels": {LABEL_TEMPLATES: name}});
+    let object = json!({"metadata": metadata, "data": files});
+    match client.post(CONFIG_MAPS, &object).await {
+        Err(error) if already_exists(&error) => {
+            client
+                .call(Method::PUT, &format!("{CONFIG_MAPS}/{PREFIX}{name}"), Some(&object))
+                .await?
+        }
+        created => created?,
+    };
+
+    let names = Vec::from_iter(files.into_keys());
+    let message = format!("{name} has the templates {}", names.join(", "));
+    output::print_result(output, &json!({"source": name, "templates": names}), &message)
+}

@@ -1,0 +1,129 @@
+//! The small client: its parser, and its answer to the commands that only a server has.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{CommandFactory, Parser, Subcommand};
+
+use crate::cli::{ClientCommand, ClusterChoice, Global};
+use crate::{client, command, output};
+
+/// The commands of the server's binary that the client lacks.
+pub const SERVER_COMMANDS: &[&str] = &[
+    "acl",
+    "acme",
+    "audit",
+    "ca",
+    "cert",
+    "compose",
+    "daemon",
+    "demo",
+    "doctor",
+    "etcd-env",
+    "hello",
+    "image",
+    "import",
+    "ingress",
+    "init",
+    "install",
+    "join",
+    "join-token",
+    "kubeconfig",
+    "kv",
+    "leave",
+    "lock",
+    "machine",
+    "members",
+    "node",
+    "policy",
+    "run",
+    "secrets-key",
+    "service",
+    "settings",
+    "stop-pods",
+    "store",
+    "ui",
+    "uninstall",
+    "up",
+    "upgrade",
+    "user",
+];
+
+/// What Linux and macOS give the main thread. Windows gives it an eighth of that.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Deploys and runs applications on a Pontoon cluster.
+#[derive(Parser)]
+#[command(
+    name = "pontoon",
+    bin_name = "pontoon",
+    version,
+    propagate_version = true,
+    max_term_width = 100,
+    mut_arg("data_dir", |option| option.hide(true)),
+    mut_arg("run_dir", |option| option.hide(true)),
+    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nOther commands, such as `node` and `user`, run on a server. Here they print their ssh line."
+)]
+pub struct ClientProgram {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    command: ProgramCommand,
+}
+
+#[derive(Subcommand)]
+enum ProgramCommand {
+    #[command(flatten)]
+    Client(Box<ClientCommand>),
+    /// Print a shell completion script
+    #[command(after_help = "Examples:\n  pontoon completion zsh > ~/.zfunc/_pontoon")]
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Print the licences and copyright notices of the third-party software in this binary
+    #[command(after_help = "Examples:\n  pontoon licenses | less")]
+    Licenses,
+}
+
+/// Runs the command that the arguments of this process name.
+pub fn main() -> ExitCode {
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(parse_and_run);
+    let result = thread
+        .context("start")
+        .and_then(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+    result.unwrap_or_else(|error| output::report_error(&error))
+}
+
+fn parse_and_run() -> anyhow::Result<ExitCode> {
+    let program = match ClientProgram::try_parse() {
+        Ok(program) => program,
+        Err(_) if is_server_command() => return Err(client::ssh_advice(&ClusterChoice::default())),
+        Err(error) => error.exit(),
+    };
+
+    let runtime = tokio::runtime::Runtime::new().context("start")?;
+    let result = runtime.block_on(run(program));
+
+    // A blocked read of the terminal must not delay the exit.
+    runtime.shutdown_background();
+    result
+}
+
+fn is_server_command() -> bool {
+    let matches = ClientProgram::command().allow_external_subcommands(true).try_get_matches();
+    matches.is_ok_and(|matches| {
+        matches.subcommand_name().is_some_and(|name| SERVER_COMMANDS.contains(&name))
+    })
+}
+
+async fn run(ClientProgram { global, command }: ClientProgram) -> anyhow::Result<ExitCode> {
+    match command {
+        ProgramCommand::Client(command) => return command::run(&global, *command).await,
+        ProgramCommand::Completion { shell } => {
+            command::print_completion(shell, ClientProgram::command())?;
+        }
+        ProgramCommand::Licenses => command::licenses::run(global.output)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,32 @@
+//! The protocols in which a client orders builds and deployments, and serves the files for them.
+//! The README of this crate describes both. It builds on Linux, macOS and Windows.
+
+mod build;
+mod checkout;
+mod events;
+mod frames;
+mod lines;
+mod listing;
+mod logins;
+mod mentions;
+mod platform;
+mod project;
+mod scope;
+
+pub use build::client::{LocalBuild, order_build};
+pub use build::{
+    BUILDS_PATH, BuildOrder, BuildSummary, FromBuilder, FromClient, ListedEntry, ListedKind,
+    STREAM_PROTOCOL,
+};
+pub use checkout::symlink_warning;
+pub use events::{BuildEvent, StepKind, StepOutcome};
+pub use frames::{decode, encode, framed};
+pub use lines::BuildLines;
+pub use listing::{FileListing, list_files, list_names};
+pub use logins::DockerLogins;
+pub use mentions::{COMPOSE_VARIABLES, Mentions, referred_variables};
+pub use project::PROJECT_PROTOCOL;
+pub use project::client::{ProjectEvent, order_project};
+pub use project::local::LocalProject;
+pub use project::manager::ProjectClient;
+pub use scope::{ProjectScope, wire_path};

@@ -1,0 +1,108 @@
+//! Lists the files in a directory of this machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirEntry, Metadata};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::platform;
+use crate::scope::wire_path;
+
+/// The most files and directories that are looked at.
+const ENTRIES_MAX: usize = 2_000;
+const NAMES_MAX: usize = 50_000;
+/// As in Git, a file has one of two modes, so that a directory and its commit give the same copy.
+const PLAIN_MODE: u32 = 0o644;
+const EXECUTABLE_MODE: u32 = 0o755;
+const OWNER_EXECUTES: u32 = 0o100;
+
+/// The modes of files, by their paths below a directory.
+pub type FileListing = BTreeMap<PathBuf, u32>;
+
+/// The names in a directory. Those of directories end with `/`.
+///
+/// # Errors
+/// If the directory cannot be read, or is too large.
+pub fn list_names(directory: &Path) -> io::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(directory)? {
+        if names.len() == NAMES_MAX {
+            return Err(io::Error::other(format!("it has more than {NAMES_MAX} entries")));
+        }
+
+        let entry = entry?;
+        let slash = if entry.file_type()?.is_dir() { "/" } else { "" };
+        names.insert(wire_path(entry.file_name().as_ref()) + slash);
+    }
+    Ok(names)
+}
+
+/// The files in a directory and below it, without `.git` and the `skipped` paths in it.
+///
+/// # Errors
+/// If the directory cannot be read, is too large, or has something that cannot be copied.
+pub fn list_files(directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+    let root = fs::canonicalize(directory)?;
+    let (mut files, mut pending, mut count) = (FileListing::new(), vec![PathBuf::new()], 0);
+    while let Some(parent) = pending.pop() {
+        for entry in fs::read_dir(root.join(&parent))? {
+            count += 1;
+            if count > ENTRIES_MAX {
+                return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} entries")));
+            }
+
+            let entry = entry?;
+            let path = parent.join(entry.file_name());
+            if entry.file_name() == ".git" || skipped.contains(&path) {
+                continue;
+            }
+            if entry.file_type()?.is_dir() {
+                pending.push(path);
+                continue;
+            }
+
+            let file = file_within(&root, &entry).ok_or_else(|| {
+                let why = "is neither a file, nor a symlink to a file of the directory";
+                io::Error::other(format!("{} {why}", path.display()))
+            })?;
+            let is_executable = platform::mode(&file) & OWNER_EXECUTES != 0;
+            files.insert(path, if is_executable { EXECUTABLE_MODE } else { PLAIN_MODE });
+        }
+    }
+    Ok(files)
+}
+
+/// A container would not see what a symlink out of the directory leads to, so that is not copied.
+fn file_within(root: &Path, entry: &DirEntry) -> Option<Metadata> {
+    let place = fs::canonicalize(entry.path()).ok().filter(|place| place.starts_with(root))?;
+    fs::metadata(place).ok().filter(Metadata::is_file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_the_directorys_own_files_are_listed() {
+        let outside = tempfile::tempdir().unwrap();
+        let root = outside.path().join("site");
+        for name in ["bin/run", "page", ".git/config", "modules/a", "../secret"] {
+            fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+            fs::write(root.join(name), "").unwrap();
+        }
+        fs::set_permissions(root.join("bin/run"), fs::Permissions::from_mode(0o700)).unwrap();
+        symlink("page", root.join("same")).unwrap();
+
+        let expected = [("bin/run", 0o755), ("page", 0o644), ("same", 0o644)];
+        let expected = FileListing::from(expected.map(|(path, mode)| (path.into(), mode)));
+        assert_eq!(list_files(&root, &["modules".into()]).unwrap(), expected);
+
+        for target in ["../secret", "../missing", "."] {
+            symlink(target, root.join("link")).unwrap();
+            assert!(list_files(&root, &[]).unwrap_err().to_string().starts_with("link is neither"));
+            fs::remove_file(root.join("link")).unwrap();
+        }
+    }
+}

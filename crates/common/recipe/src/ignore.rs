@@ -1,0 +1,50 @@
+//! The files that stay out of an image. The last matching pattern wins, so ours come last.
+
+const PRIVATE: [&str; 3] = ["**/.git", "**/.env*", "**/*.env"];
+const LOCKFILES: [&str; 6] =
+    ["go.sum", "package-lock.json", "pnpm-lock.yaml", "poetry.lock", "uv.lock", "yarn.lock"];
+/// What belongs to the user's computer, or to the build.
+const LOCAL: [&str; 8] = [
+    "**/node_modules",
+    "**/.venv",
+    "venv",
+    "**/__pycache__",
+    "**/.DS_Store",
+    "Dockerfile",
+    "Dockerfile.dockerignore",
+    ".dockerignore",
+];
+
+/// The patterns of a `.gitignore` as those of a `.dockerignore`. A lockfile decides how packages
+/// are installed, so it stays in.
+pub(crate) fn from_gitignore(text: &str) -> String {
+    let translate = |line: &str| {
+        let (sign, pattern) = line.strip_prefix('!').map_or(("", line), |rest| ("!", rest));
+        let pattern = pattern.trim_end_matches('/').replace("[!", "[^");
+        let depth = if pattern.contains('/') { "" } else { "**/" };
+        let is_valid = pattern.matches('[').count() == pattern.matches(']').count()
+            && !pattern.ends_with('\\');
+        (is_valid && !pattern.is_empty()).then(|| format!("{sign}{depth}{pattern}\n"))
+    };
+    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    with(&String::from_iter(lines.filter_map(translate)), &LOCKFILES.map(|name| format!("!{name}")))
+}
+
+pub(crate) fn with(list: &str, patterns: &[impl AsRef<str>]) -> String {
+    let lines = list.lines().chain(patterns.iter().map(AsRef::as_ref));
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+/// The project's own `.dockerignore`, and what no image needs.
+#[must_use]
+pub fn default_ignore_list(own: &str) -> String {
+    with(own, &LOCAL)
+}
+
+/// An ignore list that also has Git's files, the usual files of variables, and these paths.
+#[must_use]
+pub fn without_private_files(list: &str, paths: &[String]) -> String {
+    // With the slash, a leading `!` or `#` is part of the name.
+    let pattern = |path: &String| format!("/{}", path.replace(['[', '\\', '*', '\n'], "?"));
+    with(&with(list, &PRIVATE), &Vec::from_iter(paths.iter().map(pattern)))
+}

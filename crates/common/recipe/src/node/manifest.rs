@@ -1,0 +1,91 @@
+//! Reads `package.json`.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::project::{Project, RecipeResult};
+
+/// How many scripts that call each other are followed.
+const CALLS_MAX: usize = 4;
+const SECTIONS: [&str; 3] = ["dependencies", "devDependencies", "optionalDependencies"];
+
+pub(super) struct Manifest {
+    json: Value,
+    pub has_workspaces: bool,
+}
+
+impl Manifest {
+    pub(super) fn read(project: &Project<'_>) -> RecipeResult<Self> {
+        let json: Value = serde_json::from_str(&project.text("package.json")?)
+            .map_err(|error| format!("package.json: {error}"))?;
+        let has_workspaces = !json["workspaces"].is_null()
+            || project.text("pnpm-workspace.yaml")?.contains("packages:");
+        Ok(Self { json, has_workspaces })
+    }
+
+    /// The string at a JSON pointer, or an empty one.
+    pub(super) fn text(&self, pointer: &str) -> &str {
+        self.json.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    pub(super) fn script(&self, name: &str) -> Option<&str> {
+        self.json["scripts"][name].as_str().map(str::trim).filter(|script| !script.is_empty())
+    }
+
+    pub(super) fn depends_on(&self, package: &str) -> bool {
+        SECTIONS.iter().any(|section| self.json[section][package].is_string())
+    }
+
+    pub(super) fn runtime_dependency<'n>(&self, packages: &[&'n str]) -> Option<&'n str> {
+        packages.iter().copied().find(|package| self.json["dependencies"][package].is_string())
+    }
+
+    /// Whether the installation needs more files than the manifest and the lockfile.
+    pub(super) fn installs_from_source(&self, project: &Project<'_>) -> bool {
+        let sections = SECTIONS.iter().filter_map(|section| self.json[section].as_object());
+        let mut versions = sections.flatten().filter_map(|(_, version)| version.as_str());
+        let is_local =
+            |version: &str| ["file:", "link:", "."].iter().any(|start| version.starts_with(start));
+        let hooks = ["preinstall", "install", "postinstall", "prepare"];
+        let inputs = ["prisma/", "patches/", ".yarn/", ".pnpmfile.*", "binding.gyp"];
+
+        self.has_workspaces
+            || versions.any(is_local)
+            || hooks.iter().any(|hook| self.script(hook).is_some())
+            || project.find(&inputs).is_some()
+    }
+
+    /// The script `build`, and the scripts that it names.
+    pub(super) fn build_commands(&self) -> String {
+        let build = self.script("build").unwrap_or_default();
+        let names = BTreeSet::from_iter(build.split([' ', '"', '\'']).chain(["build"]));
+        Vec::from_iter(names.iter().filter_map(|name| self.script(name))).join(" ; ")
+    }
+
+    pub(super) fn start(&self) -> Option<String> {
+        // Nest's `start` compiles the project again.
+        let is_nest = self.script("start")? == "nest start" && self.script("start:prod").is_some();
+        Some(self.expand(if is_nest { "npm run start:prod" } else { "npm start" }))
+    }
+
+    /// Replaces a final call of a script by its text. A package manager would cost memory, and
+    /// keep SIGTERM from the program.
+    pub(super) fn expand(&self, command: &str) -> String {
+        let mut command = command.to_owned();
+        for _ in 0..CALLS_MAX {
+            let last = command.rsplit("&&").next().unwrap_or_default().trim_start();
+            let before = &command[..command.len() - last.len()];
+            let words = Vec::from_iter(last.split_whitespace().filter(|word| *word != "run"));
+            let ["npm" | "pnpm" | "yarn", name] = words[..] else { break };
+            // Another directory has other scripts.
+            let Some(script) = self.script(name).filter(|_| !before.contains("cd ")) else { break };
+
+            command = match self.script(&format!("pre{name}")) {
+                Some(hook) => format!("{before}({hook}) && {script}"),
+                None => format!("{before}{script}"),
+            };
+        }
+        command
+    }
+}

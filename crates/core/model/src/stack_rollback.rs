@@ -1,0 +1,143 @@
+//! Where a rollback leads. A history is sorted by the numbers of its deployments.
+
+use crate::stack::{AppSettings, DeploymentPhase, StackDeployment, StackVersion};
+
+/// A version without what belongs to the stack, and outlasts a rollback.
+fn source(version: &StackVersion) -> StackVersion {
+    let mut source = version.inheriting(&StackVersion::default());
+    (source.stopped, source.origin) = (false, None);
+    source.app.iter_mut().for_each(|app| app.hosts.clear());
+    let plain = StackVersion { app: Some(AppSettings::default()), ..StackVersion::default() };
+    copy_build_options(&mut source, &plain);
+    source
+}
+
+/// These say how the next version is made. A rollback neither builds nor runs a step.
+pub fn copy_build_options(version: &mut StackVersion, from: &StackVersion) {
+    version.build_args.clone_from(&from.build_args);
+    if let Some((app, from)) = version.app.as_mut().zip(from.app.as_ref()) {
+        app.dockerfile.clone_from(&from.dockerfile);
+        app.target.clone_from(&from.target);
+        app.pre_deploy.clone_from(&from.pre_deploy);
+    }
+}
+
+#[must_use]
+pub fn has_same_source(a: &StackVersion, b: &StackVersion) -> bool {
+    source(a) == source(b)
+}
+
+/// The newest deployment that has succeeded.
+#[must_use]
+pub fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
+    history.iter().rfind(|one| one.status.phase == DeploymentPhase::Succeeded)
+}
+
+/// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
+/// is the last good one with another version before it, so that each rollback goes further back.
+/// Unless the rollback is exact, what it would leave to the stack makes no other version.
+#[must_use]
+pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&StackDeployment> {
+    let (newest, current) = (history.last()?, current(history)?);
+    // A version that has only been stopped has proven nothing.
+    let has_run = |deployment: &&StackDeployment| {
+        deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped
+    };
+    if current.spec.version.stopped {
+        return history.iter().rfind(has_run);
+    }
+    if newest.spec.number != current.spec.number {
+        return Some(current);
+    }
+
+    let follow = |origin, one: &StackDeployment| {
+        one.spec.rollback_to.filter(|_| one.spec.number == origin).unwrap_or(origin)
+    };
+    let origin = history.iter().rev().fold(current.spec.number, follow);
+    // Only the first rollback after a change of variables undoes that.
+    let has_other_variables = |version: &StackVersion| {
+        current.spec.rollback_to.is_none() && version.variables != current.spec.version.variables
+    };
+    history.iter().rfind(|one| {
+        one.spec.number < origin
+            && has_run(one)
+            && (!has_same_source(&one.spec.version, &current.spec.version)
+                || (is_exact && one.spec.version != current.spec.version)
+                || has_other_variables(&one.spec.version)
+                || one.status.images != current.status.images)
+    })
+}
+
+/// Whether the last deployment has changed only domains or options that outlast a rollback. That
+/// is then likely meant to undo them, which it would not.
+#[must_use]
+pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
+    let Some((last, earlier)) = history.split_last() else { return false };
+    let Some(before) = current(earlier) else { return false };
+    let (old, new) = (&before.spec.version, &last.spec.version);
+
+    last.status.phase == DeploymentPhase::Succeeded
+        && has_same_source(old, new)
+        && (&old.variables, &before.status.images) == (&new.variables, &last.status.images)
+        && (&old.domains, &old.app) != (&new.domains, &new.app)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A letter is a version. The deployment of a capital letter has failed.
+    fn history(letters: &str) -> Vec<StackDeployment> {
+        let deployment = |(number, letter): (u32, char)| {
+            let mut deployment = StackDeployment::default();
+            deployment.spec.number = number;
+            deployment.spec.version.commit = letter.to_lowercase().collect();
+            deployment.status.phase = match letter.is_lowercase() {
+                true => DeploymentPhase::Succeeded,
+                false => DeploymentPhase::RolledBack,
+            };
+            deployment
+        };
+        (1..).zip(letters.chars()).map(deployment).collect()
+    }
+
+    #[test]
+    fn a_rollback_skips_failures_and_repetitions() {
+        for (letters, expected) in [
+            ("ab", Some(1)),
+            ("aBcc", Some(1)),
+            ("abC", Some(2)),
+            ("abB", Some(2)),
+            ("aa", None),
+            ("Ab", None),
+        ] {
+            let target = rollback_target(&history(letters), false).map(|one| one.spec.number);
+            assert_eq!(target, expected, "{letters}");
+        }
+    }
+
+    #[test]
+    fn only_an_exact_rollback_undoes_a_domain() {
+        let mut history = history("abb");
+        assert!(!has_only_lasting_changes(&history));
+        history[2].spec.version.domains.insert("typo.test".to_owned(), Default::default());
+
+        let target = |is_exact| rollback_target(&history, is_exact).unwrap().spec.number;
+        assert!(has_only_lasting_changes(&history));
+        assert_eq!([target(true), target(false)], [2, 1]);
+    }
+
+    #[test]
+    fn a_failed_start_goes_back_to_what_has_run() {
+        let mut history = history("aabB");
+        history[1..3].iter_mut().for_each(|deployment| deployment.spec.version.stopped = true);
+        assert_eq!(rollback_target(&history, false).unwrap().spec.number, 1);
+    }
+
+    #[test]
+    fn each_rollback_goes_further_back() {
+        let mut history = history("abcb");
+        history[3].spec.rollback_to = Some(2);
+        assert_eq!(rollback_target(&history, false).map(|one| one.spec.number), Some(1));
+    }
+}

@@ -1,0 +1,108 @@
+//! Keeps the variables of a directory and of a shell from a preview, unless they are named. The
+//! preview's parent is often deployed from the same place, with its passwords in those.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use pontoon_model::stack::StackVersion;
+
+use super::env_files::SAMPLE_ENDINGS;
+use crate::error::{ComposeError, ComposeResult};
+use crate::files::{ENV_FILE, ProjectFiles, normal};
+use crate::listing::FileListing;
+use crate::project::ProjectOptions;
+use crate::variables::VariableLookups;
+
+/// False for an ordinary stack, and for a branch, whose pushers can read all of its files.
+fn is_preview_of_directory(version: &StackVersion) -> bool {
+    version.preview.as_ref().is_some_and(|preview| !preview.is_of_branch)
+}
+
+pub(super) fn check_shell(version: &StackVersion) -> ComposeResult<()> {
+    let is_plain = |name: &str| ["HOME", "PWD"].contains(&name) || name.starts_with("COMPOSE_");
+    let names = version.environment.keys().map(String::as_str).filter(|name| !is_plain(name));
+    let names = Vec::from_iter(names).join(", ");
+    if names.is_empty() || !is_preview_of_directory(version) {
+        return Ok(());
+    }
+    Err(ComposeError::new(format!(
+        "a preview gets no variable of your shell unless it is named: {names}; pass each with \
+         --env NAME or --env NAME=VALUE"
+    )))
+}
+
+pub(super) struct PreviewFiles<'p> {
+    files: &'p dyn ProjectFiles,
+    /// The only files of variables that can be read; `None` for all.
+    allowed: Option<Vec<PathBuf>>,
+}
+
+impl<'p> PreviewFiles<'p> {
+    pub(super) fn of(
+        files: &'p dyn ProjectFiles,
+        options: &ProjectOptions,
+        version: &StackVersion,
+    ) -> Self {
+        let named = options.env_files.iter().map(|path| normal(&options.directory.join(path)));
+        Self { files, allowed: is_preview_of_directory(version).then(|| named.collect()) }
+    }
+
+    fn is_hidden(&self, path: &Path) -> bool {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        (name.starts_with(ENV_FILE) || name.ends_with(ENV_FILE))
+            && !SAMPLE_ENDINGS.iter().any(|ending| name.ends_with(ending))
+            && self.allowed.as_ref().is_some_and(|allowed| !allowed.contains(&normal(path)))
+    }
+}
+
+impl ProjectFiles for PreviewFiles<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        if self.is_hidden(path) {
+            return Err(io::Error::new(ErrorKind::NotFound, "a preview needs --env-file for it"));
+        }
+        self.files.read(path)
+    }
+
+    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+        let mut listing = self.files.list(directory, skipped)?;
+        listing.retain(|path, _| !self.is_hidden(&directory.join(path)));
+        Ok(listing)
+    }
+
+    fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
+        self.files.names(directory)
+    }
+
+    fn lookups(&self) -> Option<VariableLookups> {
+        self.files.lookups()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::StackName;
+    use pontoon_model::stack_previews::Preview;
+
+    use super::*;
+
+    #[test]
+    fn a_preview_gets_only_the_files_and_variables_that_are_named() {
+        let file = "services: {web: {image: a, environment: [A=$A]}}";
+        let files = [("compose.yaml", file), (".env", "A=live")];
+        let files = files.map(|(path, text)| (path.to_owned(), text.to_owned())).into();
+        let project = StackVersion { files, ..StackVersion::default() };
+        let earlier = StackVersion { preview: Some(Preview::default()), ..StackVersion::default() };
+        let has_env_file = |options: &ProjectOptions| {
+            let made =
+                crate::snapshot(&StackName::new("default", "a"), options, &project, &earlier);
+            made.map(|(_, version)| version.files.contains_key(".env"))
+        };
+
+        let mut options = ProjectOptions { directory: "/".into(), ..ProjectOptions::default() };
+        assert!(!has_env_file(&options).unwrap());
+        options.env_files.push(".env".into());
+        assert!(has_env_file(&options).unwrap());
+        options.environment.insert("A".to_owned(), "live".to_owned());
+        assert!(has_env_file(&options).unwrap_err().to_string().contains("named: A;"));
+    }
+}

@@ -1,0 +1,99 @@
+//! Gathers what the plan of a stack's next deployment depends on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use parking_lot::Mutex;
+use pontoon_apiserver::Objects;
+use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
+use pontoon_model::stack::{
+    STACK_SECRETS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
+};
+use pontoon_model::stack_plan::DeploymentPlan;
+
+use crate::plan::Transition;
+use crate::reader::{StackReader, off_runtime};
+use crate::volumes::{Copies, undelete_warnings};
+use crate::{StackHost, history, images, rollout};
+
+/// How long a planner waits for registries. Without them, a service keeps its digest.
+const LOOKUP_TIME: Duration = Duration::from_secs(5);
+const WARNINGS_MAX: usize = 30;
+const WARNING_CHARS_MAX: usize = 400;
+
+/// A stack as it is about to be written.
+pub struct Planner<'p> {
+    pub objects: &'p Objects,
+    pub reader: &'p StackReader,
+    pub stack: &'p Stack,
+    pub history: &'p [StackDeployment],
+}
+
+impl Planner<'_> {
+    /// With a host, looks up the images and measures the volumes. The harms depend on neither.
+    ///
+    /// # Errors
+    /// If the files are invalid, or a registry refuses an image.
+    pub async fn plan(&self, host: Option<&StackHost>) -> Result<DeploymentPlan, String> {
+        let Self { stack, history, .. } = *self;
+        let (name, version) = (StackName::of(stack), &stack.spec.version);
+        let origin = history::origin(stack.spec.rollback_to, version, history);
+        let inputs = DeploymentInputs {
+            salt: stack.metadata.uid.clone().unwrap_or_default(),
+            hides_variables: self.objects.store().protocol() >= STACK_SECRETS_PROTOCOL,
+            nodes: self.reader.view.read().list::<Node>(None).count() as u64,
+            number: history.last().map_or(1, |last| last.spec.number.saturating_add(1)),
+            former_images: origin.map(|origin| origin.status.images.clone()),
+        };
+
+        let mut desired = StackReader::desired(&name, version, inputs).await?;
+        let warnings = Mutex::new(std::mem::take(&mut desired.notices));
+        let report = |event| {
+            if let StackEvent::Notice(text) = event {
+                warnings.lock().push(text);
+            }
+        };
+        if let Some(host) = host {
+            let has_run = origin.is_some();
+            let pinning = images::Pinning { has_run, is_way_back: false, patience: LOOKUP_TIME };
+            images::pin(host, &mut desired, pinning, &report).await?;
+        }
+        if origin.is_some() {
+            rollout::leave_out_ended(&mut desired, &self.reader.view.read());
+        }
+
+        let desired = Arc::new(desired);
+        if desired.is_preview {
+            self.reader.needs_of(Arc::clone(&desired)).await?;
+        }
+        let mut plan = self.reader.plan(history, version, Arc::clone(&desired)).await?;
+        if let Some(host) = host {
+            Copies::forecast(host, &desired, history, LOOKUP_TIME).await?.add_to(&mut plan);
+            let deleted = undelete_warnings(host, &name.namespace, &plan).await;
+            warnings.lock().extend(deleted);
+        }
+
+        let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);
+        let warnings =
+            warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect()).collect();
+        Ok(DeploymentPlan { warnings, ..plan })
+    }
+}
+
+impl StackReader {
+    /// The plan of a deployment after these.
+    pub(crate) async fn plan(
+        &self,
+        history: &[StackDeployment],
+        version: &StackVersion,
+        desired: Arc<DesiredStack>,
+    ) -> Result<DeploymentPlan, String> {
+        let old = history::current(history).map(|current| current.spec.version.clone());
+        let (view, new) = (Arc::clone(&self.view), version.clone());
+        off_runtime(move || {
+            Ok(Transition { old: old.as_ref(), new: &new, desired: &desired }.plan(&view.read()))
+        })
+        .await
+    }
+}

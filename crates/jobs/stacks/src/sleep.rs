@@ -1,0 +1,250 @@
+//! Stops the tasks of an idle stack, and starts them for a request.
+//!
+//! The state is in the [marks](pontoon_model::sleep) of the stack's Deployments. A keeper that finds
+//! them in any state but fully asleep wakes the stack, so all of this may be dropped at any point.
+
+mod nodes;
+mod obstacles;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod transition;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use pontoon_compose::{DeploymentInputs, DesiredStack};
+use pontoon_model::resource::STACK_DEPLOYMENTS;
+use pontoon_model::sleep::ANNOTATION_WAKE;
+use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, deployment_name};
+use pontoon_model::status::Status;
+use serde_json::json;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep, timeout};
+
+pub(crate) use self::nodes::WakeSignals;
+use self::transition::Transition;
+use crate::images;
+use crate::keeper::{Keeper, patch_status};
+use crate::reader::StackReader;
+
+/// How often an obstacle is looked at again.
+const OBSTACLE_INTERVAL: Duration = Duration::from_secs(30);
+/// How often the services are checked for changes by hand.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long waking services are awaited. A deployment may be meant to mend them.
+const START_TIME: Duration = Duration::from_secs(75);
+const START_TIME_OF_DEPLOYMENT: Duration = Duration::from_secs(15);
+const IMAGE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// What a keeper remembers across changes of its stack.
+pub(crate) struct SleepState {
+    signals: Arc<WakeSignals>,
+    /// The last use that the leader itself knows of, such as a deployment.
+    used_at: Mutex<Instant>,
+}
+
+impl SleepState {
+    pub(crate) fn new(signals: &Arc<WakeSignals>) -> Self {
+        Self { signals: Arc::clone(signals), used_at: Mutex::new(Instant::now()) }
+    }
+
+    pub(crate) fn note_use(&self) {
+        *self.used_at.lock() = Instant::now();
+    }
+}
+
+/// Wakes a stack for a deployment, if any of it sleeps.
+pub(crate) async fn wake_for(
+    keeper: &Keeper,
+    stack: &Stack,
+    deployment: &StackDeployment,
+) -> Result<(), Status> {
+    if is_awake(keeper, stack) {
+        return Ok(());
+    }
+
+    let name = deployment.metadata.name.as_deref().unwrap_or_default();
+    let status = json!({"progress": "the stack to wake"});
+    patch_status(keeper.objects(), STACK_DEPLOYMENTS, &keeper.name.namespace, name, status).await?;
+    IdleWatcher::new(keeper, stack).await?.wake(START_TIME_OF_DEPLOYMENT).boxed().await
+}
+
+/// Lets a stack sleep and wake between two changes of its specification. Never returns.
+pub(crate) async fn run(keeper: &Keeper) {
+    keeper.retry(|| watch(keeper).boxed()).await;
+    std::future::pending().await
+}
+
+/// Returns if the stack is not meant to sleep.
+async fn watch(keeper: &Keeper) -> Result<(), Status> {
+    let stack = keeper.newest().await?;
+    if stack.spec.sleep_after_seconds.is_none() {
+        if !stack.status.sleep_obstacle.is_empty() {
+            keeper.patch_status(json!({ "sleepObstacle": null })).await?;
+        }
+        if !is_awake(keeper, &stack) {
+            IdleWatcher::new(keeper, &stack).await?.wake(START_TIME).await?;
+        }
+        return Ok(());
+    }
+
+    let watcher = IdleWatcher::new(keeper, &stack).await?;
+    if stack.status.asleep_since.is_some() {
+        watcher.sleep_until_needed(&stack.status.wake_request, async { Ok(()) }).await?;
+    }
+    loop {
+        watcher.wake(START_TIME).await?;
+        if let Some(answered) = watcher.until_idle().await? {
+            watcher.sleep_until_needed(&answered, watcher.fall_asleep()).await?;
+        }
+    }
+}
+
+fn is_awake(keeper: &Keeper, stack: &Stack) -> bool {
+    stack.status.asleep_since.is_none() && !has_marks(keeper)
+}
+
+fn has_marks(keeper: &Keeper) -> bool {
+    !steps::marked(&keeper.name, &keeper.host.view.read()).is_empty()
+}
+
+fn wake_request(stack: &Stack) -> &str {
+    let annotations = stack.metadata.annotations.as_ref();
+    annotations.and_then(|all| all.get(ANNOTATION_WAKE)).map_or("", String::as_str)
+}
+
+/// Watches a stack while one deployment is current.
+struct IdleWatcher<'v> {
+    keeper: &'v Keeper,
+    /// The services of that deployment, or why they must not sleep.
+    desired: Result<DesiredStack, String>,
+    /// The same with the volumes that their images ask for.
+    completed: OnceCell<DesiredStack>,
+}
+
+impl<'v> IdleWatcher<'v> {
+    async fn new(keeper: &'v Keeper, stack: &Stack) -> Result<Self, Status> {
+        let name = deployment_name(&keeper.name.name, stack.status.current);
+        let current = keeper.objects().get_as::<StackDeployment>(keeper.namespace(), &name).await;
+        let desired = match current {
+            Err(status) if status.is_not_found() => Err("no deployment has succeeded".to_owned()),
+            Err(status) => return Err(status),
+            Ok(current) if current.spec.version.stopped => Err("it is stopped".to_owned()),
+            Ok(current) if current.status.plan.is_none() => {
+                Err(obstacles::needs_deployment(&keeper.name, "an older release has deployed it"))
+            }
+            Ok(current) => {
+                let inputs = DeploymentInputs { hides_variables: true, ..Default::default() };
+                StackReader::desired(&keeper.name, &current.spec.version, inputs).await
+            }
+        };
+        Ok(Self { keeper, desired, completed: OnceCell::new() })
+    }
+
+    fn transition(&self) -> Transition<'_> {
+        let services = self.desired.as_ref().map_or(&[][..], |desired| &desired.services);
+        Transition::new(&self.keeper.host, &self.keeper.name, services)
+    }
+
+    async fn fall_asleep(&self) -> Result<(), Status> {
+        tracing::info!(stack = self.keeper.name.label(), "an idle stack falls asleep");
+        self.keeper.patch_status(json!({ "asleepSince": Timestamp::now() })).await?;
+        self.transition().stop().await
+    }
+
+    async fn wake(&self, patience: Duration) -> Result<(), Status> {
+        if has_marks(self.keeper) {
+            tracing::info!(stack = self.keeper.name.label(), "a stack wakes");
+            let started = self.transition().start(patience).await;
+            self.keeper.sleep.note_use();
+            started?;
+        }
+        self.keeper.patch_status(json!({ "asleepSince": null })).await
+    }
+
+    /// Returns when the stack is needed, which may be before it has fallen asleep.
+    async fn sleep_until_needed(
+        &self,
+        answered: &str,
+        falling_asleep: impl Future<Output = Result<(), Status>>,
+    ) -> Result<(), Status> {
+        let Keeper { host, name, .. } = self.keeper;
+        let changed = async {
+            falling_asleep.await?;
+            let asleep = steps::sleeping_generations(name, &host.view.read());
+            let is_same = || asleep == steps::sleeping_generations(name, &host.view.read());
+            while asleep.is_some() && is_same() {
+                sleep(CHECK_INTERVAL).await;
+            }
+            Ok(())
+        };
+
+        tokio::select! {
+            () = self.keeper.sleep.signals.until_needed(host, name) => Ok(()),
+            () = self.keeper.wait_for(|stack| wake_request(stack) != answered) => Ok(()),
+            result = changed => result,
+        }
+    }
+
+    /// Returns the last request to wake that it has answered, or `None` if a service has a mark
+    /// again, as after its rollback by hand.
+    async fn until_idle(&self) -> Result<Option<String>, Status> {
+        while !has_marks(self.keeper) {
+            let stack = self.keeper.newest().await?;
+            let (request, status) = (wake_request(&stack), &stack.status);
+            if request != status.wake_request {
+                self.keeper.sleep.note_use();
+            }
+
+            let period = stack.spec.sleep_after_seconds.unwrap_or(u32::MAX);
+            let period = Duration::from_secs(period.into());
+            let (pause, obstacle) = match self.idle_time(&stack).await {
+                Ok(idle) => (period.saturating_sub(idle), String::new()),
+                Err(obstacle) => (period.min(OBSTACLE_INTERVAL), obstacle),
+            };
+            if request != status.wake_request || obstacle != status.sleep_obstacle {
+                let answer = json!({ "wakeRequest": request, "sleepObstacle": obstacle });
+                self.keeper.patch_status(answer).await?;
+            }
+            if pause.is_zero() {
+                return Ok(Some(request.to_owned()));
+            }
+            drop(timeout(pause, self.until_changed(request)).await);
+        }
+        Ok(None)
+    }
+
+    async fn until_changed(&self, answered: &str) {
+        let is_asked = |stack: &Stack| wake_request(stack) != answered;
+        while timeout(CHECK_INTERVAL, self.keeper.wait_for(is_asked)).await.is_err()
+            && !has_marks(self.keeper)
+        {}
+    }
+
+    /// For how long nobody has used the stack. The error says why it must stay awake.
+    async fn idle_time(&self, stack: &Stack) -> Result<Duration, String> {
+        let Keeper { host, name, .. } = self.keeper;
+        if stack.status.phase == Some(DeploymentPhase::Failed) {
+            return Err("its last deployment has failed".to_owned());
+        }
+        let completed = self.completed.get_or_try_init(|| self.complete().boxed()).await?;
+        obstacles::check(completed, &host.view.read())?;
+
+        let idle = nodes::idle_time(host, name).await?;
+        Ok(idle.min(self.keeper.sleep.used_at.lock().elapsed()))
+    }
+
+    async fn complete(&self) -> Result<DesiredStack, String> {
+        let (host, mut desired) = (&self.keeper.host, self.desired.clone()?);
+        obstacles::use_running_images(&mut desired, &host.view.read());
+
+        let pinning =
+            images::Pinning { has_run: true, is_way_back: true, patience: IMAGE_PATIENCE };
+        images::pin(host, &mut desired, pinning, &|_| {}).await?;
+        Ok(desired)
+    }
+}

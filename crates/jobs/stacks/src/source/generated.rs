@@ -1,0 +1,200 @@
+//! Gives a Dockerfile to a build that has none, and the service's settings to one that takes them.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
+use pontoon_image::Digest;
+use pontoon_recipe::{ARGUMENT_VARIABLES_HASH, ProjectDirectory, Recipe, SECRET_VARIABLES};
+
+use super::{Source, SourceBuilder};
+use crate::source_tree::SourceTree;
+
+/// The recipe of a Dockerfile that the user has kept.
+const KEPT: &str = "kept";
+
+/// A generated Dockerfile, with its list of ignored files.
+pub type Generated = Recipe;
+
+/// Where the Dockerfile of a build comes from.
+enum Origin {
+    User,
+    /// The project has a Dockerfile that was generated, and perhaps edited.
+    Kept {
+        dockerfile: String,
+        ignored: String,
+    },
+    Generated(Recipe),
+}
+
+struct Context<'c> {
+    tree: &'c SourceTree,
+    directory: &'c Path,
+}
+
+impl ProjectDirectory for Context<'_> {
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        // What a commit has despite this list was added on purpose.
+        if path == ".gitignore" && matches!(self.tree, SourceTree::Confined(_)) {
+            return Ok(Vec::new());
+        }
+        self.tree.read(&self.directory.join(path))
+    }
+
+    fn names(&self, directory: &str) -> io::Result<Vec<String>> {
+        self.tree.names(&PathBuf::from_iter(&self.directory.join(directory)))
+    }
+}
+
+impl Context<'_> {
+    fn generate(&self, earlier: Option<&str>, volumes: &[String]) -> Result<Recipe, String> {
+        let earlier = earlier.filter(|recipe| *recipe != KEPT).unwrap_or_default();
+        pontoon_recipe::generate(self, earlier, volumes).map_err(|why| {
+            format!("cannot generate a Dockerfile: {why}. You can also write your own")
+        })
+    }
+
+    fn text(&self, path: &Path) -> Result<Option<String>, String> {
+        match self.tree.read_text(path) {
+            Ok(text) => Ok(Some(text)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("read {}: {error}", self.tree.shown(path))),
+        }
+    }
+
+    /// `earlier` is the recipe of the service's last build, if it has had one.
+    fn origin(&self, wanted: &ImageBuild, earlier: Option<&str>) -> Result<Origin, String> {
+        let path = &wanted.build.dockerfile;
+        let lower_case = self.directory.join("dockerfile");
+        // A context or a named Dockerfile that is missing is reported by the build.
+        let is_default = !wanted.build.names_dockerfile;
+        let dockerfile = match wanted.build.inline_dockerfile.clone() {
+            Some(text) => Some(text),
+            None => match self.text(path) {
+                Ok(None) if is_default => self.text(&lower_case)?,
+                Ok(text) => text,
+                Err(_) => return Ok(Origin::User),
+            },
+        };
+
+        match dockerfile {
+            Some(dockerfile) if pontoon_recipe::takes_inputs(&dockerfile) => {
+                Ok(Origin::Kept { dockerfile, ignored: self.ignore_list(path)? })
+            }
+            None if is_default && self.tree.context(self.directory).is_ok() => {
+                self.check_none_is_meant(path, earlier)?;
+                self.generate(earlier, &wanted.inputs.volumes).map(Origin::Generated)
+            }
+            _ => Ok(Origin::User),
+        }
+    }
+
+    fn ignore_list(&self, dockerfile: &Path) -> Result<String, String> {
+        if let Some(list) = self.text(&dockerfile.with_added_extension("dockerignore"))? {
+            return Ok(list);
+        }
+        let shared = self.text(&self.directory.join(".dockerignore"))?;
+        Ok(pontoon_recipe::default_ignore_list(&shared.unwrap_or_default()))
+    }
+
+    /// Refuses to replace a Dockerfile that is missing by mistake.
+    fn check_none_is_meant(&self, path: &Path, earlier: Option<&str>) -> Result<(), String> {
+        let advice = "or generate one with `pontoon dockerfile --write`";
+        let path = self.tree.shown(path);
+        if matches!(earlier, Some("" | KEPT)) {
+            return Err(format!(
+                "{path} is missing, and the last build had one; restore it, {advice}"
+            ));
+        }
+
+        let names = self.names("").map_err(|error| format!("read {path}: {error}"))?;
+        let is_dockerfile = |name: &&String| {
+            name.split('.')
+                .any(|part| ["dockerfile", "containerfile"].contains(&&*part.to_lowercase()))
+                && !name.ends_with("ignore")
+        };
+        match names.iter().find(is_dockerfile) {
+            Some(name) if earlier.is_none() => Err(format!(
+                "{path} is missing; name {name} with --dockerfile or in the Compose file, {advice}"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Source<'_> {
+    /// The Dockerfile that the project's directory gets if it has none.
+    ///
+    /// # Errors
+    /// Why the project needs a change, or a Dockerfile of its own.
+    pub async fn generate(&self) -> Result<Generated, String> {
+        let earlier = self.earlier_recipe(APP_SERVICE);
+        let volumes = self.earlier.app.iter().flat_map(|app| app.volumes.keys().cloned());
+        let volumes = Vec::from_iter(volumes);
+        self.with_files(move |options, tree| {
+            Context { tree, directory: &options.directory }.generate(earlier.as_deref(), &volumes)
+        })
+        .await
+    }
+
+    /// Completes a build, unless its Dockerfile is the user's own. Returns the recipe to remember.
+    pub(super) async fn complete(
+        &self,
+        wanted: &mut ImageBuild,
+        builder: &mut (dyn SourceBuilder + Send),
+    ) -> Result<String, String> {
+        let service = wanted.service.clone();
+        let failed = |why: String| format!("build {service}: {why}");
+        let (build, earlier) = (wanted.clone(), self.earlier_recipe(&service));
+        let origin = self.with_files(move |_, tree| {
+            Context { tree, directory: &build.build.context }.origin(&build, earlier.as_deref())
+        });
+        let private = &wanted.private_files;
+
+        let (dockerfile, ignored, name) = match origin.await.map_err(failed)? {
+            Origin::User => return Ok(String::new()),
+            Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, KEPT.to_owned()),
+            Origin::Generated(recipe) => {
+                builder.note(&format!("no Dockerfile: found {}", recipe.summary));
+                wanted.build.notices.extend(recipe.warnings);
+                for file in recipe.env_files.iter().filter(|file| !private.contains(file)) {
+                    builder.note(&format!(
+                        "{file} stays out of the image; its variables apply only by --env-file, or \
+                         by `env_file` in a Compose file"
+                    ));
+                }
+                (recipe.dockerfile, recipe.ignored, recipe.name)
+            }
+        };
+
+        wanted.build.inline_dockerfile = Some(dockerfile);
+        wanted.build.ignored = Some(pontoon_recipe::without_private_files(&ignored, private));
+        self.add_inputs(wanted).map_err(failed)?;
+        Ok(name)
+    }
+
+    fn earlier_recipe(&self, service: &str) -> Option<String> {
+        self.earlier.builds.get(service).map(|built| built.recipe.clone())
+    }
+
+    fn add_inputs(&self, wanted: &mut ImageBuild) -> Result<(), String> {
+        let ImageBuild { build, inputs, .. } = wanted;
+        // The Dockerfile declares none of the user's arguments.
+        inputs.variables.extend(build.arguments.clone());
+        inputs.variables.extend(self.earlier.build_args.clone());
+        for (name, value) in inputs.arguments() {
+            build.arguments.entry(name).or_insert(value);
+        }
+
+        let script = inputs.script()?;
+        // Only the build stage declares the hash, so the image does not have it.
+        let hashed = format!("{}/{}\n{script}", self.stack.namespace, self.stack.name);
+        let hash = Digest::of(hashed.as_bytes()).to_string();
+        build.arguments.insert(ARGUMENT_VARIABLES_HASH.to_owned(), hash);
+        build.secrets.insert(SECRET_VARIABLES.to_owned(), script.into_bytes());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+//! Where the files of a project are.
+
+mod client;
+
+use std::io::{self, ErrorKind, Read};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use pontoon_compose::{FileListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups};
+
+pub use self::client::ClientTree;
+use crate::reader::off_runtime;
+
+/// More than a builder accepts, so that its error names the limit.
+const DOCKERFILE_BYTES_MAX: u64 = 7 << 20;
+/// A load stops at each required file or variable that it lacks.
+const ATTEMPTS_MAX: usize = 1_000;
+
+/// Where the paths of a project lead.
+#[derive(Clone)]
+pub enum SourceTree {
+    /// To this computer's files.
+    Local,
+    /// To the files in this directory, whose path has no symlink, and never out of it. Nothing
+    /// changes them meanwhile.
+    Confined(PathBuf),
+    /// To the files of a client. They can be read only in [`Self::load`].
+    Client(Arc<ClientTree>),
+}
+
+impl SourceTree {
+    /// Runs a pure function of the files. For a client's files, it runs again until the client has
+    /// sent all that it reads, and its options have the variables of the client's shell.
+    ///
+    /// # Errors
+    /// That of the function, or why the client has not answered.
+    pub async fn load<T: Send + 'static>(
+        &self,
+        options: &ProjectOptions,
+        work: impl Fn(&ProjectOptions, &Self) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<T, String> {
+        let work = Arc::new(work);
+        let attempt = |options: ProjectOptions| {
+            let (work, tree) = (Arc::clone(&work), self.clone());
+            off_runtime(move || work(&options, &tree))
+        };
+        let Self::Client(client) = self else { return attempt(options.clone()).await };
+
+        for _ in 0..ATTEMPTS_MAX {
+            let environment = client.environment();
+            let result = attempt(ProjectOptions { environment, ..options.clone() }).await;
+            if client.is_complete() {
+                return result;
+            }
+
+            // A slow client must not keep a loaded project in memory.
+            drop(result);
+            client.fetch_missing().await?;
+        }
+        Err(format!(
+            "the project needs more than {ATTEMPTS_MAX} files and variables one after the other; \
+             split it"
+        ))
+    }
+
+    /// The place of a path on this computer.
+    fn locate(&self, path: &Path) -> io::Result<PathBuf> {
+        let root = match self {
+            Self::Local => return Ok(path.to_owned()),
+            Self::Confined(root) => root,
+            Self::Client(_) => return Err(ErrorKind::Unsupported.into()),
+        };
+        let parts = path.components().filter(|part| *part != Component::RootDir);
+        let place = std::fs::canonicalize(root.join(PathBuf::from_iter(parts)))?;
+        // The same error as for a missing file, which tells nothing about this machine.
+        place.starts_with(root).then_some(place).ok_or_else(|| io::Error::from_raw_os_error(2))
+    }
+
+    /// A path for messages. Users name those of a repository without a leading slash.
+    pub(crate) fn shown<'p>(&self, path: &'p Path) -> std::path::Display<'p> {
+        match self {
+            Self::Local | Self::Client(_) => path.display(),
+            Self::Confined(_) => path.strip_prefix("/").unwrap_or(path).display(),
+        }
+    }
+
+    pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
+        if let Self::Client(client) = self {
+            return client.read_text(path);
+        }
+
+        let mut bytes = Vec::new();
+        std::fs::File::open(self.locate(path)?)?
+            .take(DOCKERFILE_BYTES_MAX)
+            .read_to_end(&mut bytes)?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// The directory of a build's context, whose `.dockerignore` the builder's client reads itself.
+    pub(crate) fn context(&self, path: &Path) -> Result<PathBuf, String> {
+        if !matches!(self, Self::Confined(_)) {
+            return Ok(path.to_owned());
+        }
+
+        let place =
+            self.locate(path).map_err(|error| format!("open {}: {error}", self.shown(path)))?;
+        let ignored = path.join(".dockerignore");
+        if place.join(".dockerignore").is_symlink() && self.locate(&ignored).is_err() {
+            return Err(format!(
+                "{} is a symlink to no file of the repository",
+                self.shown(&ignored)
+            ));
+        }
+        Ok(place)
+    }
+}
+
+impl ProjectFiles for SourceTree {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        match self {
+            Self::Client(client) => client.read(path),
+            _ => LocalFiles.read(&self.locate(path)?),
+        }
+    }
+
+    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
+        match self {
+            Self::Client(client) => client.list(directory, skipped),
+            _ => LocalFiles.list(&self.locate(directory)?, skipped),
+        }
+    }
+
+    fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
+        match self {
+            Self::Client(client) => client.names(directory),
+            _ => LocalFiles.names(&self.locate(directory)?),
+        }
+    }
+
+    fn lookups(&self) -> Option<VariableLookups> {
+        match self {
+            Self::Client(client) => client.lookups(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn no_path_leads_out_of_a_repository() {
+        let directory = tempfile::tempdir().unwrap();
+        let outside = directory.path().canonicalize().unwrap();
+        let root = outside.join("files");
+        std::fs::create_dir(&root).unwrap();
+        std::fs::write(outside.join("secret"), "outside").unwrap();
+        std::fs::write(root.join("file"), "inside").unwrap();
+        for (name, target) in [("same", "file"), ("up", ".."), (".dockerignore", "../secret")] {
+            symlink(target, root.join(name)).unwrap();
+        }
+
+        let tree = SourceTree::Confined(root);
+        assert_eq!(tree.read(Path::new("/same")).unwrap(), b"inside");
+        for path in [Path::new("/../secret"), Path::new("/up/secret"), &outside.join("secret")] {
+            assert_eq!(tree.read(path).unwrap_err().kind(), ErrorKind::NotFound);
+        }
+        assert_eq!(tree.list(Path::new("/up"), &[]).unwrap_err().kind(), ErrorKind::NotFound);
+        assert!(tree.context(Path::new("/up")).is_err());
+        assert!(tree.context(Path::new("/")).unwrap_err().contains(".dockerignore"));
+    }
+}
