@@ -1,7 +1,7 @@
-"""A stand-in for Cloudflare's API with the zone example.com, whose records go to pebble's DNS server.
+"""A stand-in for Cloudflare's API with the zone example.com, served by pebble's DNS server.
 
-Arguments: ADDRESS PORT DIRECTORY URL_OF_THE_DNS_SERVER. The first answer to a new record is an error,
-although the record was made. `GET /records` lists all records.
+Arguments: ADDRESS PORT DIRECTORY URL_OF_THE_DNS_SERVER. The first answer to a new record is an
+error, although the record was made. `GET /records` lists all records.
 """
 
 import itertools

@@ -86,8 +86,7 @@ pub(super) fn a_deployer_enters_only_the_tasks_of_stacks(laptop: &Laptop) {
         ("plain", json!({}), "\"pods/exec\""),
         ("impostor", json!({"pontoon.io/container": claim}), "does not belong to a stack"),
     ] {
-        let spec =
-            json!({"schedulerName": "none", "containers": [{"name": "a", "image": "box:1"}]});
+        let spec = json!({"nodeSelector": {"no": "node"}, "containers": [{"name": "a", "image": "box:1"}]});
         let pod = json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec});
         laptop.world.api_create("a", PODS, &pod);
         let refusal = run(deployer(&format!("exec {name} -- true"))).expect_error();
