@@ -8,7 +8,7 @@ mod connection;
 pub(crate) mod contexts;
 pub(crate) mod kubeconfig;
 pub(crate) mod login;
-mod pin;
+pub(crate) mod pin;
 pub(crate) mod remote;
 pub(crate) mod route;
 pub(crate) mod ssh;
@@ -198,12 +198,16 @@ impl DaemonClient {
             ..ClusterSources::of_process()
         };
         if let Some(context) = sources.choose(choice)? {
+            let is_implicit = context.login.is_some() && choice.context.is_none();
             let remote = RemoteCluster::connect(context).boxed().await?;
+            if is_implicit && sources.own_contexts()?.names().len() > 1 {
+                remote.announce();
+            }
             return Ok(Self { remote: Some(Arc::new(remote)), ..local });
         }
 
         ensure!(
-            is_node || global.run_dir != Path::new(RUN_DIR),
+            is_node || sources.names_daemon,
             "no cluster found: run `pontoon login USER@SERVER`, name a file with --kubeconfig or \
              $KUBECONFIG, or run this on a manager whose daemon is up"
         );

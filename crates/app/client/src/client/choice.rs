@@ -45,7 +45,7 @@ impl ClusterSources {
             return context_in(std::slice::from_ref(path), choice.context.as_deref()).map(Some);
         }
 
-        let own = self.own.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
+        let own = self.own_contexts()?;
         if let Some(name) = &choice.context {
             return self.find(&own, name)?.map_or_else(|| own.get(name), Ok).map(Some);
         }
@@ -80,6 +80,10 @@ impl ClusterSources {
         }
         let files = self.kubectl_files();
         (!files.is_empty()).then(|| context_in(files, None)).transpose()
+    }
+
+    pub(super) fn own_contexts(&self) -> anyhow::Result<Contexts> {
+        Ok(self.own.as_deref().map(Contexts::read).transpose()?.unwrap_or_default())
     }
 
     fn find(&self, own: &Contexts, name: &str) -> anyhow::Result<Option<ClusterContext>> {

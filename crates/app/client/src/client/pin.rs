@@ -20,7 +20,7 @@ const FILES: [(&str, &str); 4] = [
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The context that a project names, given as its Compose file or a directory in it.
-pub(super) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
+pub(crate) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
     for path in compose_files(project) {
         let action = || format!("read `{FIELD}` in {}", path.display());
         let mut content = Vec::new();

@@ -1,10 +1,13 @@
 //! `pontoon context`: the clusters that this computer is logged in to.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use crate::cli::{ContextCommand, OutputFormat};
 use crate::client::contexts::Contexts;
 use crate::client::kubeconfig::ClusterContext;
+use crate::client::pin::pinned_context;
 use crate::client::route::Route;
 use crate::output::{self, TextTable, text};
 
@@ -17,7 +20,7 @@ pub(super) fn run(output: OutputFormat, command: &ContextCommand) -> anyhow::Res
                 contexts.get(name).map(|_| contexts.set_current(name))
             })?;
 
-            warn_of_variable(name);
+            warn_if_overridden(name);
             let message = format!("{name} is the current context");
             output::print_result(output, &json!({ "name": name }), &message)
         }
@@ -36,9 +39,15 @@ pub(super) fn run(output: OutputFormat, command: &ContextCommand) -> anyhow::Res
     }
 }
 
-/// Warns if the current context does not count in this shell.
-pub(super) fn warn_of_variable(current: &str) {
-    if std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty()) {
+/// Warns if the current context does not count in this directory or shell.
+pub(super) fn warn_if_overridden(current: &str) {
+    if let Ok(Some(pinned)) = pinned_context(Path::new(".")) {
+        if pinned != current {
+            output::note(&format!(
+                "warning: commands in this project use its `x-context: {pinned}`"
+            ));
+        }
+    } else if std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty()) {
         output::note(&format!(
             "warning: $KUBECONFIG comes before the current context; unset it, or add --context {current}"
         ));
@@ -66,7 +75,7 @@ fn list(output: OutputFormat, contexts: &Contexts) -> anyhow::Result<()> {
     }
 
     if let Some(current) = contexts.current() {
-        warn_of_variable(current);
+        warn_if_overridden(current);
     }
     output::print(output, &json!({ "contexts": rows }), table)
 }

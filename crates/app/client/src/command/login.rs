@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 
-use super::context::{describe, warn_of_variable};
+use super::context::{describe, warn_if_overridden};
 use super::secret;
 use crate::cli::{LoginOptions, OutputFormat};
 use crate::client::contexts::Contexts;
@@ -37,7 +37,7 @@ pub(super) async fn run(output: OutputFormat, options: &LoginOptions) -> anyhow:
         Ok(())
     })?;
 
-    warn_of_variable(&context.name);
+    warn_if_overridden(&context.name);
     let result = describe(&context, true);
     let [name, user, route, expires] =
         ["name", "user", "route", "expires"].map(|field| text(&result[field]));
