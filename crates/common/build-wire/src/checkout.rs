@@ -26,7 +26,7 @@ pub fn symlink_warning(directory: &Path) -> Option<String> {
     }
 
     let mut git = Command::new("git");
-    git.args(["-c", "core.fsmonitor=false", "ls-files", "--stage", "-z"]).current_dir(directory);
+    git.arg("-C").arg(directory).args(["-c", "core.fsmonitor=false", "ls-files", "--stage", "-z"]);
     let index = String::from_utf8_lossy(&git.output().ok()?.stdout).into_owned();
     let path = flattened_symlink(directory, &index)?;
     Some(format!(

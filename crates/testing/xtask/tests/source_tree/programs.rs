@@ -5,8 +5,8 @@ use crate::tree::{non_test_code, product_sources};
 /// Allowed are this executable itself, programs that the user names (in a container or local
 /// machine, for a lock, in a script check, as a new version), `systemctl` for `pontoon install`,
 /// `apparmor_parser`, `ssh` and `scp` for machines that are servers, `ssh` for Git repositories,
-/// the user's credential helper of Docker, the tools of replicated volumes, and the hooks of CDI,
-/// which start as the programs of containers do.
+/// the user's `ssh`, `git` and credential helper of Docker in the client, the tools of replicated
+/// volumes, and the hooks of CDI, which start as the programs of containers do.
 #[test]
 fn the_source_executes_only_allowed_programs() {
     // What follows `Command::new(` where a file executes this executable itself: by its path, or by
@@ -16,6 +16,10 @@ fn the_source_executes_only_allowed_programs() {
     // The files that execute the other programs.
     let allowed_files = [
         "api/consul/src/agent/probe/script.rs",
+        "build-wire/src/checkout.rs",
+        "build-wire/src/logins.rs",
+        "client/src/client/ssh.rs",
+        "client/src/command/git_head.rs",
         "container/src/apparmor.rs",
         "drbd/src/program.rs",
         "git/src/ssh.rs",
@@ -24,7 +28,6 @@ fn the_source_executes_only_allowed_programs() {
         "machine/src/ssh.rs",
         "pontoon/src/command/install/systemd.rs",
         "pontoon/src/command/lock.rs",
-        "pontoon/src/command/registry.rs",
         "pontoon/src/command/upgrade.rs",
         "pontoon/src/command/upgrade/compatible.rs",
     ];
