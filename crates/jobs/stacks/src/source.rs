@@ -14,6 +14,7 @@ use pontoon_model::stack::{ServiceImage, StackName, StackVersion, VARIABLE_COMMI
 use pontoon_recipe::ARGUMENT_PORT;
 
 pub use self::generated::Generated;
+pub(crate) use self::generated::is_generated;
 use crate::reader::off_runtime;
 pub(crate) use crate::source_tree::SourceTree;
 

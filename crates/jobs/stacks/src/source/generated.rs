@@ -13,6 +13,11 @@ use crate::source_tree::SourceTree;
 /// The recipe of a Dockerfile that the user has kept.
 const KEPT: &str = "kept";
 
+/// Whether a build with this recipe had no Dockerfile in its project.
+pub(crate) fn is_generated(recipe: &str) -> bool {
+    !matches!(recipe, "" | KEPT)
+}
+
 /// A generated Dockerfile, with its list of ignored files.
 pub type Generated = Recipe;
 
@@ -48,7 +53,7 @@ impl ProjectDirectory for Context<'_> {
 
 impl Context<'_> {
     fn generate(&self, earlier: Option<&str>, volumes: &[String]) -> Result<Recipe, String> {
-        let earlier = earlier.filter(|recipe| *recipe != KEPT).unwrap_or_default();
+        let earlier = earlier.filter(|recipe| is_generated(recipe)).unwrap_or_default();
         pontoon_recipe::generate(self, earlier, volumes).map_err(|why| {
             format!("cannot generate a Dockerfile: {why}. You can also write your own")
         })
@@ -101,9 +106,10 @@ impl Context<'_> {
     fn check_none_is_meant(&self, path: &Path, earlier: Option<&str>) -> Result<(), String> {
         let advice = "or generate one with `pontoon dockerfile --write`";
         let path = self.tree.shown(path);
-        if matches!(earlier, Some("" | KEPT)) {
+        if earlier.is_some_and(|recipe| !is_generated(recipe)) {
             return Err(format!(
-                "{path} is missing, and the last build had one; restore it, {advice}"
+                "{path} is missing, and the last build had one; restore it, {advice}. A directory \
+                 can go without by --reset dockerfile"
             ));
         }
 

@@ -100,6 +100,8 @@ pub(super) fn update_version(version: &mut StackVersion, options: &DeployOptions
     version.variables.extend(options.env.clone());
     options.update(KeptOption::Shell, &mut version.environment, None);
     options.update_map(KeptOption::BuildArg, &mut version.build_args, &options.build_arg);
+    // The builds remember whether they had a Dockerfile of their own.
+    options.update(KeptOption::Dockerfile, &mut version.builds, None);
     update_app(&mut version.app, options);
 }
 
