@@ -12,10 +12,12 @@ use std::sync::{Arc, Weak};
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
+use pontoon_apiserver::AdmissionNotes;
 use pontoon_build_wire::{PROJECT_PROTOCOL, ProjectClient};
 use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
+use pontoon_model::stack::LABEL_STACK;
 use pontoon_model::stack_order::{
     CommitOrder, DockerfileOrder, NameOrder, PROJECTS_PATH, ProjectOrder, TemplateOrder,
     TemplateSourceOrder, UnusedVariablesOrder, VersionOrder,
@@ -49,9 +51,18 @@ impl MountedApi for Projects {
         user: Identity,
         request: Request<Body>,
     ) -> BoxFuture<'static, Response<Body>> {
-        Box::pin(
-            async move { self.handle(user, request).await.unwrap_or_else(RpcError::into_response) },
-        )
+        // The audit log leaves out the query.
+        let stack = caller::stack_of(request.uri()).ok().filter(|stack| !stack.name.is_empty());
+        let name = stack.map(|stack| format!("{}/{:.63}", stack.namespace, stack.name));
+        let mut notes = AdmissionNotes::default();
+        notes.audit.extend(name.map(|name| (LABEL_STACK.to_owned(), name)));
+
+        Box::pin(async move {
+            let response = self.handle(user, request).await;
+            let mut response = response.unwrap_or_else(RpcError::into_response);
+            response.extensions_mut().insert(notes);
+            response
+        })
     }
 }
 

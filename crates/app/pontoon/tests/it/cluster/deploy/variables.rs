@@ -107,13 +107,18 @@ pub(super) fn the_audit_log_names_the_person_and_the_stack(cluster: &Cluster) {
         let log = log.unwrap_or_default();
         let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let account = "system:stack:default:diary";
-        Vec::from_iter(events.filter(|event| event["impersonatedUser"]["username"] == account))
+        Vec::from_iter(events.filter(|event| {
+            event["impersonatedUser"]["username"] == account
+                || event["annotations"]["pontoon.io/stack"] == "default/diary"
+                    && event["requestURI"] == "/pontoon/v1/projects/version"
+        }))
     };
 
     let events = wait_until("the audit log has the stack's services and secrets", || {
         let events = Vec::from_iter(NODES.into_iter().flat_map(events_of_stack));
         let has = |kind: &str| events.iter().any(|event| text(&event["requestURI"]).contains(kind));
-        (has("/services/diary_web") && has("/secrets/diary_web")).then_some(events)
+        let paths = ["/projects/version", "/services/diary_web", "/secrets/diary_web"];
+        paths.into_iter().all(has).then_some(events)
     });
     for event in events {
         assert_eq!(event["user"]["username"], "dev", "{event}");
