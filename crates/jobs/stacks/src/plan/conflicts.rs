@@ -154,8 +154,11 @@ impl Neighbours<'_> {
         let rivals = self.cache.related::<Ingress>(&Relation::Host(route.host.clone()));
         let mut rivals = rivals.filter(|ingress| has_route(ingress) && !has_lost(ingress));
         let holder = rivals.find_map(|ingress| self.holder_of_site(ingress))?;
-        let message =
-            format!("the site {} belongs to {holder}; see `pontoon ingress ls`", site_name(route));
+        let message = format!(
+            "the site {} belongs to {holder}; choose another host, or to update a stack, give its \
+             name with --name",
+            site_name(route)
+        );
         Some(Harm::conflict(format!("domain={}", route.host), message))
     }
 

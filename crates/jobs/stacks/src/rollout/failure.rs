@@ -10,8 +10,8 @@ use pontoon_services::tasks::Task;
 use super::progress::has_failed;
 use crate::StackHost;
 
-/// How many lines of a task's output are shown.
-const LINES_OF_FAILURE: u32 = 10;
+/// How many lines of a task's output are shown. An error may come before a long stack trace.
+const LINES_OF_FAILURE: u32 = 30;
 pub(super) const LINES_OF_STEP: u32 = 100;
 const LINE_CHARS_MAX: usize = 300;
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);

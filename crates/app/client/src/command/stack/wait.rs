@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use pontoon_http::percent::encode;
 use pontoon_model::grant;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
 use serde_json::json;
 #[cfg(unix)]
@@ -15,6 +17,8 @@ use tokio::sync::Mutex;
 use super::client::{StackClient, note_grants};
 use super::plan;
 use crate::cli::OutputFormat;
+use crate::command::pod_problem;
+use crate::command::resolver::Application;
 use crate::output::{self, Spinner};
 
 /// The pause between two reads grows with the wait, from the first to the second.
@@ -23,6 +27,9 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(15), Duration::from_
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 /// How long the leader may take to withdraw the refusal of an earlier request.
 const REFUSAL_TIME: Duration = Duration::from_secs(3);
+/// When a deployment without progress says why a task is not ready, and how long it looks for that.
+const STALL_TIME: Duration = Duration::from_secs(15);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(unix)]
 fn ctrl_c() -> std::io::Result<Interrupts> {
@@ -38,6 +45,9 @@ struct Waiter<'w> {
     /// Whether the deployment's plan is yet to be shown, as that of a commit is.
     lacks_plan: bool,
     began: Instant,
+    progress: String,
+    /// Since when the progress is the same; `None` once that is explained.
+    stalled_since: Option<Instant>,
 }
 
 /// Waits for the deployment of a stack that was just written, and prints the result.
@@ -84,6 +94,8 @@ impl<'w> Waiter<'w> {
             position: 0,
             lacks_plan: false,
             began: Instant::now(),
+            progress: String::new(),
+            stalled_since: None,
         })
     }
 
@@ -133,6 +145,24 @@ impl<'w> Waiter<'w> {
         let (whole, rest) = text.rsplit_once('\n').unwrap_or(("", text));
         whole.lines().for_each(|line| self.spinner.note(&output::one_line(line)));
         self.position -= rest.len();
+    }
+
+    async fn show_progress(&mut self, progress: String) {
+        self.spinner.set_message(match progress.as_str() {
+            "" => "deploying".to_owned(),
+            progress => format!("waiting for {}", output::one_line(progress)),
+        });
+        if progress != self.progress {
+            self.stalled_since = (!progress.is_empty()).then(Instant::now);
+            self.progress = progress;
+        }
+
+        if self.stalled_since.take_if(|since| since.elapsed() > STALL_TIME).is_some()
+            && let Ok(Some(reason)) =
+                tokio::time::timeout(DIAGNOSIS_TIMEOUT, why_not_ready(self.client)).await
+        {
+            self.spinner.note(&output::one_line(&reason));
+        }
     }
 
     /// Waits until the leader has built a commit for this request, and returns its ID and the stack.
@@ -192,10 +222,7 @@ impl<'w> Waiter<'w> {
                     if own.status.phase.is_final() {
                         return Ok(own);
                     }
-                    self.spinner.set_message(match own.status.progress.as_str() {
-                        "" => "deploying".to_owned(),
-                        progress => format!("waiting for {}", output::one_line(progress)),
-                    });
+                    self.show_progress(own.status.progress).await;
                 }
                 Ok(None) if stack.status.latest > after => after += 1,
                 Ok(None)
@@ -216,6 +243,20 @@ impl<'w> Waiter<'w> {
             }
         }
     }
+}
+
+/// The manager's diagnosis of the newest task that is not ready, if the user may see it.
+async fn why_not_ready(client: StackClient<'_>) -> Option<String> {
+    let StackClient { cluster, namespace, name } = client;
+    let stack = Application::find(cluster, namespace, &format!("stack/{name}")).await.ok()??;
+    let selector = encode(&stack.selector);
+    let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}");
+    let list = cluster.get(&path).await.ok()?;
+
+    let pods = list["items"].as_array()?.iter().filter_map(pod_problem::decode);
+    let waiting = pods.filter(|pod| !pod.is_ready()).map(|pod| pod.metadata);
+    let newest = waiting.max_by_key(|metadata| metadata.creation_timestamp.clone())?.name?;
+    Some(format!("{newest}: {}", pod_problem::look_up(cluster, namespace, &newest).await?))
 }
 
 /// Whether the last good deployment has stopped the stack.
