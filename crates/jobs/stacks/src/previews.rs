@@ -163,7 +163,8 @@ impl Round<'_> {
         self.create(&mut changes, &mut status).await?;
         for stack in previews {
             let mut stack = stack.clone();
-            if child::update_variables(&mut stack, parent, settings) {
+            let has_new_variables = child::update_variables(&mut stack, parent, settings);
+            if child::update_copying(&mut stack, settings, &new_password()) || has_new_variables {
                 note_refusal(keeper.objects().update_as(&stack).await, &mut status)?;
             }
         }

@@ -133,7 +133,9 @@ fn settle_settings(old: Option<&Stack>, new: &mut Stack) -> Result<(), String> {
     let sources = [&spec.version.variables, &spec.version.environment, &spec.version.build_args];
     let mut added = settings.inherit.difference(&before.inherit);
     match added.find(|name| !sources.iter().any(|source| source.contains_key(*name))) {
-        Some(name) => Err(format!("it has no variable {name} to inherit; give a value with --env")),
+        Some(name) => Err(format!(
+            "it has no variable {name} outside of files such as .env; use --env {name}=VALUE"
+        )),
         None => Ok(()),
     }
 }

@@ -162,6 +162,25 @@ fn inherited(
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
+/// A preview that has had nothing to run, as after a failed build, is still new: the present settings
+/// decide on its data. Returns whether the stack has changed.
+pub(super) fn update_copying(
+    stack: &mut Stack,
+    settings: &PreviewSettings,
+    password: &str,
+) -> bool {
+    let is_new = !stack.spec.version.has_source() && stack.status.latest == 0;
+    let preview = stack.spec.version.preview.as_mut().filter(|_| is_new);
+    let Some(preview) = preview.filter(|preview| preview.copy_volumes != settings.copy_volumes)
+    else {
+        return false;
+    };
+
+    preview.copy_volumes = settings.copy_volumes;
+    preview.password = if settings.copy_volumes { password.to_owned() } else { String::new() };
+    true
+}
+
 /// Gives a preview the variables that the settings name now. Those that a user has set on the
 /// preview stay. Returns whether the stack has changed.
 pub(super) fn update_variables(
@@ -239,6 +258,19 @@ pub(super) mod tests {
             json!(stack.spec.version.variables),
             json!({"HOST": "own", "PONTOON_PREVIEW": "feat-a"})
         );
+    }
+
+    #[test]
+    fn a_copy_can_be_asked_for_until_the_first_deployment() {
+        let settings = PreviewSettings { copy_volumes: true, ..PreviewSettings::default() };
+        for (latest, expected) in [(0, (true, "random")), (1, (false, ""))] {
+            let mut stack = child("feat/a", &[].into());
+            stack.status.latest = latest;
+            update_copying(&mut stack, &settings, "random");
+
+            let preview = stack.preview().unwrap();
+            assert_eq!((preview.copy_volumes, preview.password.as_str()), expected);
+        }
     }
 
     #[test]

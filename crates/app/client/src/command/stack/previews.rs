@@ -28,7 +28,7 @@ pub(in crate::command) async fn open(
     is_dry_run: bool,
 ) -> anyhow::Result<String> {
     let client = StackClient { cluster, namespace: &parent.namespace, name: &parent.name };
-    ensure!(client.get().await?.spec.previews.is_some(), are_off(client));
+    let settings = client.get().await?.spec.previews.with_context(|| are_off(client))?;
 
     let wanted = Preview { parent: parent.name.clone(), name: name.into(), ..Preview::default() };
     let own = wanted.stack_name(client.namespace);
@@ -46,9 +46,20 @@ pub(in crate::command) async fn open(
     let stack = client.get().await?;
     let preview = stack.preview().filter(|found| found.parent == parent.name && found.name == name);
     let preview = preview.with_context(|| format!("{own} is taken; choose another --preview"))?;
-    output::note(&format!("the preview is the stack {own}; it reads .env only with --env-file"));
-    if !preview.password.is_empty() {
-        output::note(&format!("`pontoon stack previews {}` shows its login", parent.argument()));
+    let command = format!("pontoon stack previews {}", parent.argument());
+    output::note(&format!("the preview is the stack {own}"));
+    output::note(&format!(
+        "it gets .env only if named; `{command} --env NAME=VALUE` sets variables"
+    ));
+    if preview.copy_volumes {
+        output::note(&format!(
+            "its new volumes start as copies; `{command}` shows its site's login"
+        ));
+    } else if settings.copy_volumes {
+        let remove = format!("pontoon stack rm {}", client.id().argument());
+        output::note(&format!(
+            "warning: it is older than --copy-volumes; for a copy, `{remove}` first"
+        ));
     }
     Ok(own)
 }
@@ -79,7 +90,9 @@ pub(super) async fn run(
     let PreviewChanges { domain, copy_volumes, sleep_after, .. } = &options.changes;
     let is_for_new = domain.is_some() || copy_volumes.is_some() || sleep_after.is_some();
     if is_for_new && !previews.is_empty() {
-        output::note("--domain, --copy-volumes and --sleep-after apply only to new previews");
+        output::note(
+            "--domain, --copy-volumes and --sleep-after do not change previews that have run",
+        );
     }
     output::note(&parent.spec.previews.as_ref().map_or_else(|| are_off(client), describe));
     list(parent, &previews, output)
@@ -202,6 +215,16 @@ fn list(parent: Stack, previews: &[Stack], output: OutputFormat) -> anyhow::Resu
             "expires": settings.as_ref().map(|settings| settings.expiry(stack.changed_at())),
         }))
     };
+    for stack in previews {
+        let of_commit =
+            stack.status.git.iter().flat_map(|git| [&git.fetch_error, &git.build_error]);
+        if let Some(why) = of_commit.chain([&stack.status.cause]).find_map(|why| why.lines().next())
+        {
+            let command = format!("pontoon stack logs {}", StackName::of(stack).argument());
+            output::note(&format!("warning: {}; see `{command}`", output::one_line(why)));
+        }
+    }
+
     let waiting = |name: &String| json!({"name": name, "isOfBranch": true, "state": "OverLimit"});
     let items = previews.iter().filter_map(item).chain(status.waiting.iter().map(waiting));
     let items = Vec::from_iter(items);
