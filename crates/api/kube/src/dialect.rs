@@ -74,6 +74,7 @@ impl Clients {
         let address = socket.peer_addr().ok().map(|client| client.ip().to_canonical());
         let (peer, cancel) = self.admins.connect(peer).await;
         let is_user = peer.as_ref().is_some_and(|peer| peer.role.is_none());
+        let user_limits = is_user.then(|| listen::allow_outage(socket));
         let cancel_requests = cancel.clone();
         let handler: SharedHandler = Arc::new(move |mut request| {
             request.extensions_mut().insert(ConnectionCancellation(cancel_requests.clone()));
@@ -115,9 +116,9 @@ impl Clients {
             })
         });
 
-        let serving = match is_user {
-            true => nested::serve(Box::new(stream), listen::HTTP_LIMITS, handler),
-            false => listen::serve_http(stream, move |request| handler(request)),
+        let serving = match user_limits {
+            Some(limits) => nested::serve(Box::new(stream), limits, handler),
+            None => listen::serve_http(stream, move |request| handler(request)),
         };
         cancel.run_until_cancelled(serving).await;
     }

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::identity::certificate::CertifiedPeer;
-use crate::tls::{ALPN_STORE, Tls, set_keepalive};
+use crate::tls::{ALPN_STORE, KEEPALIVE_SECONDS, Tls, set_keepalive};
 use limit::{ConnectionLimit, ConnectionPermit};
 
 /// Maximum number of connections per port, or fewer if the limit of open files is low. Excess ones
@@ -56,7 +56,7 @@ const WARN_EVERY: Duration = Duration::from_secs(3600);
 /// Delay after a failed accept (too many open files), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The limits of an HTTP connection.
-pub const HTTP_LIMITS: ConnectionLimits = ConnectionLimits {
+const HTTP_LIMITS: ConnectionLimits = ConnectionLimits {
     head_timeout: Duration::from_secs(20),
     read_buffer: 400 << 10,
     http2: Some(Http2Limits {
@@ -66,6 +66,21 @@ pub const HTTP_LIMITS: ConnectionLimits = ConnectionLimits {
         ping_timeout: Duration::from_secs(10),
     }),
 };
+/// How long a user's computer may be silent.
+const USER_OUTAGE_SECONDS: u32 = 60;
+
+/// Lets a user's connection outlast a short outage, as of a laptop's network, which would otherwise
+/// end a build or a migration. Returns the limits with which to serve the connection.
+pub fn allow_outage(stream: &TcpStream) -> ConnectionLimits {
+    let probes = USER_OUTAGE_SECONDS / KEEPALIVE_SECONDS;
+    if let Err(error) = rustix::net::sockopt::set_tcp_keepcnt(stream, probes) {
+        tracing::debug!(%error, "failed to set a connection's options");
+    }
+
+    let ping_timeout = Duration::from_secs(USER_OUTAGE_SECONDS.into());
+    let http2 = HTTP_LIMITS.http2.map(|limits| Http2Limits { ping_timeout, ..limits });
+    ConnectionLimits { http2, ..HTTP_LIMITS }
+}
 
 /// A port that could not be opened.
 #[derive(Debug, thiserror::Error)]

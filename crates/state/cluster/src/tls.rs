@@ -342,6 +342,9 @@ pub(crate) async fn connect_anonymous(
     dial(config, address, name).await
 }
 
+/// The time between two unanswered probes of TCP keepalive.
+pub(crate) const KEEPALIVE_SECONDS: u32 = 2;
+
 /// Enables TCP keepalive, so that a dead peer is detected on idle connections, such as `logs
 /// --follow`.
 ///
@@ -351,7 +354,7 @@ pub(crate) fn set_keepalive(stream: &TcpStream) -> io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, Duration::from_secs(5))?;
-    sockopt::set_tcp_keepintvl(stream, Duration::from_secs(2))?;
+    sockopt::set_tcp_keepintvl(stream, Duration::from_secs(KEEPALIVE_SECONDS.into()))?;
     sockopt::set_tcp_keepcnt(stream, 3)?;
     // Keepalives are sent on idle connections only. With unacknowledged data, the connection is
     // closed after these milliseconds.

@@ -26,7 +26,7 @@ const SETTINGS: Http2Settings = Http2Settings {
     connection_window: 64 << 20,
     keep_alive: Some(KeepAlive {
         ping_after: Duration::from_secs(10),
-        ping_timeout: Duration::from_secs(30),
+        ping_timeout: Duration::from_mins(1),
     }),
 };
 const VERSION_BYTES_MAX: usize = 64 << 10;

@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 /// ssh ends by itself when the network is gone, and ignores what is configured for shells.
 const OPTIONS: [&str; 4] = [
     "-oConnectTimeout=15",
-    "-oServerAliveInterval=15",
+    "-oServerAliveInterval=20",
     "-oClearAllForwardings=yes",
     "-oRemoteCommand=none",
 ];
