@@ -36,6 +36,10 @@ pub(super) async fn of_project(
         earlier: &earlier,
         commit: &order.commit,
     };
+    // Whoever can push the branch would get the variables of the directory and of the shell.
+    if source.earlier.preview.as_ref().is_some_and(|preview| preview.is_of_branch) {
+        return Err(format!("{} follows a branch; push a commit, or use --preview", stack.name));
+    }
     if !source.earlier.app.as_ref().is_some_and(AppSettings::names_source) {
         check_kind(&source, order.has_app_options).await?;
     }

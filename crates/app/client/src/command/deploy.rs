@@ -21,6 +21,7 @@ use super::stack::whole::Whole;
 use super::stack::{grants, previews, wait};
 use super::{git_head, registry, resolver};
 use crate::cli::{AppOptions, DeployOptions, Global};
+use crate::client::pin::pinned_context;
 use crate::client::{DaemonClient, is_not_found};
 use crate::output;
 
@@ -34,7 +35,10 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     // With --git, the directory is in the repository.
     if options.repository.git.is_none() {
         let directory = options.project_directory();
-        let file = options.file.first().map(|file| directory.join(file));
+        // As with other fields, the last file that has a pin wins.
+        let files = || options.file.iter().map(|file| directory.join(file));
+        let file =
+            files().rfind(|file| !matches!(pinned_context(file), Ok(None))).or(files().next());
         options.cluster.project = Some(file.unwrap_or_else(|| directory.to_owned()));
     }
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
@@ -252,7 +256,8 @@ async fn make_version(
     let mut version = Whole::<StackVersion>::new(built.version)?;
     check_version(client.name, &version.known, options)?;
 
-    if !options.no_registry_auth && !options.plan.dry_run {
+    // A preview must not replace the logins with which its parent pulls.
+    if !options.no_registry_auth && !options.plan.dry_run && earlier.preview.is_none() {
         let (cluster, images) = (client.cluster, &built.pulled_images);
         registry::store_own_logins(cluster, client.namespace, images, &files.local).await;
     }

@@ -49,7 +49,8 @@ impl<'p> PreviewFiles<'p> {
 
     fn is_hidden(&self, path: &Path) -> bool {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        (name.starts_with(ENV_FILE) || name.ends_with(ENV_FILE))
+        let is_in_env_directory = path.iter().any(|part| part == ".envs");
+        (is_in_env_directory || name.starts_with(ENV_FILE) || name.ends_with(ENV_FILE))
             && !SAMPLE_ENDINGS.iter().any(|ending| name.ends_with(ending))
             && self.allowed.as_ref().is_some_and(|allowed| !allowed.contains(&normal(path)))
     }

@@ -36,7 +36,9 @@ pub(super) fn find(
 
     for volume in Mounted::by_id(desired.services.iter().map(|service| &service.spec)).values() {
         let name = volume.name();
-        if !wanted.contains(&name) || has_opted_out(volume) {
+        // A branch cannot lift the label of the parent's volume.
+        let is_withheld = originals.get(&name).is_some_and(has_opted_out);
+        if !wanted.contains(&name) || has_opted_out(volume) || is_withheld {
             originals.remove(&name);
             continue;
         }
