@@ -152,13 +152,16 @@ impl StackGuard {
         let has_new_options = |git: &GitSource| {
             !git.build_args.is_empty() || git.app.iter().any(AppSettings::has_new_features)
         };
-        let is_new =
-            stack.spec.previews.is_some() || stack.spec.version.has_new_features() || stack.spec.git.iter().any(has_new_options);
+        let is_new = stack.spec.previews.is_some()
+            || stack.spec.version.has_new_features()
+            || stack.spec.git.iter().any(has_new_options);
         let (protocol, what) = match name.namespace.as_str() {
             _ if stack.spec.sleep_after_seconds.is_some() => {
                 (STACK_SECRETS_PROTOCOL, "stacks that sleep")
             }
-            _ if is_new => (STACK_SECRETS_PROTOCOL, "generated Dockerfiles and stacks with these options"),
+            _ if is_new => {
+                (STACK_SECRETS_PROTOCOL, "generated Dockerfiles and stacks with these options")
+            }
             NAMESPACE_DEFAULT if !has_ssh => (STACKS_PROTOCOL, "stacks"),
             NAMESPACE_DEFAULT => (STACK_SECRETS_PROTOCOL, "repositories over SSH"),
             _ => (STACK_SECRETS_PROTOCOL, "stacks outside of the namespace default"),

@@ -16,15 +16,16 @@ mod workload;
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
 pub use backup::{
     BackupCommand, BackupLoad, BackupOptions, BackupSetup, SavedVolumeOptions, TargetAccess,
 };
 pub use build::{BuildOptions, SecretSource};
+use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ContextCommand, LoginOptions};
 pub use deploy::{
-    AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions, RegistryCommand,
-    RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand, TemplateOptions,
+    AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
+    RegistryCommand, RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand,
+    TemplateOptions,
 };
 pub use exec::{Exec, PortForward};
 pub use notify::{

@@ -211,11 +211,7 @@ pub fn print_document(output: OutputFormat, value: &Value) -> anyhow::Result<()>
 ///
 /// # Errors
 /// When writing fails for another reason.
-pub fn print_result(
-    output: OutputFormat,
-    value: &Value,
-    message: &str,
-) -> anyhow::Result<()> {
+pub fn print_result(output: OutputFormat, value: &Value, message: &str) -> anyhow::Result<()> {
     let result = match output {
         OutputFormat::Table | OutputFormat::Wide => {
             let result = writeln!(Stdout, "{}", escape(message, Layout::Lines)).map_err(Into::into);

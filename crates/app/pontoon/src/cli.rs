@@ -61,10 +61,7 @@ pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
 pub(crate) use user::{NewUserOptions, UserCommand};
-pub(crate) use workload::{
-    DEMO_IMAGE, PortMapping, RunOptions, ServiceCommand,
-    WaitOptions,
-};
+pub(crate) use workload::{DEMO_IMAGE, PortMapping, RunOptions, ServiceCommand, WaitOptions};
 
 /// Joins independent Linux servers into one machine that runs containers.
 #[derive(Parser)]

@@ -8,9 +8,9 @@ mod frames;
 mod linger;
 #[cfg(target_os = "linux")]
 mod loopback;
+pub mod nested;
 #[cfg(target_os = "linux")]
 mod node_proxy;
-pub mod nested;
 pub mod percent;
 mod query;
 pub mod server;

@@ -32,7 +32,9 @@ pub struct ImageBuild {
 }
 
 fn inputs_of(service: &StackService) -> BuildInputs {
-    let items = |pointer: &str| service.spec.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
+    let items = |pointer: &str| {
+        service.spec.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
+    };
     let lines = items("/TaskTemplate/ContainerSpec/Env");
     let variables = lines.filter_map(|line| line.as_str()?.split_once('='));
     let mounts = items("/TaskTemplate/ContainerSpec/Mounts");

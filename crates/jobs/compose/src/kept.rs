@@ -171,9 +171,11 @@ fn is_app(
     }
 
     // A file that was moved must not cost the stack its other services.
-    let is_default = |path: &String| DEFAULT_FILES.iter().any(|name| Path::new(path).ends_with(name));
+    let is_default =
+        |path: &String| DEFAULT_FILES.iter().any(|name| Path::new(path).ends_with(name));
     let had_file = !earlier.compose_files.is_empty() || earlier.files.keys().any(is_default);
-    if had_file && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err()) {
+    if had_file && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err())
+    {
         return Err(ComposeError::new(
             "the last deployment had a Compose file, which is missing; name it with --file, or run \
              `pontoon dockerfile --write` to deploy a single service",

@@ -49,8 +49,8 @@ pub use error::{ComposeError, plain_message};
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
-    APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, STEP_LABEL,
-    has_compose_file, kept_name, load_kept, snapshot,
+    APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
+    STEP_LABEL, has_compose_file, kept_name, load_kept, snapshot,
 };
 pub use lifetime::Lifetime;
 pub use listing::FileListing;

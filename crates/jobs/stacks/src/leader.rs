@@ -16,7 +16,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::keeper::Keeper;
-use crate::sleep::{WakeSignals, SleepState};
+use crate::sleep::{SleepState, WakeSignals};
 use crate::{StackHost, strays};
 
 /// How many repositories are asked for their newest commit at once, and how many are built.

@@ -17,8 +17,8 @@ mod plugins;
 mod protection;
 pub(crate) mod removal;
 mod sampling;
-mod sleeping_volumes;
 mod shutdown;
+mod sleeping_volumes;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

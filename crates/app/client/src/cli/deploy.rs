@@ -11,7 +11,7 @@ use pontoon_model::validate::name::dns_label;
 
 use super::cluster::ClusterChoice;
 use super::previews::PreviewsOptions;
-use super::values::{variable, host_name, idle_time, number, replicas, time_to_live};
+use super::values::{host_name, idle_time, number, replicas, time_to_live, variable};
 
 /// Which namespace a command is for.
 #[derive(Args)]

@@ -55,8 +55,9 @@ pub(crate) fn idle_time(text: &str) -> Result<u32, String> {
 
 /// A time: so long ago, a day or time in UTC, or one with its offset.
 pub fn past(text: &str) -> Result<Timestamp, String> {
-    let ago =
-        time_to_live(text).ok().map(|seconds| Timestamp::now() - SignedDuration::from_secs(seconds.into()));
+    let ago = time_to_live(text)
+        .ok()
+        .map(|seconds| Timestamp::now() - SignedDuration::from_secs(seconds.into()));
     let in_utc = |end: &str| format!("{}{end}", text.trim_end_matches(" UTC")).parse().ok();
     let time = ago.or(text.parse().ok()).or(in_utc("Z")).or(in_utc("T00:00Z"));
     time.ok_or_else(|| {

@@ -17,7 +17,8 @@ async fn print(
     (list, since): (&str, Option<Timestamp>),
     table: impl FnOnce(&[Value]) -> TextTable,
 ) -> anyhow::Result<()> {
-    let given = [options.namespace.clone(), options.name.clone(), since.map(|it| it.to_string())];
+    let given =
+        [options.namespace.clone(), options.name.clone(), since.map(|time| time.to_string())];
     let [namespace, name, time] = given.map(|value| encode(&value.unwrap_or_default()));
     let client = DaemonClient::choose(global, &options.cluster).await?;
     let all = client
@@ -30,8 +31,9 @@ async fn print(
         if let Some(warning) = all["warning"].as_str() {
             anyhow::bail!("{warning}");
         }
-        let when = since
-            .map_or("now; --since lists earlier ones".to_owned(), |it| format!("since {it:.0}"));
+        let when = since.map_or("now; --since lists earlier ones".to_owned(), |time| {
+            format!("since {time:.0}")
+        });
         return Ok(output::print_line(&format!("no {list} {when}"))?);
     }
     output::print(global.output, &all, |_| table(rows))

@@ -148,8 +148,10 @@ async fn list(
             output::note("nobody is told of problems; see `pontoon notify add --help`");
         }
         for silence in items(&all, "silences") {
-            let comment =
-                silence["comment"].as_str().map(|it| format!(": {it}")).unwrap_or_default();
+            let comment = silence["comment"]
+                .as_str()
+                .map(|comment| format!(": {comment}"))
+                .unwrap_or_default();
             let (until, user) = (text(&silence["until"]), text(&silence["user"]));
             let line =
                 format!("{user} has silenced {} until {until:.19}Z{comment}", silenced(silence));

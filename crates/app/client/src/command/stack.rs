@@ -293,7 +293,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     let target = match wanted {
         Some(number) => history
             .iter()
-            .find(|one| one.spec.number == number)
+            .find(|deployment| deployment.spec.number == number)
             .with_context(|| format!("deployment {number} not found; {advice}"))?,
         None if !options.exact && has_only_lasting_changes(&history) => bail!(
             "the last deployment has changed only domains or options that a rollback keeps; add \

@@ -173,7 +173,9 @@ async fn add(
     client.announce();
     let files = SharedFiles::new(client, scope).order(&StackName::default(), &order).await?;
     let known = all(client).await?;
-    if let Some(other) = known.iter().find(|it| it.source != name && files.contains_key(&it.name)) {
+    if let Some(other) =
+        known.iter().find(|template| template.source != name && files.contains_key(&template.name))
+    {
         bail!("there is a template {} already, from {}; rename its file", other.name, other.source);
     }
 

@@ -102,7 +102,10 @@ fn pod_row(pod: &Value) -> Value {
     };
     let containers: Vec<Value> = each(&pod["containers"]).map(container).collect();
     let [cpu, memory] = [CPU, MEMORY].map(|field| {
-        containers.iter().filter_map(|one| one[field].as_u64()).fold(0, u64::saturating_add)
+        containers
+            .iter()
+            .filter_map(|container| container[field].as_u64())
+            .fold(0, u64::saturating_add)
     });
     let meta = &pod["metadata"];
     json!({

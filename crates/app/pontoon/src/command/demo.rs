@@ -168,7 +168,8 @@ async fn check_load_balancing(client: &DaemonClient) -> anyhow::Result<()> {
     let send_requests = || async {
         let command = ["/pontoon", "hello", "get", "http://hello/", "--times", &times.to_string()]
             .map(str::to_owned);
-        let output = pontoon_client::command::exec::capture(client, "default", client_pod, &command).await?;
+        let output =
+            pontoon_client::command::exec::capture(client, "default", client_pod, &command).await?;
         let names = output.lines().filter_map(|line| {
             Some(serde_json::from_str::<Value>(line).ok()?["pod"].as_str()?.to_owned())
         });

@@ -121,7 +121,9 @@ mod tests {
     fn keys_come_from_a_profile_or_from_variables() {
         let keys = |text: &str, profile: &str| {
             let found = credentials(|name| entry(text, profile, name));
-            found.map(|it| it.map(|it| format!("{} {}", it.access_key_id, it.secret_access_key)))
+            found.map(|keys| {
+                keys.map(|keys| format!("{} {}", keys.access_key_id, keys.secret_access_key))
+            })
         };
         let profiles = "[work]\naws_access_key_id = w\naws_secret_access_key = x=\n\
                         [default]\n# aws_access_key_id = old\naws_access_key_id=d\naws_secret_access_key=e\n";

@@ -41,8 +41,8 @@ fn place<'o>(namespace: &'o str, typed: &'o str) -> (&'o str, &'o str) {
     let is_kind = |word: &str| {
         let mut kinds = KINDS.into_iter().chain([PODS]);
         word == "stack"
-            || kinds.any(|it| {
-                [it.singular, it.plural].contains(&word) || it.short_names.contains(&word)
+            || kinds.any(|kind| {
+                [kind.singular, kind.plural].contains(&word) || kind.short_names.contains(&word)
             })
     };
     match typed.split_once('/') {
@@ -153,8 +153,8 @@ fn write_line(
 mod tests {
     #[test]
     fn a_name_may_follow_its_kind_or_its_namespace() {
-        let found =
-            ["web", "deploy/web", "stack/web", "shop/web"].map(|it| super::place("default", it));
+        let found = ["web", "deploy/web", "stack/web", "shop/web"]
+            .map(|name| super::place("default", name));
         assert_eq!(
             found,
             [("default", "web"), ("default", "web"), ("default", "web"), ("shop", "web")]

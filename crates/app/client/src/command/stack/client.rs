@@ -79,7 +79,7 @@ impl StackClient<'_> {
             .get(&format!("{}?labelSelector={selector}", self.collection("stackdeployments")))
             .await?;
         let mut all: Vec<StackDeployment> = serde_json::from_value(list["items"].take())?;
-        all.sort_by_key(|one| one.spec.number);
+        all.sort_by_key(|deployment| deployment.spec.number);
         Ok(all)
     }
 

@@ -170,7 +170,7 @@ fn entry(deployment: &StackDeployment, current: u32) -> Value {
 
 pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
     let (current, history) = (client.get().await?.status.current, client.history().await?);
-    let entries = Vec::from_iter(history.iter().map(|one| entry(one, current)));
+    let entries = Vec::from_iter(history.iter().map(|deployment| entry(deployment, current)));
     output::print(output, &json!({ "deployments": entries }), |list| {
         let headings = ["NUMBER", "PHASE", "AGE", "USER", "COMMIT", "CHANGES", "NOTE", "IMAGES"];
         let mut table = TextTable::new(&headings).with_wide_columns(1);
