@@ -13,7 +13,7 @@ use pontoon_build_wire::{
     LocalProject, Mentions, ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
 };
 use pontoon_dockerfile::{DOCKERFILE_BYTES_MAX, MAIN_CONTEXT};
-use pontoon_http::{Body, BoxedStream, client, full};
+use pontoon_http::{Body, BoxedStream, full};
 use pontoon_image_name::ImageReference;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_units::format_progress;
@@ -173,7 +173,7 @@ pub async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
         .await
         .with_context(|| format!("connect to {}", socket.display()))?;
     let request = upgrade_request("/build/stream", STREAM_PROTOCOL)?;
-    let (response, _connection) = client::send(Box::new(stream), request).await?;
+    let (response, _connection) = pontoon_http::client::send(Box::new(stream), request).await?;
     upgraded(response).await
 }
 
