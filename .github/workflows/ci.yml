@@ -41,17 +41,20 @@ jobs:
       - run: cargo demo --once
 
   # A release build takes too long for `.ci/run`, which prints the size of the tests' build.
+  # It is packaged, so that the recording of the functions' order is tried before a release needs it.
   size:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       image: rust:1.95-bookworm
+      options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: cargo build --release --locked
+      - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static iproute2 python3
+      - run: packaging/build --order record
       - run: cargo xtask size target/*/release/pontoon | tee -a "$GITHUB_STEP_SUMMARY"
         shell: bash
 

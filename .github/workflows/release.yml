@@ -13,19 +13,24 @@ jobs:
   build:
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        include:
+          - { runner: ubuntu-24.04, order: record }
+          # Rust links with GNU ld there, which cannot order functions by name.
+          - { runner: ubuntu-24.04-arm, order: none }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
+    # The order of the functions is recorded in a cluster, which needs what the tests in ci.yml need.
     container:
       image: rust:1.95-bookworm
+      options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       # The checkout belongs to the runner's user.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install --yes --no-install-recommends rpm
-      - run: packaging/build packages
+      - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static iproute2 python3 rpm
+      - run: packaging/build --order ${{ matrix.order }} packages
       - run: packaging/client linux packages
       - name: The tag names the version
         run: test -e "packages/pontoon-${GITHUB_REF_NAME#v}-linux-$(uname -m).tar.gz"

@@ -7,6 +7,7 @@ import argparse
 import http.client
 import os
 import random
+import shutil
 import subprocess
 import tempfile
 import time
@@ -136,6 +137,13 @@ def measure_deployment(
 
 
 def measure(options: argparse.Namespace, rows: Table, group: object) -> None:
+    # docker does not look for its plugins in the PATH.
+    if buildx := shutil.which("docker-buildx"):
+        plugins = options.scratch / "docker-config/cli-plugins"
+        plugins.mkdir(parents=True)
+        (plugins / "docker-buildx").symlink_to(buildx)
+        os.environ["DOCKER_CONFIG"] = str(plugins.parent)
+
     with tempfile.TemporaryDirectory() as directory:
         write_context(Path(directory))
         measure_builds(options, rows, group, Path(directory))

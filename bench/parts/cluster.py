@@ -5,6 +5,7 @@ import http.client
 import json
 import os
 import pathlib
+import shutil
 import socket
 import subprocess
 import time
@@ -33,11 +34,13 @@ class UnixConnection(http.client.HTTPConnection):
 
 class Cluster:
     """Machines `bench-a`, `bench-b` …: first the managers, then the workers. `environment` is added to the environment
-    of their daemons. Without `form_cluster`, they are only created."""
+    of their daemons. Without `form_cluster`, they are only created. With `own_programs`, each runs a copy of the
+    program, so that they share no memory, like real servers."""
 
-    def __init__(self, options, managers, workers=0, environment=None, form_cluster=True):
+    def __init__(self, options, managers, workers=0, environment=None, form_cluster=True, own_programs=False):
         self.environment, self.form_cluster = {**os.environ, **(environment or {})}, form_cluster
         self.program = str(options.bin / "pontoon")
+        self.own_programs = own_programs
         self.dir = options.scratch / "machines-of-a-cluster"
         self.names = [f"bench-{letter}" for letter in "abcdefgh"[: managers + workers]]
         self.managers = self.names[:managers]
@@ -47,7 +50,13 @@ class Cluster:
         self.dir.mkdir()
         try:
             # Nothing listens at this address, so that no measurement waits for a registry.
-            self.host("machine", "create", "--default-registry", "127.0.0.1:9", *self.names)
+            create = ("--data-dir", str(self.dir), "machine", "create", "--default-registry", "127.0.0.1:9")
+            if self.own_programs:
+                for name in self.names:
+                    (self.dir / name).mkdir()
+                    self.run(*create, name, program=shutil.copy(self.program, self.dir / name))
+            else:
+                self.run(*create, *self.names)
             if self.form_cluster:
                 self.init_and_join()
         except BaseException:
@@ -70,8 +79,8 @@ class Cluster:
             self.host("machine", "rm", *existing)
         subprocess.run(["rm", "-rf", self.dir, f"{self.dir}.lock"], check=True)
 
-    def run(self, *args):
-        command = [self.program, *args]
+    def run(self, *args, program=None):
+        command = [program or self.program, *args]
         result = subprocess.run(command, capture_output=True, text=True, check=False, env=self.environment)
         if result.returncode:
             raise RuntimeError(f"pontoon {' '.join(args[2:])}: {result.stderr.strip()}")

@@ -9,13 +9,13 @@ from report import Row
 
 COLUMNS = ("benchmark", "what", "value", "unit", "pontoon", "peer", "ratio", "others_cpu_percent")
 # The start of a cell: `1,560 /s`.
-FIGURE = re.compile(r"(\d[\d,.]*) ([^(,]+)")
+FIGURE = re.compile(r"(\d[\d,.]*) (?!·)([^(,]+)")
 # A comparison lists the rows that have changed by this share of the earlier number.
 CHANGE_MIN = 0.2
 
 
 def figure(row: Row) -> tuple[str, str]:
-    """Pontoon's number and its unit. Both are empty if the measurement has failed."""
+    """Pontoon's number and its unit. Both are empty for a failed measurement or a series."""
     match = FIGURE.match(row.ours)
     return (match[1].replace(",", ""), match[2].strip()) if match else ("", "")
 

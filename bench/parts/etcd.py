@@ -282,15 +282,16 @@ def measure_leader_failures(options, nodes, others):
 
 
 def measure_many_keys(options, generators, sides, others):
-    """With `options.keys` keys, for each of `sides`: the cells of the memory, and of the time until a killed server responds again."""
-    memory, times = [], [[] for _ in sides]
+    """With `options.keys` keys, for each of `sides`: the cells of the memory before and after, and of the time until a killed server responds again."""
+    before, memory, times = [], [], [[] for _ in sides]
     for nodes in sides:
         pid = nodes.pid(nodes.cluster.names[0])
         empty, _ = memory_mb(pid)
         generators.run("lin", nodes, 32, options.keys, BYTES, seconds=0.1)
         time.sleep(10)  # Let background work, such as snapshots, begin.
         rss, _ = memory_mb(pid)
-        memory.append((rss, f"{rss:.0f} MB (empty {empty:.0f})", others))
+        before.append((empty, f"{empty:.0f} MB", others))
+        memory.append((rss, f"{rss:.0f} MB", others))
     for _ in range(options.repeats):
         for nodes, of_side in zip(sides, times):
             name = nodes.cluster.names[0]
@@ -299,7 +300,7 @@ def measure_many_keys(options, generators, sides, others):
             nodes.restart(name)
             nodes.wait(name)
             of_side.append((time.monotonic() - began) * 1e3)
-    return memory, [summary(of_side, "ms", others) for of_side in times]
+    return before, memory, [summary(of_side, "ms", others) for of_side in times]
 
 
 def measure_sides(kinds, options, generators, group):
@@ -316,7 +317,7 @@ def measure_sides(kinds, options, generators, group):
                 with CpuOfOthers(group) as others:
                     cells["gap"] = [measure_leader_failures(options, nodes, others) for nodes in sides]
     with side_by_side(options, kinds, 1) as sides, CpuOfOthers(group) as others:
-        cells["memory"], cells["restart"] = measure_many_keys(options, generators, sides, others)
+        cells["empty"], cells["memory"], cells["restart"] = measure_many_keys(options, generators, sides, others)
     return cells
 
 
@@ -343,5 +344,6 @@ def measure(options, rows, group):
         add(f"put → {WATCHERS:,} watchers, {nodes}: p99", ("watch", count))
     rows.add(f"linearizable reads by the leader's lease, 3 nodes; {clients}", by_lease, "by a quorum", by_quorum, True)
     add("leader killed → next put acknowledged, 3 nodes", "gap")
+    add("a server without keys: RSS", "empty")
     add(f"{options.keys:,} keys of {BYTES} B: RSS", "memory")
     add(f"{options.keys:,} keys, SIGKILL → a read is answered", "restart")

@@ -1,33 +1,44 @@
 """The rows that `bench/run --print` shows, besides those in which a peer is ahead. They are chosen
 by what a user does most, not by their ratio."""
 
+# The rows of the project's README, with their names there.
+README_ROWS = {
+    "follower powered off → its pods run elsewhere": (
+        "A node loses power, until its pods run elsewhere"
+    ),
+    "50 replicas created → running, 1 node": "Start 50 replicas on one node",
+    "worker, idle, no pods: RSS": "Memory of an idle worker (RSS)",
+    "create a pod; 16 clients": "Pods created through the API, 16 clients",
+    "proxy on one core: a browser's headers": "A browser's requests through the proxy, one core",
+    "TCP between two nodes, pod network": "TCP between pods of two nodes on one link",
+    "TCP between two nodes, overlay network": "TCP between two nodes, overlay network",
+}
+# The benchmarks whose rows are all shown.
+SHOWN_WHOLE = {"growth", "scale", "build", "replication"}
 HEADLINES = {
+    *README_ROWS,
     # Containers and nodes
     "container, create → running → removed",
     "1 replica created → running, 1 node",
     "30 replicas created → running, 3 nodes",
-    "follower powered off → its pods run elsewhere",
     "leader powered off → its pods run elsewhere",
     "leader, idle, no pods: RSS",
-    "worker, idle, no pods: RSS",
     "a pod's shim: PSS",
     "5,000 pods on 1,000 simulated nodes: scheduled",
     # Docker's API
     "`service create` → 50 tasks run, 1 node",
     "`docker run --rm` of `true`, network bridge",
-    "TCP between two nodes, pod network",
-    "TCP between two nodes, overlay network",
     # Services
     "TCP between two nodes, encrypted",
     "proxy on one core: plain",
     "proxy on one core: TLS",
+    "proxy on one core: a connection each",
     "a new route answers on 3 nodes, beside 3,000 others",
     "leader powered off → its address of the pool responds again",
     # Kubernetes' API
     "get a pod; 16 clients",
     "list 500 pods; 16 clients",
     "create a pod; 1 client",
-    "create a pod; 16 clients",
     "a change reaches 10,000 watchers",
     # Backups
     "4 files of 256 MiB: first backup",

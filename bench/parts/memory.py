@@ -13,10 +13,10 @@ SECONDS = 30
 PODS = 48
 
 
-def memory_mb(pid):
-    """(RSS, PSS) of a process in MB."""
+def memory_mb(pid, fields=("Rss", "Pss")):
+    """(RSS, PSS) of a process in MB, or other fields of its `smaps_rollup`."""
     lines = dict(line.split(":") for line in open(f"/proc/{pid}/smaps_rollup").readlines()[1:])
-    return tuple(int(lines[field].split()[0]) / 1024 for field in ("Rss", "Pss"))
+    return tuple(int(lines[field].split()[0]) / 1024 for field in fields)
 
 
 def cpu_seconds(pid):
@@ -26,7 +26,7 @@ def cpu_seconds(pid):
 
 
 def idle(cluster):
-    """Measures the daemons for SECONDS without requests. Returns the means of (RSS in MB, PSS in MB, CPU in % of a core) by role."""
+    """Measures the daemons for SECONDS without requests. Returns the means of (RSS in MB, anonymous part in MB, CPU in % of a core) by role."""
     time.sleep(15)
     pids = {name: cluster.daemon(name) for name in cluster.names}
     leader = cluster.leader()
@@ -36,7 +36,7 @@ def idle(cluster):
     for name, pid in pids.items():
         role = "leader" if name == leader else "other manager" if name in cluster.managers else "worker"
         share = (cpu_seconds(pid) - before[name]) / SECONDS * 100
-        by_role.setdefault(role, []).append((*memory_mb(pid), share))
+        by_role.setdefault(role, []).append((*memory_mb(pid, ("Rss", "Anonymous")), share))
     return {role: [statistics.mean(column) for column in zip(*nodes)] for role, nodes in by_role.items()}
 
 
@@ -54,7 +54,7 @@ def swarm(options):
 
 
 def measure(options, rows, group):
-    with Cluster(options, 3, workers=1) as cluster:
+    with Cluster(options, 3, workers=1, own_programs=True) as cluster:
         cluster.load_image()
         with CpuOfOthers(group) as others:
             measured = {"empty": idle(cluster)}
@@ -65,8 +65,8 @@ def measure(options, rows, group):
     peer = swarm(options)
     for state, roles in measured.items():
         pods = "no pods" if state == "empty" else f"{PODS // 4} pods a node"
-        for role, (rss, pss, share) in sorted(roles.items()):
-            text = f"{rss:.1f} MB (PSS {pss:.1f}), {share:.2f} % of a core"
+        for role, (rss, anonymous, share) in sorted(roles.items()):
+            text = f"{rss:.1f} MB ({anonymous:.1f} anonymous), {share:.2f} % of a core"
             rows.add(f"{role}, idle, {pods}: RSS", (rss, text, others), "dockerd + containerd", peer.get(state))
     rss, pss = (statistics.mean(column) for column in zip(*shims))
     text = f"{pss:.2f} MB (RSS {rss:.1f}), n={len(shims)}"

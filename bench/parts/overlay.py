@@ -16,7 +16,7 @@ from switch import cluster_on_switch, inside
 from table import summary
 
 NETWORK = "bench"
-ROUNDS = 9
+ROUNDS = 5
 SECONDS = 2
 # More than the probes send through VXLAN during one stream, and far less than the stream.
 PROBE_PACKETS_MAX = 100

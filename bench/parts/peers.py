@@ -25,6 +25,7 @@ class Peers:
         self.scratch = options.scratch
         self.enabled = not options.no_peers
         self.slow = options.slow
+        self.required, self.saved = options.require_peers, options.peer_results
         self.results = {}
 
     def run(self, name, slow=False, **environment):
@@ -38,10 +39,10 @@ class Peers:
         return self.results[name]
 
     def consul(self):
-        """The path of Consul 1.8.7: `$PONTOON_CONSUL` or Debian 11's package. Prints the reason and returns None if there is none."""
+        """The path of Consul: `$PONTOON_CONSUL`, in the PATH, or Debian 11's package. Prints the reason and returns None if there is none."""
         if not self.enabled:
             return None
-        if named := os.environ.get("PONTOON_CONSUL"):
+        if named := os.environ.get("PONTOON_CONSUL") or shutil.which("consul"):
             return pathlib.Path(named)
         unpacked = self.scratch / "debian11"
         result = subprocess.run([self.debian11, unpacked], capture_output=True, text=True, check=False)
@@ -61,7 +62,10 @@ class Peers:
         return None
 
     def run_script(self, name, environment):
-        """Runs a script, and returns its results, even if it has failed."""
+        """Runs a script, and returns its results, even if it has failed, unless peers are required."""
+        saved = self.saved and self.saved / name
+        if saved and saved.exists():
+            return Results(saved.read_text(), self.required)
         print(f"   peer {name} runs …", flush=True)
         filters = {setting.name: setting.read_text() for setting in BRIDGE_FILTERS.glob("bridge-nf-call-*")}
         result = subprocess.run(
@@ -71,16 +75,22 @@ class Peers:
         for setting in BRIDGE_FILTERS.glob("bridge-nf-call-*"):
             setting.write_text(filters.get(setting.name, "0"))
         text = result.stdout + result.stderr
+        is_complete = not result.returncode and "no samples" not in text
+        if self.required and not is_complete:
+            raise RuntimeError(f"the peer {name} has failed: {text.strip()[-2000:]}")
+        if saved and is_complete:
+            self.saved.mkdir(exist_ok=True)
+            saved.write_text(text)
         if result.returncode:
             print(f"   peer {name}: failed with exit code {result.returncode}: {text.strip()[-300:]}")
-        return Results(text)
+        return Results(text, self.required)
 
 
 class Results:
     """The parsed output of a script, and the share of all cores that other processes used meanwhile."""
 
-    def __init__(self, text):
-        self.text = text
+    def __init__(self, text, required):
+        self.text, self.required = text, required
         self.by_label = {m[1]: m.groups()[1:] for m in RESULT.finditer(text)}
         share = re.search(r"others (\d+)%", text)
         self.share = int(share[1]) if share else 0
@@ -91,5 +101,7 @@ class Results:
             if key.startswith(label):
                 median, low, high = (float(number) for number in (median, low, high))
                 return median, f"{format_number(median)} {unit} ({format_number(low)}..{format_number(high)}, n={count})", self
+        if self.required:
+            raise LookupError(f"the peer's output has no result labelled {label!r}")
         print(f"   the peer's output has no result labelled {label!r}")
         return None

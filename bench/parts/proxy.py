@@ -41,9 +41,39 @@ CONNECTIONS = 64
 ROUTES, MANY_ROUTES = 3000, 5000
 NEW_ROUTES = 20
 PORTS = {"Pontoon": (80, 443), "nginx": (8080, 8443), "haproxy": (9080, 9443)}
-LOADS = ("plain", "TLS", "HTTP/2", "a connection each", "a TLS connection each")
+BROWSER, LARGE = "a browser's headers", "bodies of 256 KiB"
+LOADS = ("plain", BROWSER, LARGE, "TLS", "HTTP/2", "a connection each", "a TLS connection each")
+# The backend's files for these loads, with their sizes. All other responses have five bytes.
+FILES = {BROWSER: ("page", 2048), LARGE: ("large", 256 << 10)}
+BROWSER_HEADERS = (
+    'sec-ch-ua: "Chromium";v="140", "Not=A?Brand";v="24", "Google Chrome";v="140"',
+    "sec-ch-ua-mobile: ?0",
+    'sec-ch-ua-platform: "Linux"',
+    "User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 Chrome/140.0.0.0 Safari/537.36",
+    "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8",
+    "Sec-Fetch-Site: same-origin",
+    "Sec-Fetch-Mode: navigate",
+    "Sec-Fetch-Dest: document",
+    f"Referer: https://{HOST}/articles/",
+    "Accept-Encoding: gzip, deflate, br, zstd",
+    "Accept-Language: en-US,en;q=0.9",
+    "Cookie: session=3f9a1c7e5b2d48f6a0c4e8b1d7f3a592; theme=dark; consent=1",
+)
+# A page has six more headers: these three, and Last-Modified, ETag and Accept-Ranges.
+NGINX_BACKEND = """
+    server {{
+        listen {port} backlog=4096; root {dir}/files; open_file_cache max=8;
+        location / {{ return 200 hello; }}
+        location = /large {{ sendfile on; tcp_nopush on; }}
+        location = /page {{
+            add_header Cache-Control "private, max-age=0"; add_header Vary Accept-Encoding;
+            add_header X-Content-Type-Options nosniff;
+        }}
+    }}
+"""
 NGINX = """
 daemon off; worker_processes 1; pid {dir}/{name}.pid; error_log {dir}/{name}.log;
+user nobody nogroup;
 events {{ worker_connections 8192; }}
 http {{
     access_log off; keepalive_requests 100000000; server_names_hash_max_size 65536;
@@ -55,6 +85,7 @@ http {{
 NGINX_PROXY = """
     upstream web {{ server {backend}; keepalive 256; keepalive_requests 100000000; }}
     ssl_protocols TLSv1.3; proxy_http_version 1.1; proxy_set_header Connection '';
+    proxy_max_temp_file_size 0; proxy_buffers 4 64k;
     proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Host $http_host;
     proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Real-IP $remote_addr;
     proxy_set_header X-Forwarded-Proto $scheme; proxy_set_header X-Forwarded-Port $server_port;
@@ -78,6 +109,7 @@ defaults
     timeout client 30s
     timeout server 30s
     http-reuse always
+    option splice-response
 frontend site
     bind :9080
     bind :9443 ssl crt {dir}/site.pem alpn h2,http/1.1
@@ -119,6 +151,16 @@ class Site:
         path = self.dir / f"{name}.conf"
         path.write_text(self.fill(NGINX, name=name, body=body))
         return str(path)
+
+    def write_backend(self) -> str:
+        files = self.dir / "files"
+        files.mkdir()
+        for name, size in FILES.values():
+            (files / name).write_bytes(b"a" * size)
+        # nginx reads them as another user.
+        for path in (self.dir, files, *files.iterdir()):
+            path.chmod(0o755)
+        return self.write_nginx("backend", self.fill(NGINX_BACKEND, port=str(BACKEND_PORT)))
 
     def write_routes(self, count: int) -> str:
         routes = "".join(NGINX_ROUTE.format(host=f"r{number}.test") for number in range(count))
@@ -186,7 +228,7 @@ def site(options: argparse.Namespace, workers: int, cores: set[int]) -> Iterator
     with contextlib.ExitStack() as stack:
         os.sched_setaffinity(0, cores)
         stack.callback(os.sched_setaffinity, 0, own_cores)
-        cluster = stack.enter_context(Cluster(options, 1, workers=workers))
+        cluster = stack.enter_context(Cluster(options, 1, workers=workers, own_programs=True))
         os.sched_setaffinity(0, own_cores)
         directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         first = cluster.names[0]
@@ -205,8 +247,7 @@ def site(options: argparse.Namespace, workers: int, cores: set[int]) -> Iterator
         request += ["-nodes", "-subj", f"/CN={HOST}", "-keyout", str(key), "-out", str(certificate)]
         subprocess.run(request, check=True, capture_output=True)
         (directory / "site.pem").write_text(certificate.read_text() + key.read_text())
-        backend = f"server {{ listen {BACKEND_PORT} backlog=4096; return 200 hello; }}"
-        made.spawn(1, "nginx", "-e", "stderr", "-c", made.write_nginx("backend", backend))
+        made.spawn(1, "nginx", "-e", "stderr", "-c", made.write_backend())
         cluster.on(first, "settings", "set", "ingress-access-log=false")
         core = "/api/v1/namespaces/default"
         data = {"tls.crt": certificate.read_text(), "tls.key": key.read_text()}
@@ -231,6 +272,7 @@ def run_load(made: Site, load: str, ports: tuple[int, int], seconds: int) -> tup
     url = (
         f"https://{made.address}:{ports[1]}/" if is_secure else f"http://{made.address}:{ports[0]}/"
     )
+    url += FILES[load][0] if load in FILES else ""
     if load == "HTTP/2":
         log = made.dir / "times"
         log.unlink(missing_ok=True)
@@ -245,11 +287,12 @@ def run_load(made: Site, load: str, ports: tuple[int, int], seconds: int) -> tup
         return len(times) / seconds, statistics.quantiles(times, n=100)[-1]
     args = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{seconds}", "--latency", "-H", f"Host: {HOST}"]
     args += ["-H", "Connection: close"] if "connection" in load else []
+    args += [f"-H{header}" for header in BROWSER_HEADERS] if load == BROWSER else []
     out = subprocess.run(
         made.command(1, *args, url), check=True, capture_output=True, text=True
     ).stdout
     found = re.search(r"99% +([\d.]+)(us|ms|s).*Requests/sec: +([\d.]+)", out, re.DOTALL)
-    if not found or "Non-2xx" in out:
+    if not found or "Non-2xx" in out or "Socket errors" in out:
         raise RuntimeError(f"requests to {url} have failed: {out}")
     return float(found[3]), float(found[1]) * {"us": 1e-3, "ms": 1, "s": 1e3}[found[2]]
 

@@ -4,14 +4,19 @@ peer is ahead, and a chart."""
 import html
 import math
 import re
+import textwrap
 from dataclasses import dataclass, replace
 
-from headlines import HEADLINES
+from headlines import HEADLINES, SHOWN_WHOLE
 
 # Rows are marked if other processes used a larger share of the cores, in %.
 OTHERS_MAX = 15
+# A cell can hold an error message. The docs allow no longer one.
+CELL_MAX = 200
 # Several measurements in one row: `1 · 16 · 64`.
 SERIES = re.compile(r"[^\s;]+(?: · [^\s;]+)+")
+# The series of these benchmarks have no peer, and their measurements are read side by side.
+UNSPLIT = {"growth"}
 # What Pontoon is compared with to show a cost, and which is no competitor.
 BASELINES = (
     "a bare VXLAN",
@@ -22,7 +27,7 @@ BASELINES = (
     "with them",
 )
 # The chart's axis is logarithmic.
-TICKS = (0.25, 0.5, 1, 2, 4, 8, 16, 32, 64, 128)
+TICKS = (0.125, 0.25, 0.5, 1, 2, 4, 8, 16, 32, 64, 128)
 WIDTH, LEFT, RIGHT, TOP, LINE = 860, 250, 20, 44, 26
 
 
@@ -47,13 +52,16 @@ class Row:
         return any(ratio < 1 for ratio in self.ratios())
 
     def is_headline(self) -> bool:
+        if self.benchmark in SHOWN_WHOLE:
+            return True
         return self.what in HEADLINES and not self.peer.startswith(BASELINES)
 
     def mark(self) -> str:
         return " †" if self.others > OTHERS_MAX else ""
 
     def line(self) -> str:
-        return f"| {self.what}{self.mark()} | {self.ours} | {self.peer} | {self.ratio} |"
+        ours = textwrap.shorten(self.ours, CELL_MAX, placeholder=" …")
+        return f"| {self.what}{self.mark()} | {ours} | {self.peer} | {self.ratio} |"
 
 
 def pick(text: str, index: int) -> str:
@@ -64,7 +72,7 @@ def pick(text: str, index: int) -> str:
 def split(row: Row) -> list[Row]:
     """A row for each measurement of a series."""
     series = SERIES.search(row.what)
-    if not series:
+    if not series or row.benchmark in UNSPLIT:
         return [row]
     return [
         replace(
@@ -88,7 +96,12 @@ def in_order(rows: list[Row], groups: dict[str, tuple[str, ...]]) -> list[Row]:
     return [row for names in groups.values() for name in names for row in of(name, rows)]
 
 
-def markdown(rows: list[Row], groups: dict[str, tuple[str, ...]], is_short: bool) -> list[str]:
+def markdown(
+    rows: list[Row],
+    groups: dict[str, tuple[str, ...]],
+    is_short: bool,
+    has_all_titles: bool = False,
+) -> list[str]:
     """A table of the rows in which a competitor is ahead, and one for each group of benchmarks.
     If `is_short`, the groups have only their headlines."""
     rows = in_order(rows, groups)
@@ -97,7 +110,8 @@ def markdown(rows: list[Row], groups: dict[str, tuple[str, ...]], is_short: bool
 
     lines = table("Where a peer is ahead", behind)
     for title, names in groups.items():
-        lines += table(title, [row for row in shown if row.benchmark in names])
+        empty = ["", f"### {title}", "", "Not measured."] if has_all_titles else []
+        lines += table(title, [row for row in shown if row.benchmark in names]) or empty
 
     most = max((row.others for row in behind + shown), default=0)
     if most > OTHERS_MAX:

@@ -12,8 +12,8 @@ from load import Cgroup, CpuOfOthers
 from table import Table
 
 PODS = 110
-# Six rounds of samples.
-SECONDS = 60
+# Three rounds of samples.
+SECONDS = 30
 SCRAPES = 20
 PATHS = ("/metrics/cadvisor", "/metrics/resource", "/stats/summary")
 

@@ -9,26 +9,17 @@ all pods exist, so they need no affinity.
 import concurrent.futures
 import contextlib
 import json
-import resource
 import statistics
-import subprocess
 import time
 
 from api import KubeApiserver
 from cluster import PODS, TIMEOUT, Cluster, UnixConnection
-from etcd import FIELD
 from load import CpuOfOthers
 from memory import cpu_seconds
+from simulator import POD_RANGE, Simulator, allow_open_files
 
-# (nodes, pods)
-SIZES, SLOW_SIZES = ((1000, 5000),), ((5000, 50_000),)
-# The ranges of the pods, a /24 for each node, and of the simulated nodes.
-POD_RANGE, NODE_RANGE = "10.32.0.0/11", "198.18.0.0/15"
+NODES, POD_COUNT = 1000, 5000
 CLIENTS = 16
-# A manager uses a third of its open files for connections to its port, and joining nodes need some of these.
-OPEN_FILES_PER_NODE = 3.5
-# kube-scheduler would take many minutes for more: its rate is that of the first pods.
-PEER_PODS_MAX = 5000
 WAITS_FOR_GO = {
     "podAffinity": {
         "requiredDuringSchedulingIgnoredDuringExecution": [
@@ -42,33 +33,6 @@ def pod(name, app, **spec):
     requests = {"cpu": "100m", "memory": "64Mi"}
     container = {"name": "main", "image": "pontoon.local/hello", "resources": {"requests": requests}}
     return {"metadata": {"name": name, "labels": {"app": app}}, "spec": {"containers": [container], **spec}}
-
-
-def route(cluster, machine, *arguments):
-    """Adds a route to the addresses of the simulated nodes."""
-    namespace = f"--net=/proc/{cluster.machine(machine)['pid']}/ns/net"
-    subprocess.run(["nsenter", namespace, "ip", "route", "add", *arguments], check=True)
-
-
-@contextlib.contextmanager
-def simulated_nodes(options, cluster, nodes, pods):
-    """Joins simulated nodes to a cluster. Yields their process when all are ready."""
-    manager, simulator = cluster.names
-    route(cluster, manager, NODE_RANGE, "via", cluster.machine(simulator)["address"])
-    route(cluster, simulator, "local", NODE_RANGE, "dev", "lo")
-    token = json.loads(cluster.on(manager, "join-token", "worker", "--output", "json"))
-    command = ["nsenter", f"--net=/proc/{cluster.machine(simulator)['pid']}/ns/net", options.bin / "examples/simulated_nodes"]
-    command += [token["address"], token["token"], nodes, pods]
-    began = time.monotonic()
-    with subprocess.Popen([str(word) for word in command], stdout=subprocess.PIPE, text=True) as process:
-        try:
-            for line, progress in (("joined\n", "have joined"), ("ready\n", "have their assignments")):
-                if process.stdout.readline() != line:
-                    raise RuntimeError(f"not all simulated nodes {progress}")
-                print(f"   {nodes:,} nodes {progress} after {time.monotonic() - began:.0f} s", flush=True)
-            yield process
-        finally:
-            process.kill()
 
 
 def wait_for_events(cluster, manager, enough=float("inf")):
@@ -91,7 +55,8 @@ def schedule(options, nodes, pods, group):
         cluster.on(manager, "init", "--cluster-cidr", POD_RANGE)
         cluster.wait_until(lambda: cluster.ready_nodes() == 1, "the manager is ready")
         cluster.on(manager, "node", "drain", manager)
-        with simulated_nodes(options, cluster, nodes, pods) as process:
+        with Simulator(options, cluster, cluster.names[1]) as simulator:
+            print(f"   {nodes:,} nodes have joined after {simulator.join(nodes):.0f} s", flush=True)
             connect = lambda: UnixConnection(cluster.run_dir(manager) / "pontoon.sock", TIMEOUT)
             create_all(connect, PODS, [pod(f"p{number}", "load", affinity=WAITS_FOR_GO) for number in range(pods)])
             events_before = wait_for_events(cluster, manager)
@@ -100,15 +65,14 @@ def schedule(options, nodes, pods, group):
             with CpuOfOthers(group) as others:
                 began = time.monotonic()
                 cluster.api(manager, "POST", PODS, body=pod("go", "go", nodeName=manager))
-                times = dict(FIELD.findall(process.stdout.readline()))
+                status = simulator.wait_until(lambda status: status["received"] == pods)
                 arrived = time.monotonic() - began
-                if not times or process.stdout.readline() != "running\n":
-                    raise RuntimeError("the simulated nodes have failed")
+                simulator.wait_until(lambda status: status["running"] == pods)
                 running = time.monotonic() - began
             events = wait_for_events(cluster, manager, events_before + pods) - events_before
             cpu = (cpu_seconds(daemon) - cpu_before) / pods * 1e6
             print(f"   {events:,} events were written for {pods:,} bindings", flush=True)
-    return float(times["scheduled_s"]), arrived, running, cpu, others
+    return (status["last_pod_ms"] - status["first_pod_ms"]) / 1e3, arrived, running, cpu, others
 
 
 def create_all(connect, path, objects):
@@ -154,7 +118,6 @@ def start_scheduler(server):
 
 def schedule_with_peer(options, program, nodes, pods, group):
     """The cells of kube-scheduler: the rate from its first to its last binding, and the CPU time for each."""
-    pods = min(pods, PEER_PODS_MAX)
     with KubeApiserver(options, program) as server:
         create_all(server.connect, "/api/v1/nodes", [node(number) for number in range(nodes)])
         create_all(server.connect, PODS, [pod(f"p{number}", "load") for number in range(pods)])
@@ -173,22 +136,18 @@ def schedule_with_peer(options, program, nodes, pods, group):
 
 
 def measure(options, rows, group):
-    _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    nodes, pods = NODES, POD_COUNT
+    allow_open_files(nodes)
     program = options.peers.kube_apiserver()
-    for nodes, pods in SIZES + (SLOW_SIZES if options.slow else ()):
-        if limit < nodes * OPEN_FILES_PER_NODE:
-            print(f"   skipped {nodes:,} nodes, which need a hard limit of {nodes * OPEN_FILES_PER_NODE:,.0f} open files; it is {limit:,}")
-            continue
-        runs = [schedule(options, nodes, pods, group) for _ in range(options.repeats if (nodes, pods) in SIZES else 1)]
-        rates = sorted(pods / run[0] for run in runs)
-        scheduled, arrived, running, cpu = (statistics.median(run[column] for run in runs) for column in range(4))
-        others = max((run[4] for run in runs), key=lambda others: others.share)
-        spread = f"{rates[0]:,.0f}..{rates[-1]:,.0f}, " if len(runs) > 1 else ""
-        text = f"{pods / scheduled:,.0f} /s ({spread}n={len(runs)})"
-        their_rate, their_cpu = schedule_with_peer(options, program, nodes, pods, group) if program else (None, None)
-        label = f"{pods:,} pods on {nodes:,} simulated nodes"
-        rows.add(f"{label}: scheduled", (pods / scheduled, text, others), "kube-scheduler", their_rate, more_is_better=True)
-        rows.add(f"{label}: CPU time for each", (cpu, f"{cpu:,.0f} µs", others), "kube-scheduler", their_cpu)
-        rows.add(f"{label}: all have arrived", (arrived, f"{arrived:.2f} s", others))
-        rows.add(f"{label}: all run", (running, f"{running:.1f} s", others))
+    runs = [schedule(options, nodes, pods, group) for _ in range(options.repeats)]
+    rates = sorted(pods / run[0] for run in runs)
+    scheduled, arrived, running, cpu = (statistics.median(run[column] for run in runs) for column in range(4))
+    others = max((run[4] for run in runs), key=lambda others: others.share)
+    spread = f"{rates[0]:,.0f}..{rates[-1]:,.0f}, " if len(runs) > 1 else ""
+    text = f"{pods / scheduled:,.0f} /s ({spread}n={len(runs)})"
+    their_rate, their_cpu = schedule_with_peer(options, program, nodes, pods, group) if program else (None, None)
+    label = f"{pods:,} pods on {nodes:,} simulated nodes"
+    rows.add(f"{label}: scheduled", (pods / scheduled, text, others), "kube-scheduler", their_rate, more_is_better=True)
+    rows.add(f"{label}: CPU time for each", (cpu, f"{cpu:,.0f} µs", others), "kube-scheduler", their_cpu)
+    rows.add(f"{label}: all have arrived", (arrived, f"{arrived:.2f} s", others))
+    rows.add(f"{label}: all run", (running, f"{running:.1f} s", others))

@@ -18,7 +18,7 @@ from overlay import pod_link, throughput
 from switch import Switch, cluster_on_switch, inside, start, start_namespace, wait_for
 from table import Table, summary
 
-ROUNDS = 9
+ROUNDS = 5
 PORT = 51820
 
 

@@ -1,6 +1,7 @@
 """The versions of the peers, as the programs that a benchmark runs report them."""
 
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -18,6 +19,7 @@ PEERS = {
     "memory": DOCKER,
     "scheduling": ("kube-scheduler", *KUBERNETES),
     "docker": (*DOCKER, "Docker CLI"),
+    "build": (*DOCKER, "Docker CLI", "docker-buildx"),
     "overlay": DOCKER,
     "proxy": ("nginx", "haproxy"),
     "tunnel": ("wireguard-go",),
@@ -32,7 +34,18 @@ PEERS = {
     "dns": ("Consul",),
 }
 # The peers that do not know `--version`.
-OPTIONS = {"nginx": "-v", "haproxy": "-v", "restic": "version"}
+OPTIONS = {"nginx": "-v", "haproxy": "-v", "restic": "version", "docker-buildx": "version"}
+# Releases that the peers' makers have published, and that neither Debian nor conda-forge had when
+# this list was written. The results name each peer that is older.
+PUBLISHED = {
+    "Consul": "1.22",
+    "containerd": "2.2",
+    "Docker": "29",
+    "etcd": "3.6",
+    "haproxy": "3.3",
+    "kube-apiserver": "1.35",
+    "kube-scheduler": "1.35",
+}
 VERSION = re.compile(r"\d+\.\d+(?:\.\d+)*")
 
 
@@ -58,7 +71,7 @@ def program(peer: str, programs: Programs) -> Path | str | None:
     return shutil.which(peer)
 
 
-def of(benchmark: str, programs: Programs) -> list[str]:
+def of(benchmark: str, programs: Programs, requires_all: bool = False) -> list[str]:
     """The name and version of each peer of a benchmark that is present, such as `etcd 3.5.30`."""
     versions = []
     for peer in PEERS.get(benchmark, ()):
@@ -67,4 +80,23 @@ def of(benchmark: str, programs: Programs) -> list[str]:
             result = subprocess.run(command, capture_output=True, text=True, check=False)
             version = VERSION.search("" if result.returncode else result.stdout + result.stderr)
             versions.append(f"{peer} {version[0] if version else '(unknown version)'}")
+        elif requires_all:
+            raise FileNotFoundError(f"the peer {peer} is missing: `bench/peers/newest` gets it")
     return versions
+
+
+def newer_release(peer: str) -> str | None:
+    """A release that is known to be newer than a peer such as `etcd 3.5.30`."""
+    name, _, version = peer.rpartition(" ")
+    if name not in PUBLISHED:
+        return None
+    measured, published = ([*map(int, text.split("."))] for text in (version, PUBLISHED[name]))
+    return PUBLISHED[name] if measured < published else None
+
+
+def machine() -> str:
+    """This computer's processors, memory and kernel."""
+    model = re.search(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.M)
+    cpu = model[1] if model else platform.machine()
+    memory_gb = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
+    return f"{os.cpu_count()} x {cpu}, {memory_gb:.0f} GiB, Linux {platform.release()}"

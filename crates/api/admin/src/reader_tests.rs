@@ -103,7 +103,7 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
     assert_eq!(rows[0]["cause"], sentence, "the page lacks {cause:?}");
 
     // A message is made from the stored incident.
-    let problem = Observer::new(&index, Need::Counters).problems().unwrap().remove(0);
+    let problem = Observer::new(&index, Need::Counters).problems().unwrap().present.remove(0);
     let incident: Incident =
         serde_json::from_value(json!(Incident { problem, ..Incident::default() })).unwrap();
     let entry = Entry::of(&incident, &Incidents::new(), Audience::default(), None);

@@ -67,6 +67,14 @@ pub(super) struct AuditEvent<'a> {
     pub annotations: BTreeMap<&'a str, Cow<'a, str>>,
 }
 
+impl AuditEvent<'_> {
+    pub(super) fn to_line(&self) -> Vec<u8> {
+        let mut line = Vec::with_capacity(1024);
+        serde_json::to_writer(&mut line, self).expect("plain data becomes JSON");
+        line
+    }
+}
+
 /// When an event was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) enum AuditStage {

@@ -1,6 +1,7 @@
 //! The audit log: who did what, from where, and with which result, on every API. Its lines are
 //! events as in Kubernetes. In addition, the daemon's own log has a line for each write.
 
+mod counts;
 mod event;
 mod extensions;
 mod log_file;
@@ -15,14 +16,16 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use pontoon_config::{AuditLevel, AuditOptions};
-use pontoon_model::names::ANNOTATION_AUDIT_API;
+use pontoon_model::names::{ANNOTATION_AUDIT_API, ANNOTATION_AUDIT_COUNT};
 use pontoon_rbac::Identity;
 use uuid::Uuid;
 
+use counts::{CountedWrites, WriteCounts};
 use event::{AuditEvent, AuditStage, AuditedObject, AuditedResponse, AuditedUser, cut, micro_time};
 pub use extensions::{CreatedName, RequestUser};
-use log_file::LogWriter;
+use log_file::{LogWriter, Periodic};
 use rate_limit::RateLimits;
 pub use request::{AuditedBody, RequestAudit};
 
@@ -48,6 +51,8 @@ static LOG: OnceLock<AuditLog> = OnceLock::new();
 struct AuditLog {
     level: AuditLevel,
     writer: LogWriter,
+    /// `None` if each write of a user's key has a line.
+    counts: Option<Mutex<WriteCounts>>,
 }
 
 /// Starts the audit log.
@@ -56,17 +61,43 @@ struct AuditLog {
 /// When its thread cannot be started.
 pub fn start(options: &AuditOptions) -> io::Result<()> {
     if options.level != AuditLevel::None && LOG.get().is_none() {
-        let log = AuditLog { level: options.level, writer: LogWriter::start(options)? };
+        let periodic = Periodic { interval: counts::INTERVAL, run: log_counts };
+        let writer = LogWriter::start(options, periodic)?;
+        let counts = options.counts_keys.then(Mutex::default);
+        let log = AuditLog { level: options.level, writer, counts };
         // Fails if another daemon was faster.
         drop(LOG.set(log));
     }
     Ok(())
 }
 
-/// Waits for a moment until all events are written. Blocking.
+/// Waits for a moment until all events and counts are written. Blocking.
 pub fn flush() {
+    log_counts();
     if let Some(log) = LOG.get() {
         log.writer.flush();
+    }
+}
+
+/// Queues a line for each count of writes.
+fn log_counts() {
+    let Some(AuditLog { writer, counts: Some(counts), .. }) = LOG.get() else { return };
+    // Locked to the end, so that a flush does not overtake these lines.
+    let mut counts = counts.lock();
+    for CountedWrites { client, method, route, count, since } in counts.end_interval() {
+        let request = FinishedRequest {
+            worker: None,
+            method: &method,
+            path: route.into(),
+            key: None,
+            code: Some(http::StatusCode::OK.as_u16()),
+            is_grpc: false,
+            is_read: false,
+        };
+        let mut event = client.event(None, &request);
+        event.request_received_timestamp = micro_time(since);
+        event.annotations.insert(ANNOTATION_AUDIT_COUNT, count.to_string().into());
+        writer.send(event.to_line());
     }
 }
 
@@ -89,10 +120,7 @@ impl AuditLog {
     /// Queues an event, unless the user exceeds the limit.
     fn write<'a>(&self, api: &'static str, user: &str, event: impl FnOnce() -> AuditEvent<'a>) {
         match EVENT_LIMITS.take(api, user) {
-            Some(_) => {
-                let line = serde_json::to_vec(&event()).expect("plain data becomes JSON");
-                self.writer.send(line);
-            }
+            Some(_) => self.writer.send(event().to_line()),
             None => self.writer.count_lost(),
         }
     }
@@ -146,46 +174,60 @@ impl AuditedClient {
 
     /// Logs a request that an account has made for the client.
     pub fn log_as(&self, account: Option<&Identity>, request: &FinishedRequest<'_>) {
-        let FinishedRequest { worker, method, key, code, is_grpc, is_read, .. } = *request;
+        let FinishedRequest { worker, method, key, code, is_read, .. } = *request;
         if !is_read {
             self.log_write(worker, method, key.unwrap_or(request.path.as_bytes()), code);
         }
         let Some(log) = log_for(is_read) else { return };
-        log.write(self.api, &self.user, || {
-            let mut annotations = self.annotations();
-            if let Some(worker) = worker {
-                annotations.insert(event::WORKER, worker.into());
-            }
-            if let Some(status) = code.filter(|code| is_grpc && *code != 0) {
-                annotations.insert(event::GRPC_STATUS, status.to_string().into());
-            }
-            let http_code = if is_grpc { code.map(event::http_code) } else { code };
-            let now = micro_time(Timestamp::now());
-            AuditEvent {
-                kind: event::KIND,
-                api_version: event::API_VERSION,
-                level: event::METADATA,
-                audit_id: Uuid::new_v4(),
-                stage: AuditStage::ResponseComplete,
-                request_uri: cut(&request.path).to_owned().into(),
-                verb: method.to_ascii_lowercase().into(),
-                user: self.audited_user(),
-                impersonated_user: account.map(|account| AuditedUser {
-                    username: &account.user,
-                    uid: "",
-                    groups: &account.groups,
-                    extra: None,
-                }),
-                source_ips: self.address.map(|address| [address]),
-                user_agent: None,
-                object_ref: key.filter(|key| !key.is_empty()).map(AuditedObject::of_key),
-                response_status: http_code.map(AuditedResponse::new),
-                request_object: None,
-                request_received_timestamp: now.clone(),
-                stage_timestamp: now,
-                annotations,
-            }
-        });
+        log.write(self.api, &self.user, || self.event(account, request));
+    }
+
+    /// Counts a successful write of the user's own keys, if there are many. Otherwise it returns
+    /// false, and the caller logs the write. `route` is the request's path without a key.
+    pub fn count_write(&self, method: &str, route: &str) -> bool {
+        let counts = LOG.get().and_then(|log| log.counts.as_ref());
+        counts.is_some_and(|counts| counts.lock().count(self, method, route))
+    }
+
+    fn event<'a>(
+        &'a self,
+        account: Option<&'a Identity>,
+        request: &FinishedRequest<'a>,
+    ) -> AuditEvent<'a> {
+        let FinishedRequest { worker, method, key, code, is_grpc, .. } = *request;
+        let mut annotations = self.annotations();
+        if let Some(worker) = worker {
+            annotations.insert(event::WORKER, worker.into());
+        }
+        if let Some(status) = code.filter(|code| is_grpc && *code != 0) {
+            annotations.insert(event::GRPC_STATUS, status.to_string().into());
+        }
+        let http_code = if is_grpc { code.map(event::http_code) } else { code };
+        let now = micro_time(Timestamp::now());
+        AuditEvent {
+            kind: event::KIND,
+            api_version: event::API_VERSION,
+            level: event::METADATA,
+            audit_id: Uuid::new_v4(),
+            stage: AuditStage::ResponseComplete,
+            request_uri: cut(&request.path).to_owned().into(),
+            verb: method.to_ascii_lowercase().into(),
+            user: self.audited_user(),
+            impersonated_user: account.map(|account| AuditedUser {
+                username: &account.user,
+                uid: "",
+                groups: &account.groups,
+                extra: None,
+            }),
+            source_ips: self.address.map(|address| [address]),
+            user_agent: None,
+            object_ref: key.filter(|key| !key.is_empty()).map(AuditedObject::of_key),
+            response_status: http_code.map(AuditedResponse::new),
+            request_object: None,
+            request_received_timestamp: now.clone(),
+            stage_timestamp: now,
+            annotations,
+        }
     }
 
     fn audited_user(&self) -> AuditedUser<'_> {
@@ -238,6 +280,28 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn a_flush_writes_the_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("audit.log");
+        let (level, path) = (AuditLevel::Writes, Some(file.clone()));
+        let options =
+            AuditOptions { level, counts_keys: true, path, max_size: 1 << 20, max_backup: 0 };
+        start(&options).unwrap();
+        let client = AuditedClient::root();
+        let counted = (0..100).filter(|_| client.count_write("PUT", "/v1/kv/")).count();
+
+        // A flush gives up on a slow disk.
+        let line = (0..20).find_map(|_| {
+            flush();
+            let log = std::fs::read_to_string(&file).ok()?;
+            log.lines().find(|line| line.contains("/v1/kv/")).map(str::to_owned)
+        });
+        let event: Value = serde_json::from_str(&line.unwrap()).unwrap();
+        assert_eq!(event["annotations"][ANNOTATION_AUDIT_COUNT], counted.to_string());
+        assert_eq!([&event["user"]["username"], &event["verb"]], ["root", "put"]);
+    }
 
     /// Existing tools for Kubernetes' audit logs need these fields.
     #[test]

@@ -8,8 +8,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pontoon_config::AuditOptions;
@@ -48,6 +48,12 @@ struct WriterState {
     problem: Mutex<Option<String>>,
 }
 
+/// A function that the writer's thread calls regularly, unless it waits for the disk.
+pub(super) struct Periodic {
+    pub interval: Duration,
+    pub run: fn(),
+}
+
 /// Sends lines to the writer's thread.
 pub(super) struct LogWriter {
     queue: SyncSender<QueueItem>,
@@ -59,11 +65,11 @@ impl LogWriter {
     ///
     /// # Errors
     /// When the system has no thread left.
-    pub(super) fn start(options: &AuditOptions) -> io::Result<Self> {
+    pub(super) fn start(options: &AuditOptions, periodic: Periodic) -> io::Result<Self> {
         let (queue, items) = sync_channel(QUEUE_LINES);
         let shared = Arc::new(WriterState::default());
         let (output, for_thread) = (LogOutput::new(options), Arc::clone(&shared));
-        let run = move || write_lines(&items, &output, &for_thread);
+        let run = move || write_lines(&items, &output, &for_thread, &periodic);
         std::thread::Builder::new().name("audit".to_owned()).spawn(run)?;
         Ok(Self { queue, shared })
     }
@@ -99,10 +105,25 @@ impl LogWriter {
 }
 
 /// Writes the queued lines until all senders are gone.
-fn write_lines(items: &Receiver<QueueItem>, output: &LogOutput, shared: &WriterState) {
+fn write_lines(
+    items: &Receiver<QueueItem>,
+    output: &LogOutput,
+    shared: &WriterState,
+    periodic: &Periodic,
+) {
     // Creates the file now, so that an error is reported at the start.
     write_batch(&[], output, shared);
-    while let Ok(first) = items.recv() {
+    let mut last_run = Instant::now();
+    loop {
+        if last_run.elapsed() >= periodic.interval {
+            (periodic.run)();
+            last_run = Instant::now();
+        }
+        let first = match items.recv_timeout(periodic.interval.saturating_sub(last_run.elapsed())) {
+            Ok(first) => first,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         if matches!(first, QueueItem::Line(_)) {
             std::thread::sleep(GATHER_TIME);
         }
@@ -227,17 +248,38 @@ impl LogOutput {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
+
     use pontoon_config::AuditLevel;
     use serde_json::Value;
 
     use super::*;
 
     /// A log below `dir` that is rotated at this size, and its file.
-    fn log(dir: &Path, max_size: u64) -> (LogWriter, PathBuf) {
+    fn log(dir: &Path, max_size: u64, run: fn()) -> (LogWriter, PathBuf) {
         let path = dir.join("audit.log");
         let level = AuditLevel::Writes;
-        let options = AuditOptions { level, path: Some(path.clone()), max_size, max_backup: 2 };
-        (LogWriter::start(&options).unwrap(), path)
+        let options = AuditOptions {
+            level,
+            counts_keys: true,
+            path: Some(path.clone()),
+            max_size,
+            max_backup: 2,
+        };
+        let periodic = Periodic { interval: Duration::from_millis(20), run };
+        (LogWriter::start(&options, periodic).unwrap(), path)
+    }
+
+    #[test]
+    fn the_periodic_function_runs_without_lines() {
+        static HAS_RUN: AtomicBool = AtomicBool::new(false);
+        let dir = tempfile::tempdir().unwrap();
+        let _log = log(dir.path(), 1, || HAS_RUN.store(true, Ordering::Relaxed));
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !HAS_RUN.load(Ordering::Relaxed) {
+            assert!(Instant::now() < deadline, "it has not run");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     fn line(number: u32) -> Vec<u8> {
@@ -248,7 +290,7 @@ mod tests {
     fn files_are_rotated_and_their_number_is_limited() {
         let dir = tempfile::tempdir().unwrap();
         let max_size = 2 * (line(0).len() as u64 + 1);
-        let (log, path) = log(dir.path(), max_size);
+        let (log, path) = log(dir.path(), max_size, || ());
         for number in 0..8 {
             log.send(line(number));
             log.flush();
@@ -268,10 +310,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         // Nothing can be written to a directory.
         fs::create_dir(dir.path().join("audit.log")).unwrap();
-        let (log, path) = log(dir.path(), 1 << 20);
-        let deadline = std::time::Instant::now() + Duration::from_secs(60);
+        let (log, path) = log(dir.path(), 1 << 20, || ());
+        let deadline = Instant::now() + Duration::from_secs(60);
         while log.problem().is_none() {
-            assert!(std::time::Instant::now() < deadline, "the problem is not reported");
+            assert!(Instant::now() < deadline, "the problem is not reported");
             std::thread::sleep(Duration::from_millis(1));
         }
         assert!(log.problem().unwrap().contains("audit.log"));

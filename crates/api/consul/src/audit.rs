@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::caller::Caller;
 use crate::cluster::{AuditedWrite, ClusterBackend};
+use crate::query::QueryParams;
 use crate::route::ConsulRoute;
 use crate::txn;
 
@@ -22,6 +23,7 @@ const HEARTBEATS: [&str; 6] = [
 ];
 /// Reading a snapshot counts as a write: it contains all data, with the tokens of prepared queries.
 const SNAPSHOT: &str = "/v1/snapshot";
+const KV: &str = "/v1/kv/";
 const TXN: &str = "/v1/txn";
 /// The route of unsupported ACL endpoints. Their paths may contain secrets, so only the route is
 /// recorded.
@@ -45,6 +47,7 @@ impl ConsulAuditEntry {
         route: &ConsulRoute,
         method: &Method,
         path: &Bytes,
+        query: &QueryParams,
         caller: &Caller,
     ) {
         let is_read = method.is_safe() && route.path != SNAPSHOT;
@@ -57,6 +60,7 @@ impl ConsulAuditEntry {
                 UNSUPPORTED_ACL => Bytes::from_static(UNSUPPORTED_ACL.as_bytes()),
                 _ => path.clone(),
             };
+            let writes_key = route.path == KV && !is_read && !query.has("recurse");
             self.write = Some(AuditedWrite {
                 accessor: None,
                 user: caller.user_name().map(str::to_owned),
@@ -66,6 +70,7 @@ impl ConsulAuditEntry {
                 object,
                 status: None,
                 is_read,
+                key_route: writes_key.then_some(KV),
             });
         }
     }
@@ -81,9 +86,11 @@ impl ConsulAuditEntry {
     pub(crate) fn add_first_write(&mut self, body: &[u8]) {
         if self.write.as_ref().is_some_and(|write| write.object == TXN) {
             match txn::first_write(body) {
-                Some(name) => {
+                Some((name, writes_only_keys)) => {
+                    let key_route = writes_only_keys.then_some(TXN);
                     let object = [TXN.as_bytes(), b" ", &name].concat().into();
-                    self.write = self.write.take().map(|write| AuditedWrite { object, ..write });
+                    self.write =
+                        self.write.take().map(|write| AuditedWrite { object, key_route, ..write });
                 }
                 // It only reads.
                 None => {

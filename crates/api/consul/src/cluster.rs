@@ -109,6 +109,8 @@ pub struct AuditedWrite {
     pub status: Option<u16>,
     /// Whether the request only reads.
     pub is_read: bool,
+    /// The path without a key, if the request writes only single keys.
+    pub key_route: Option<&'static str>,
 }
 
 /// What Consul's API needs of the cluster.

@@ -174,7 +174,7 @@ impl ConsulServer {
         if !datacenter.is_empty() && datacenter != self.inner.settings.datacenter {
             return Err(ApiError::failed("No path to datacenter"));
         }
-        audit_entry.begin(route, &head.method, &path, &caller_policy.caller);
+        audit_entry.begin(route, &head.method, &path, &query, &caller_policy.caller);
         let token = Secret::from(request_token(&query, &head.headers));
         let mut authz = self.resolve_authz(route.acl, &token, &caller_policy).await?;
         audit_entry.set_accessor(authz.accessor());

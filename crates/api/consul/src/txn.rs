@@ -11,8 +11,8 @@ use crate::catalog::op::CatalogRecord;
 use crate::catalog::views::{CheckView, NodeView, ServiceView};
 use crate::error::ApiError;
 use crate::kv::KvView;
-use crate::op::TxnOp;
 use crate::op::outcome::{OpError, OpResult};
+use crate::op::{KvVerb, TxnOp};
 use crate::permission::Permission;
 use crate::response::{ApiResponse, QueryMetaBody};
 use crate::transact::{TxnOutcome, read_only, transact};
@@ -51,8 +51,9 @@ struct TxnError {
     what: String,
 }
 
-/// The key or node that a transaction writes first, for the audit log; `None` if it only reads.
-pub(crate) fn first_write(body: &[u8]) -> Option<Bytes> {
+/// The key or node that a transaction writes first, and whether it writes only single keys, for the
+/// audit log; `None` if it only reads.
+pub(crate) fn first_write(body: &[u8]) -> Option<(Bytes, bool)> {
     let decoded = decode::operations(body, OPS_MAX).ok()?;
     let name = |op: TxnOp| match op {
         TxnOp::Key(op) => op.key,
@@ -61,7 +62,11 @@ pub(crate) fn first_write(body: &[u8]) -> Option<Bytes> {
             CatalogRecord::Service(node, _) | CatalogRecord::Check(node, _) => node,
         }),
     };
-    decoded.into_iter().flatten().find(|op| !op.only_reads()).map(name)
+    let mut writes = decoded.into_iter().flatten().filter(|op| !op.only_reads());
+    let is_of_key = |op: &TxnOp| matches!(op, TxnOp::Key(op) if op.verb != KvVerb::DeleteTree);
+    let first = writes.next()?;
+    let writes_only_keys = is_of_key(&first) && writes.all(|op| is_of_key(&op));
+    Some((name(first), writes_only_keys))
 }
 
 pub(crate) async fn handle(call: ConsulCall) -> Result<ApiResponse, ApiError> {

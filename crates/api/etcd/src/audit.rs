@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use pontoon_grpc::{GRPC_STATUS, HttpResponse};
 
-use crate::proto::{RequestUnion, TxnRequest};
+use crate::keyspace::is_user_key;
+use crate::proto::{DeleteRangeRequest, RequestUnion, TxnRequest};
 
 /// Reports calls to the node's audit log.
 #[derive(Clone)]
@@ -29,6 +30,8 @@ pub struct AuditedCall<'a> {
     pub status: Option<u16>,
     /// Whether the call only reads.
     pub is_read: bool,
+    /// Whether the call has succeeded, and has changed only leases or single keys of users.
+    pub is_routine: bool,
 }
 
 /// The audit entry of a call. It is recorded on drop, and so even if the client hangs up.
@@ -39,6 +42,8 @@ pub(crate) struct EtcdAuditEntry {
     pub(crate) key: Bytes,
     /// See [`AuditedCall::status`].
     pub(crate) status: Option<u16>,
+    /// See [`AuditedCall::is_routine`], but whatever the result.
+    pub(crate) is_routine: bool,
 }
 
 impl EtcdAuditEntry {
@@ -47,7 +52,21 @@ impl EtcdAuditEntry {
             let method = audited_method(path)?;
             (audit.reads || !method.is_read).then(|| (audit.clone(), method))
         });
-        EtcdAuditEntry { audit: method, key: Bytes::new(), status: None }
+        EtcdAuditEntry { audit: method, key: Bytes::new(), status: None, is_routine: false }
+    }
+
+    /// Notes the one key that the call writes, or the name of its lock.
+    pub(crate) fn note_write(&mut self, key: &Bytes) {
+        (self.key, self.is_routine) = (key.clone(), is_user_key(key));
+    }
+
+    pub(crate) fn note_delete(&mut self, delete: &DeleteRangeRequest) {
+        (self.key, self.is_routine) = (delete.key.clone(), is_routine_delete(delete));
+    }
+
+    pub(crate) fn note_txn(&mut self, txn: &TxnRequest) {
+        self.key = first_written_key(txn).unwrap_or_default();
+        self.is_routine = is_routine_txn(txn);
     }
 }
 
@@ -63,6 +82,7 @@ impl Drop for EtcdAuditEntry {
                 key: &self.key,
                 status: self.status,
                 is_read,
+                is_routine: self.is_routine && !is_read && self.status == Some(0),
             });
         }
     }
@@ -111,12 +131,25 @@ fn audited_method(path: &str) -> Option<&'static AuditedMethod> {
 }
 
 /// The first key that a transaction may write, in either branch; `None` if it only reads.
-pub(crate) fn first_written_key(txn: &TxnRequest) -> Option<Bytes> {
+fn first_written_key(txn: &TxnRequest) -> Option<Bytes> {
     txn.success.iter().chain(&txn.failure).find_map(|op| match op.request.as_ref()? {
         RequestUnion::Range(_) => None,
         RequestUnion::Put(put) => Some(put.key.clone()),
         RequestUnion::DeleteRange(delete) => Some(delete.key.clone()),
         RequestUnion::Txn(inner) => first_written_key(inner),
+    })
+}
+
+fn is_routine_delete(delete: &DeleteRangeRequest) -> bool {
+    delete.range_end.is_empty() && is_user_key(&delete.key)
+}
+
+fn is_routine_txn(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
+        None | Some(RequestUnion::Range(_)) => true,
+        Some(RequestUnion::Put(put)) => is_user_key(&put.key),
+        Some(RequestUnion::DeleteRange(delete)) => is_routine_delete(delete),
+        Some(RequestUnion::Txn(inner)) => is_routine_txn(inner),
     })
 }
 
@@ -132,6 +165,43 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
+    use crate::proto::{PutRequest, RequestOp};
+
+    #[test]
+    fn only_successful_writes_of_single_keys_of_users_are_routine() {
+        let put = |key: &'static str| {
+            RequestUnion::Put(PutRequest { key: key.into(), ..Default::default() })
+        };
+        let delete = |key: &'static str, end: &'static str| {
+            let (key, range_end) = (key.into(), end.into());
+            RequestUnion::DeleteRange(DeleteRangeRequest { key, range_end, ..Default::default() })
+        };
+        let after_put = |second| {
+            let [success, failure] =
+                [put("a"), second].map(|op| vec![RequestOp { request: Some(op) }]);
+            TxnRequest { success, failure, ..Default::default() }
+        };
+        for (second, status, expected) in [
+            (put("/registry-2/a"), Some(0), true),
+            (delete("b", ""), Some(0), true),
+            (put("b"), Some(7), false),
+            (put("b"), None, false),
+            (put("/registry"), Some(0), false),
+            (delete("/", "0"), Some(0), false),
+            (delete("/consul-acl/setting", ""), Some(0), false),
+            (RequestUnion::Txn(after_put(put("/registry/a"))), Some(0), false),
+        ] {
+            let (sender, reported) = std::sync::mpsc::channel();
+            let report = move |call: &AuditedCall<'_>| sender.send(call.is_routine).unwrap();
+            let (audit, txn) =
+                (Audit { report: Arc::new(report), reads: false }, after_put(second));
+            let mut entry = EtcdAuditEntry::begin(Some(&audit), "/etcdserverpb.KV/Txn");
+            entry.note_txn(&txn);
+            entry.status = status;
+            drop(entry);
+            assert_eq!(reported.try_recv(), Ok(expected), "{txn:?}");
+        }
+    }
 
     /// The method, key and status of an audited call.
     type LoggedCall = (&'static str, Vec<u8>, Option<u16>);

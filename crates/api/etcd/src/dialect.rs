@@ -207,10 +207,14 @@ fn numeric_id(cluster: &str) -> u64 {
 /// The audit log of a client's calls.
 fn audit_of(client: AuditedClient) -> Audit {
     let report = move |call: &AuditedCall<'_>| {
+        let path = [call.service, call.method].concat();
+        if call.is_routine && client.count_write(call.method, &path) {
+            return;
+        }
         client.log(&FinishedRequest {
             worker: None,
             method: call.method,
-            path: Cow::Owned([call.service, call.method].concat()),
+            path: Cow::Owned(path),
             key: Some(call.key),
             code: call.status,
             is_grpc: true,
@@ -249,7 +253,8 @@ mod tests {
                 role: NodeRole::Manager.to_string(),
                 tags: [(URL_TAG.to_owned(), format!("https://{name}:2379"))].into(),
                 ..Default::default()
-            },
+            }
+            .into(),
             incarnation: 1,
             since_ms: 0,
         };

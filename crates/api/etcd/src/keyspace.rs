@@ -7,6 +7,9 @@ use bytes::Bytes;
 const INTERNAL: &[u8] = b"/pontoon/";
 /// The first key after the internal keys: in ASCII, `0` follows `/`.
 const INTERNAL_END: &[u8] = b"/pontoon0";
+/// The prefixes of all keys that the cluster and its other APIs use.
+const OF_CLUSTER: [&[u8]; 5] =
+    [INTERNAL, b"/registry/", b"/consul/", b"/consul-acl/", b"/consul-restore/"];
 /// The `range_end` of a range without an upper bound.
 const NO_END: &[u8] = b"\0";
 
@@ -61,6 +64,12 @@ impl KeyRange {
 /// Whether the key is one of the cluster's own.
 pub(crate) fn is_internal_key(key: &[u8]) -> bool {
     key.starts_with(INTERNAL)
+}
+
+/// Whether the key means nothing to the cluster, and neither do the keys of a lock with this name.
+pub(crate) fn is_user_key(key: &[u8]) -> bool {
+    let covers = |prefix: &&[u8]| key.starts_with(prefix) || prefix.strip_suffix(b"/") == Some(key);
+    !OF_CLUSTER.iter().any(covers)
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use futures::stream::unfold;
 use pontoon_grpc::{GrpcCall, GrpcStatus, HttpResponse, decode, frame, stream_response, unary};
 use pontoon_store::WriteError;
 
-use crate::keyspace::is_internal_key;
+use crate::audit::EtcdAuditEntry;
+use crate::keyspace::{is_internal_key, is_user_key};
 use crate::proto::{
     EmptyMessage, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -18,10 +19,11 @@ use crate::status::{IntoStatus, PERMISSION_DENIED};
 const TTL_MIN: i64 = 2;
 
 impl EtcdServer {
-    pub(crate) async fn lease(self, call: GrpcCall) -> HttpResponse {
+    pub(crate) async fn lease(self, call: GrpcCall, entry: &mut EtcdAuditEntry) -> HttpResponse {
+        entry.is_routine = true;
         match method_name(&call) {
             "LeaseGrant" => unary(call, |request| self.grant(request)).await,
-            "LeaseRevoke" => unary(call, |request| self.revoke(request)).await,
+            "LeaseRevoke" => unary(call, |request| self.revoke(request, entry)).await,
             "LeaseKeepAlive" => self.keep_alive(call),
             "LeaseTimeToLive" => unary(call, |request| self.time_to_live(request)).await,
             "LeaseLeases" => unary(call, |_: EmptyMessage| self.leases()).await,
@@ -41,13 +43,18 @@ impl EtcdServer {
         Ok(LeaseResponse { header: self.current_header(), id: lease.id, ttl: lease.ttl })
     }
 
-    async fn revoke(&self, request: LeaseId) -> Result<HeaderResponse, GrpcStatus> {
+    async fn revoke(
+        &self,
+        request: LeaseId,
+        entry: &mut EtcdAuditEntry,
+    ) -> Result<HeaderResponse, GrpcStatus> {
         let store = &self.inner.store;
         // Revoking a lease deletes its keys.
         let keys = store.lease_status(request.id).await.map_err(IntoStatus::into_status)?.keys;
         if keys.iter().any(|key| is_internal_key(key)) {
             return Err(PERMISSION_DENIED);
         }
+        entry.is_routine = keys.iter().all(|key| is_user_key(key));
         store.lease_revoke(request.id).await.map_err(IntoStatus::into_status)?;
         Ok(HeaderResponse { header: self.current_header() })
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use pontoon_grpc::{
     Code, GrpcCall, GrpcStatus, HttpResponse, call_timeout, error_response, unary,
@@ -170,18 +169,17 @@ impl EtcdServer {
     /// Executes the call and audits it.
     async fn dispatch(self, call: GrpcCall, access: ClientAccess) -> HttpResponse {
         let mut entry = EtcdAuditEntry::begin(self.audit.as_ref(), call.uri().path());
-        let response = self.route(call, access, &mut entry.key).await;
+        let response = self.route(call, access, &mut entry).await;
         entry.status = Some(audit::status_code(&response));
         response
     }
 
-    /// Calls the handler of the method. Sets `first_key` to the first key that the call writes, or
-    /// that it reads if the method cannot write.
+    /// Calls the handler of the method. Notes in `entry` which keys the call is about.
     async fn route(
         self,
         call: GrpcCall,
         access: ClientAccess,
-        first_key: &mut Bytes,
+        entry: &mut EtcdAuditEntry,
     ) -> HttpResponse {
         let Some((service, method)) = call.uri().path().rsplit_once('/') else {
             return unknown_method(call.uri().path());
@@ -189,28 +187,28 @@ impl EtcdServer {
         match (service, method) {
             ("/etcdserverpb.KV", "Range") => {
                 let serve = |request: proto::RangeRequest| {
-                    first_key.clone_from(&request.key);
+                    entry.key.clone_from(&request.key);
                     async move { self.range(request).await }
                 };
                 unary_spawn_large(call, kv::range_is_large, serve).await
             }
             ("/etcdserverpb.KV", "Put") => {
                 let serve = |request: proto::PutRequest| {
-                    first_key.clone_from(&request.key);
+                    entry.note_write(&request.key);
                     self.put(request)
                 };
                 unary(call, serve).await
             }
             ("/etcdserverpb.KV", "Txn") => {
                 let serve = |request| {
-                    *first_key = audit::first_written_key(&request).unwrap_or_default();
+                    entry.note_txn(&request);
                     async move { self.txn(request).await }
                 };
                 unary_spawn_large(call, kv::txn_is_large, serve).await
             }
             ("/etcdserverpb.KV", "DeleteRange") => {
                 let serve = |request: proto::DeleteRangeRequest| {
-                    first_key.clone_from(&request.key);
+                    entry.note_delete(&request);
                     async move { self.delete_range(request).await }
                 };
                 unary_spawn_large(call, kv::delete_is_large, serve).await
@@ -221,11 +219,11 @@ impl EtcdServer {
                 self.watch(call, requires_leader)
             }
             // Boxed, so that these rare calls do not enlarge the future of all others.
-            ("/etcdserverpb.Lease", _) => Box::pin(self.lease(call)).await,
+            ("/etcdserverpb.Lease", _) => Box::pin(self.lease(call, entry)).await,
             ("/etcdserverpb.Cluster", _) => Box::pin(self.cluster(call)).await,
             ("/etcdserverpb.Maintenance", _) => Box::pin(self.maintenance(call, access)).await,
             ("/etcdserverpb.Auth", _) => Box::pin(self.auth(call)).await,
-            ("/v3lockpb.Lock", _) => Box::pin(self.lock_service(call)).await,
+            ("/v3lockpb.Lock", _) => Box::pin(self.lock_service(call, entry)).await,
             ("/v3electionpb.Election", _) => Box::pin(self.election_service(call)).await,
             _ => unknown_method(call.uri().path()),
         }

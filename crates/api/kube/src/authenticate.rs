@@ -137,9 +137,10 @@ pub(crate) fn remove_token(headers: &mut HeaderMap) {
 /// The token in the headers of a request; 401 for a malformed one.
 fn token_in(headers: &HeaderMap) -> Result<Option<String>, Status> {
     let authorization = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let mut words = authorization.unwrap_or_default().split_whitespace();
-    if words.next().is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")) {
-        return Ok(words.next().map(str::to_owned));
+    let (scheme, rest) = first_word(authorization.unwrap_or_default());
+    if scheme.eq_ignore_ascii_case("bearer") {
+        let (token, _) = first_word(rest);
+        return Ok((!token.is_empty()).then(|| token.to_owned()));
     }
     let upgrade = headers.get(UPGRADE);
     if upgrade.is_none_or(|value| !value.as_bytes().eq_ignore_ascii_case(b"websocket")) {
@@ -155,6 +156,14 @@ fn token_in(headers: &HeaderMap) -> Result<Option<String>, Status> {
     let token =
         URL_SAFE_NO_PAD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     token.map(Some).ok_or_else(Status::unauthorized)
+}
+
+/// The first word of a header's value, and the rest. Searching a long token for one character at a
+/// time is many times quicker than splitting it at any white space.
+fn first_word(text: &str) -> (&str, &str) {
+    let text = text.trim_ascii_start();
+    let space = text.find(' ').unwrap_or(text.len());
+    text.split_at(text[..space].find('\t').unwrap_or(space))
 }
 
 /// The subprotocols that a WebSocket client offers.
@@ -299,6 +308,13 @@ mod tests {
 
     fn headers(list: &[(HeaderName, &str)]) -> HeaderMap {
         list.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect()
+    }
+
+    #[test]
+    fn words_end_at_spaces_and_tabs() {
+        assert_eq!(first_word(" \ta\tb c"), ("a", "\tb c"));
+        assert_eq!(first_word("a b\tc"), ("a", " b\tc"));
+        assert_eq!(first_word(" "), ("", ""));
     }
 
     #[test]

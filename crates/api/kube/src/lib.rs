@@ -41,6 +41,7 @@ mod review;
 mod review_kinds;
 mod roles;
 mod server;
+mod shape;
 mod signers;
 mod stack_entry;
 mod table;

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 
 use crate::{gzip, respond};
 use definitions::Definitions;
-pub(crate) use definitions::{SCHEMAS, meta_schema_name, schema_name};
+pub(crate) use definitions::{SCHEMAS, meta_schema_name, referenced_schema, schema_name};
 pub(crate) use group_version::GroupVersion;
 
 /// Higher levels take twice as long, and save a few percent.

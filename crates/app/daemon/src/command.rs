@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use ipnet::Ipv4Net;
 use pontoon_cluster::identity::NodeRole;
 
 /// A command from the member to the daemon.
@@ -19,4 +20,6 @@ pub(crate) enum MemberCommand {
     Leave,
     /// Restart the member with this advertised address.
     ChangeAddress(IpAddr),
+    /// Restart the member with this range of pods, if it still has this node id.
+    WidenPodRange(u64, Ipv4Net),
 }

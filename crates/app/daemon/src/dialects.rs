@@ -21,12 +21,13 @@ use pontoon_manager::report::OwnAnnotation;
 use pontoon_page::PageDialect;
 use pontoon_page::files::{self, PageMode};
 use pontoon_store::DeleteRange;
+use serde_json::value::RawValue;
 
 use crate::prometheus::Prometheus;
 
 /// Creates the dialects, and opens the ports of Kubernetes' and etcd's API. Consul and the page
 /// open theirs later, and retry while another program uses them. DNS starts with the `cached`
-/// records of the last run.
+/// records of the last run and their later `changes`.
 ///
 /// # Errors
 /// When a port is taken or may not be opened.
@@ -34,6 +35,7 @@ pub(crate) async fn open(
     config: &DaemonConfig,
     membership: &Membership,
     cached: CachedDnsRecords,
+    changes: &[Arc<RawValue>],
 ) -> Result<Dialects, ListenError> {
     let consul =
         ConsulDialect::new(&config.consul, config.definitions_file(), &cached, catalog_page);
@@ -45,7 +47,12 @@ pub(crate) async fn open(
         all.push(Arc::<DockerDialect>::default());
         all.push(PageDialect::new(config, membership, consul));
     }
-    Ok(all.into())
+
+    let all: Dialects = all.into();
+    if let Some(domain) = pontoon_dialect::domain(&all) {
+        changes.iter().for_each(|change| domain.apply(change));
+    }
+    Ok(all)
 }
 
 /// The page on Consul's port, where it shows only the catalog.

@@ -27,6 +27,7 @@ mod node_agent;
 mod node_api;
 mod partition;
 mod path_metrics;
+mod pod_range;
 mod pod_tokens;
 mod poll_managers;
 mod raft_streams;
@@ -57,7 +58,7 @@ use pontoon_assignments::{disk_cache, reports};
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
-use pontoon_cluster::known_nodes::{KnownNode, KnownNodes, ManagerAddress};
+use pontoon_cluster::known_nodes::{KnownNodes, ManagerAddress};
 use pontoon_cluster::membership::{Membership, MembershipError};
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::{RpcError, error_chain};
@@ -188,9 +189,9 @@ impl ClusterMember {
         let tls = Tls::new(membership.credentials.clone()).map_err(|e| RpcError::internal(&e))?;
         let client = ManagerClient::new(tls.clone(), other_managers(&membership));
         let tasks = TaskTracker::new();
-        let (cached_assignments, cached_records) =
+        let (cached_assignments, cached_records, dns_changes) =
             disk_cache::load(&config.names_file(), &membership.node).unwrap_or_default();
-        let dialects = dialects::open(config, &membership, cached_records).await;
+        let dialects = dialects::open(config, &membership, cached_records, &dns_changes).await;
         let dialects = dialects.map_err(|e| RpcError::conflict(e.to_string()))?;
         let domain = pontoon_dialect::domain(&dialects);
         let gossip = gossip::start(config, &membership, &dialects, stop).await?;
@@ -280,6 +281,7 @@ impl ClusterMember {
         self.spawn_until_stop(self.clone().report_conditions());
         self.spawn_until_stop(usage::report(self.clone()));
         self.spawn_until_stop(path_metrics::serve(inner.agent.clone()));
+        self.spawn_until_stop(pod_range::follow(self.clone()));
         self.spawn_until_stop(tunnel::send_offers(self.clone()));
         if let Some(manager) = &inner.manager {
             inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());
@@ -385,7 +387,7 @@ impl ClusterMember {
         if managers.is_empty() {
             return;
         }
-        self.inner.known_nodes.send_modify(|known| Arc::make_mut(known).set_managers(&managers));
+        self.update_known_nodes(|known| known.set_managers(&managers));
         let mut membership = self.lock_membership();
         if membership.managers != managers {
             membership.managers = managers;
@@ -401,8 +403,8 @@ impl ClusterMember {
     }
 
     /// Updates the nodes whose certificates are accepted.
-    fn set_nodes(&self, nodes: Vec<KnownNode>) {
-        self.inner.known_nodes.send_modify(|known| Arc::make_mut(known).set_nodes(nodes));
+    fn update_known_nodes(&self, update: impl FnOnce(&mut KnownNodes)) {
+        self.inner.known_nodes.send_modify(|known| update(Arc::make_mut(known)));
     }
 
     /// Whether the peer is a node of the cluster, according to the last update from a manager.

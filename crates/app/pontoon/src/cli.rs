@@ -33,7 +33,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 pub(crate) use acme::{AcmeCommand, AcmeOptions};
-pub(crate) use audit::{AuditLevelName, AuditLogOptions, AuditQuery};
+pub(crate) use audit::{AuditKeys, AuditLevelName, AuditLogOptions, AuditQuery};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
 use clap::{Args, Parser, Subcommand, ValueEnum};

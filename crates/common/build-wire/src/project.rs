@@ -67,6 +67,7 @@ enum Question {
 struct BuildFiles {
     directories: BTreeMap<String, String>,
     ignored: Option<String>,
+    hidden: BTreeMap<String, String>,
     repository: Option<String>,
 }
 

@@ -1,6 +1,6 @@
 //! The files that stay out of an image. The last matching pattern wins, so ours come last.
 
-const PRIVATE: [&str; 3] = ["**/.git", "**/.env*", "**/*.env"];
+const VARIABLE_FILES: [&str; 2] = ["**/.env*", "**/*.env"];
 const LOCKFILES: [&str; 6] =
     ["go.sum", "package-lock.json", "pnpm-lock.yaml", "poetry.lock", "uv.lock", "yarn.lock"];
 /// What belongs to the user's computer, or to the build.
@@ -44,7 +44,13 @@ pub fn default_ignore_list(own: &str) -> String {
 /// An ignore list that also has Git's files, the usual files of variables, and these paths.
 #[must_use]
 pub fn without_private_files(list: &str, paths: &[String]) -> String {
+    with(list, &["**/.git"]) + &private_patterns(paths)
+}
+
+/// The lines of an ignore list for the usual files of variables, and for these paths.
+#[must_use]
+pub fn private_patterns(paths: &[String]) -> String {
     // With the slash, a leading `!` or `#` is part of the name.
     let pattern = |path: &String| format!("/{}", path.replace(['[', '\\', '*', '\n'], "?"));
-    with(&with(list, &PRIVATE), &Vec::from_iter(paths.iter().map(pattern)))
+    with(&with("", &VARIABLE_FILES), &Vec::from_iter(paths.iter().map(pattern)))
 }

@@ -19,7 +19,7 @@ mod tests;
 mod version;
 
 pub use detect::{Recipe, generate, is_project};
-pub use ignore::{default_ignore_list, without_private_files};
+pub use ignore::{default_ignore_list, private_patterns, without_private_files};
 pub use inputs::{
     ARGUMENT_PORT, ARGUMENT_VARIABLES_HASH, BuildInputs, SECRET_VARIABLES, takes_inputs,
 };

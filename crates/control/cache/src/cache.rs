@@ -2,6 +2,7 @@
 
 mod custom;
 mod indexes;
+mod search;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,11 @@ pub struct CacheChange {
 }
 
 impl CacheChange {
+    /// An existing object, as if it was just added.
+    pub fn added((key, entry): (&Key, &Arc<CachedObject>)) -> Self {
+        Self { key: key.clone(), old: None, new: Some(Arc::clone(entry)), liveness_changed: false }
+    }
+
     /// The new and the old state, if they exist.
     pub fn states(&self) -> impl Iterator<Item = &Arc<CachedObject>> {
         self.new.iter().chain(&self.old)
@@ -149,8 +155,7 @@ impl Cache {
     /// cache is not locked meanwhile.
     pub fn apply_written(&mut self, written: CachedObject) -> Option<CacheChange> {
         let object = &written.object;
-        let delivered = self.delivered.get(object.resource).copied().unwrap_or(0);
-        if object.meta.resource_version <= delivered {
+        if object.meta.resource_version <= self.delivered(object.resource) {
             return None;
         }
         let key = Key::of(object);
@@ -161,6 +166,16 @@ impl Cache {
             return None;
         }
         self.insert(key, written)
+    }
+
+    /// Replaces the object from the response to a write by the informer's copy of it, which shares
+    /// its memory with the store. That is not a change.
+    pub fn share_stored(&mut self, key: &Key, stored: Object) {
+        let entry = self.entries.get_mut(key.resource).and_then(|entries| entries.get_mut(key));
+        if let Some(entry) = entry.filter(|entry| entry.object == stored) {
+            *entry = Arc::new(entry.with_copy(stored));
+            self.indexes.replace_dependent(key, entry);
+        }
     }
 
     /// Records that the informer has delivered every change up to a revision.
@@ -248,13 +263,12 @@ impl Cache {
 
     /// All objects as if they were just added, for a new leader.
     pub fn changes(&self) -> Vec<CacheChange> {
-        let change = |(key, entry): (&Key, &Arc<CachedObject>)| CacheChange {
-            key: key.clone(),
-            old: None,
-            new: Some(Arc::clone(entry)),
-            liveness_changed: false,
-        };
-        self.entries.values().flatten().map(change).collect()
+        self.changes_after(None, usize::MAX)
+    }
+
+    /// The newest revision of a resource that its informer has delivered.
+    pub fn delivered(&self, resource: &'static Resource) -> u64 {
+        self.delivered.get(resource).copied().unwrap_or(0)
     }
 
     pub fn entry(&self, key: &Key) -> Option<&Arc<CachedObject>> {
@@ -491,6 +505,22 @@ mod tests {
         assert_eq!(cache.pods_on("node").count(), pods);
         assert_eq!(cache.pods_labelled("n", &labels).count(), pods);
         assert_eq!(cache.orphans::<Pod>("n").count(), pods);
+    }
+
+    #[test]
+    fn the_stored_copy_of_an_object_frees_the_written_copy() {
+        let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "owner"});
+        let value = json!({"metadata": {"name": "a", "ownerReferences": [owner]}});
+        let copy = |revision| Object::from_value(resource::PODS, value.clone(), revision).unwrap();
+        let (mut cache, written) = (Cache::default(), copy(2));
+        let (key, json) = (Key::of(&written), written.stored());
+        cache.apply_written(CachedObject::read(&key, written).unwrap());
+
+        cache.share_stored(&key, copy(1));
+        assert!(!json.is_unique(), "an older version has replaced it");
+        cache.share_stored(&key, copy(2));
+        assert!(json.is_unique());
+        assert_eq!(cache.dependents("owner").count(), 1);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use k8s_openapi::api::apps::v1::{
 };
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
     Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod,
     ReplicationController, ResourceQuota, Service, ServiceAccount,
@@ -49,7 +50,16 @@ impl CachedObject {
     /// Decodes an object; its typed metadata gets the resourceVersion.
     pub fn read(key: &Key, object: Object) -> Result<Self, InvalidObject> {
         let decoded = Decoded::read(key, &object)?;
-        Ok(Self { object, decoded, shared_json: OnceLock::new() })
+        Ok(Self::new(object, decoded))
+    }
+
+    fn new(object: Object, decoded: Decoded) -> Self {
+        Self { object: object.detached(), decoded, shared_json: OnceLock::new() }
+    }
+
+    /// The same entry with another copy of its object.
+    pub(crate) fn with_copy(&self, object: Object) -> Self {
+        Self { object: object.detached(), ..self.clone() }
     }
 
     /// The same as [`CachedObject::read`] for a later version of this object, but faster for pods,
@@ -57,16 +67,12 @@ impl CachedObject {
     pub fn read_update(&self, key: &Key, object: Object) -> Result<Self, InvalidObject> {
         let (old, new) = (self.meta(), &object.meta);
         if self.gateway().is_some() && (&old.uid, old.generation) == (&new.uid, new.generation) {
-            return Ok(Self {
-                object,
-                decoded: self.decoded.clone(),
-                shared_json: OnceLock::new(),
-            });
+            return Ok(Self::new(object, self.decoded.clone()));
         }
         let Some(old) = self.get::<Pod>() else { return Self::read(key, object) };
         let pod = object.typed_pod(&self.object, old).map(Arc::new);
         let pod = pod.map_err(|source| InvalidObject { key: key.clone(), source })?;
-        Ok(Self { object, decoded: Decoded::Pod(pod), shared_json: OnceLock::new() })
+        Ok(Self::new(object, Decoded::Pod(pod)))
     }
 
     /// The metadata.
@@ -119,9 +125,9 @@ impl CachedObject {
     }
 }
 
-fn decode<K: Typed>(key: &Key, object: &Object) -> Result<Arc<K>, InvalidObject> {
+fn decode<K: Typed + Clone>(key: &Key, object: &Object) -> Result<Arc<K>, InvalidObject> {
     let invalid_object = |source| InvalidObject { key: key.clone(), source };
-    object.typed().map(Arc::new).map_err(invalid_object)
+    object.typed_to_keep().map(Arc::new).map_err(invalid_object)
 }
 
 fn decode_definition(key: &Key, object: &Object) -> Result<Arc<Definition>, InvalidObject> {
@@ -178,6 +184,7 @@ macro_rules! cached {
 cached! {
     Pod,
     Node,
+    Lease,
     Namespace,
     Service,
     ServiceAccount,

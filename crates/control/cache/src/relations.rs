@@ -1,16 +1,21 @@
 //! Relations between objects, such as a pod and its claims, which are the keys of an index of the
 //! cache.
 
+use ipnet::Ipv4Net;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity, VolumeAttachment};
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::ip_families::node_prefix;
 use pontoon_model::names::{
-    ANNOTATION_ANY_PORT, LABEL_DOCKER_STACK, LABEL_INGRESS, MANAGER_CONTROLLERS,
+    ANNOTATION_ANY_PORT, CHANNEL_SECRET_PREFIX, CONDITION_INGRESS_UNAVAILABLE, LABEL_CONTROL_PLANE,
+    LABEL_DOCKER_STACK, LABEL_INGRESS, LABEL_SERVICE_NAME, MANAGER_CONTROLLERS,
 };
 use pontoon_model::node_paths::current_report;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::paths::PathFault;
-use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, JOBS};
+use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, ENDPOINT_SLICES, JOBS, SECRETS};
 use pontoon_model::{csi, docker_volumes, load_balancer, networks, volumes};
 use pontoon_routes::gateway::objects::Reference;
 use pontoon_routes::ingress::References;
@@ -55,8 +60,6 @@ pub enum Relation {
     On(String),
     /// PersistentVolumes that stand for this volume of a CSI driver, and nodes that list it.
     Handle(String),
-    /// Volumes that nodes mount with the Secret of this namespace and name.
-    MountedWith(String, String),
     /// Claims and volumes that have this VolumeAttributesClass, or are getting it.
     WithAttributes(String),
     /// VolumeAttachments of this PersistentVolume.
@@ -82,6 +85,20 @@ pub enum Relation {
     Exposed,
     /// Autoscalers whose target has this namespace and name.
     Scales(String, String),
+    /// Services in this namespace with exactly this selector, whose labels are sorted.
+    Selects(String, Vec<(String, String)>),
+    /// EndpointSlices of the Service with this namespace and name.
+    SliceOf(String, String),
+    /// Nodes that are managers.
+    Manager,
+    /// Nodes that say that their proxy does not serve.
+    WithoutProxy,
+    /// Nodes with this range of pods; `None` if they wait for one.
+    PodRange(Option<Ipv4Net>),
+    /// Nodes without an IPv6 range of pods.
+    WithoutIpv6,
+    /// Secrets of notification channels.
+    Channel,
 }
 
 /// The relations of an object. Most pods have none.
@@ -89,6 +106,20 @@ pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
     let mut all = of_kind(entry);
     all.extend(of_csi(entry));
     all.extend(of_paths(entry));
+    all.extend(of_node(entry));
+    all
+}
+
+fn of_node(entry: &CachedObject) -> Vec<Relation> {
+    let Some(node) = entry.get::<Node>() else { return Vec::new() };
+    let range = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_ref()?.parse().ok());
+    let lacks_proxy =
+        node.condition(CONDITION_INGRESS_UNAVAILABLE).is_some_and(ConditionExt::is_true);
+
+    let mut all = vec![Relation::PodRange(range)];
+    all.extend(node_prefix(node).is_none().then_some(Relation::WithoutIpv6));
+    all.extend(entry.meta().labels.contains_key(LABEL_CONTROL_PLANE).then_some(Relation::Manager));
+    all.extend(lacks_proxy.then_some(Relation::WithoutProxy));
     all
 }
 
@@ -112,8 +143,6 @@ pub fn of_csi(entry: &CachedObject) -> Vec<Relation> {
     let mut all = Vec::new();
     if let Some(volume) = entry.get::<PersistentVolume>() {
         all.extend(csi::VolumeId::of(volume).map(|id| Relation::Handle(id.to_string())));
-        let secrets = csi::node_secrets(volume);
-        all.extend(secrets.map(|(space, name)| Relation::MountedWith(space.into(), name.into())));
         let class = volume.spec.as_ref().and_then(|s| s.volume_attributes_class_name.clone());
         all.extend(class.map(Relation::WithAttributes));
     } else if let Some(claim) = entry.get::<PersistentVolumeClaim>() {
@@ -159,8 +188,17 @@ fn of_kind(entry: &CachedObject) -> Vec<Relation> {
     if let Some(autoscaler) = entry.get::<HorizontalPodAutoscaler>() {
         return vec![Relation::Scales(namespace(), autoscaler.spec.scale_target_ref.name.clone())];
     }
-    if entry.get::<Service>().is_some() {
-        return memberships().chain(of_load_balancer(entry)).collect();
+    if let Some(service) = entry.get::<Service>() {
+        let selector = service.spec.as_ref().and_then(|spec| spec.selector.clone());
+        let selects = selector.map(|labels| Relation::Selects(namespace(), Vec::from_iter(labels)));
+        return memberships().chain(of_load_balancer(entry)).chain(selects).collect();
+    }
+    if entry.object.resource == ENDPOINT_SLICES {
+        let service = entry.meta().labels.get(LABEL_SERVICE_NAME);
+        return Vec::from_iter(service.map(|name| Relation::SliceOf(namespace(), name.clone())));
+    }
+    if entry.object.resource == SECRETS && entry.meta().name.starts_with(CHANNEL_SECRET_PREFIX) {
+        return vec![Relation::Channel];
     }
     if let Some(claim) = entry.get::<PersistentVolumeClaim>() {
         let class = volumes::class_of_claim(claim).map(str::to_owned);

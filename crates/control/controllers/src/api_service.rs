@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Node, Service,
 };
+use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, ClusterSettings, Key, Liveness};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::{names, resource};
@@ -95,7 +96,7 @@ fn manager_addresses(cache: &Cache, existing_endpoints: Option<&Endpoints>) -> V
             None => is_listed(node),
         }
     };
-    let nodes = cache.list::<Node>(None).filter(|node| is_manager(node) && responds(node));
+    let nodes = cache.related::<Node>(&Relation::Manager).filter(|node| responds(node));
     let mut addresses: Vec<Ipv4Addr> = nodes.filter_map(|node| internal_ip(node)).collect();
     addresses.sort_unstable();
     addresses.iter().map(Ipv4Addr::to_string).collect()

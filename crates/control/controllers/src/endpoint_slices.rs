@@ -8,6 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
+use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_ip_family::IpFamily;
 use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME};
@@ -106,13 +107,11 @@ fn is_owned_by(slice: &EndpointSlice, service: &Service) -> bool {
 
 /// The slices of a Service that the controller `manager` manages.
 pub(crate) fn managed_by(manager: &str, key: &Key, cache: &Cache) -> Vec<Arc<EndpointSlice>> {
-    let slices = cache.list::<EndpointSlice>(key.namespace.as_deref());
+    let of_service = Relation::SliceOf(key.namespace().to_owned(), key.name.clone());
+    let slices = cache.related::<EndpointSlice>(&of_service);
     let is_managed = |slice: &&Arc<EndpointSlice>| {
         let labels = slice.metadata.labels.as_ref();
-        let has_label =
-            |name, value: &str| labels.and_then(|l| l.get(name)).is_some_and(|v| v == value);
-        has_label(LABEL_SERVICE_NAME, &key.name)
-            && has_label(MANAGED_BY, manager)
+        labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|name| name == manager)
             && slice.metadata.deletion_timestamp.is_none()
     };
     slices.filter(is_managed).map(Arc::clone).collect()

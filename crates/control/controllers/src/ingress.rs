@@ -70,7 +70,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         return cache.entries(resource::INGRESSES, None).map(|(key, _)| key.clone()).collect();
     }
     if changes_nodes(change) {
-        return outdated_by_nodes(cache);
+        return if may_be_shown(change, cache) { outdated_by_nodes(cache) } else { Vec::new() };
     }
     if !change.key.is(resource::INGRESSES) {
         let is_used = change.key.is(resource::SERVICES) || change.key.is(resource::SECRETS);
@@ -138,6 +138,18 @@ pub(crate) fn changes_nodes(change: &CacheChange) -> bool {
         Some((node_address(node), served::is_up(node), port_problems(node)))
     }
     changes_node_labels(change) || facts(change.old.as_ref()) != facts(change.new.as_ref())
+}
+
+/// Whether the change of a node can show in an Ingress, which lists only the first nodes.
+fn may_be_shown(change: &CacheChange, cache: &Cache) -> bool {
+    let mut states = change.states().filter_map(|state| state.get::<Node>());
+    if changes_node_labels(change) || states.any(|node| proxy_problem(node).is_some()) {
+        return true;
+    }
+
+    let mut listed = serving_nodes(cache).filter(|node| node_address(node).is_some());
+    let last = listed.nth(ADDRESSES_MAX - 1).and_then(|node| node.metadata.name.as_ref());
+    last.is_none_or(|last| change.key.name <= *last)
 }
 
 /// The served Ingresses that show other addresses or problems of nodes than they should. The cache

@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
 use pontoon_model::ip_families::node_prefix;
@@ -38,13 +39,13 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 pub(crate) fn reconcile(_now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
     let prefix = ipv6_prefix(cache.setting_annotations());
-    for node in cache.list::<Node>(None).filter(|node| lacks_ipv6(node, prefix)) {
+    for node in prefix.iter().flat_map(|_| cache.related::<Node>(&Relation::WithoutIpv6)) {
         let subnet = pod_cidr(node).and_then(|subnet| subnet.parse().ok());
         plan.actions.extend(subnet.map(|subnet| assign(node, subnet, prefix)));
     }
 
     let nodes: Vec<&Node> = cache
-        .list::<Node>(None)
+        .related::<Node>(&Relation::PodRange(None))
         .map(AsRef::as_ref)
         .filter(|n| pod_cidr(n).is_none() && n.metadata.deletion_timestamp.is_none())
         .collect();
@@ -59,7 +60,10 @@ pub(crate) fn reconcile(_now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
         if let Some(subnet) = free.next() {
             plan.push(assign(node, subnet, prefix));
         } else {
-            let message = format!("No part of {} is left for the node", settings.cluster_cidr);
+            let message = format!(
+                "No part of {} is left for the node; widen it with the setting cluster-cidr",
+                settings.cluster_cidr
+            );
             let regarding = edit::object_reference(cache, &key_of(node));
             plan.event(&regarding, EventType::Warning, "CIDRNotAvailable", message);
         }
@@ -90,10 +94,9 @@ fn pod_cidr(node: &Node) -> Option<&str> {
 fn assigned_subnets(cache: &Cache) -> BTreeSet<Ipv4Net> {
     let prefix = cache.settings.node_prefix;
     let subnet_of = |address: Ipv4Addr| Ipv4Net::new(address, prefix).ok().map(|n| n.trunc());
-    let node_cidrs = cache.list::<Node>(None).filter_map(|n| pod_cidr(n)?.parse::<Ipv4Net>().ok());
     let mut subnets: BTreeSet<Ipv4Net> =
-        node_cidrs.filter_map(|cidr| subnet_of(cidr.network())).collect();
-    for node in cache.nodes_with_pods().filter(|n| cache.node(n).is_none()) {
+        cache.pod_ranges().filter_map(|cidr| subnet_of(cidr.network())).collect();
+    for node in cache.missing_nodes() {
         let addresses = cache
             .pods_on(node)
             .filter_map(|p: &std::sync::Arc<Pod>| p.address()?.parse::<Ipv4Addr>().ok());

@@ -149,14 +149,9 @@ fn add_selecting_services(
     keys: &mut Vec<Key>,
 ) {
     let Some(labels) = labels else { return };
-    for service in cache.list::<Service>(namespace) {
-        let selects = selector(service)
-            .is_some_and(|s| s.iter().all(|(key, value)| labels.get(key) == Some(value)));
-        if selects {
-            let name = service.metadata.name.as_deref().unwrap_or_default();
-            keys.push(Key::new(resource::SERVICES, namespace, name));
-        }
-    }
+    keys.extend(
+        cache.services_selecting(namespace.unwrap_or_default(), labels).into_iter().cloned(),
+    );
 }
 
 /// The selector of a Service; `None` if users manage its endpoints.

@@ -88,19 +88,6 @@ pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -
     obstacles.collect::<Option<Vec<_>>>()?.into_iter().next()
 }
 
-/// Whether the node keeps the volume, or one of its pods uses it.
-#[must_use]
-pub fn is_needed_on(cache: &Cache, node: &str, volume: &str) -> bool {
-    let Some(volume) = cache.get::<PersistentVolume>(None, volume) else { return false };
-    if volumes::is_kept_by_node(volume) && volumes::nodes_with_data(volume).contains(node) {
-        return true;
-    }
-    claim_ref(volume).is_some_and(|owner| {
-        let namespace = owner.namespace.as_deref().unwrap_or_default();
-        is_claim_used_on(cache, node, namespace, owner.name.as_deref().unwrap_or_default())
-    })
-}
-
 /// The volumes that a node has created on its disk, or has to create.
 #[must_use]
 pub fn volumes_on(cache: &Cache, node: &str) -> Vec<Key> {

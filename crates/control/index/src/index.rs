@@ -9,7 +9,7 @@ use pontoon_controllers::ingress;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_diagnosis::words::Labels;
-use pontoon_model::resource::{NAMESPACES, NODES, PODS, SERVICES};
+use pontoon_model::resource::{NAMESPACES, NODES, PODS};
 
 use crate::fields::{Fields, PodFields};
 use crate::host_errors::{Counters, HostErrors};
@@ -22,7 +22,6 @@ use crate::relations::{Count, Relations, with_pod};
 use crate::row::{List, Row, id_of};
 use crate::source::Reports;
 use crate::tables::Tables;
-use crate::words::selects;
 
 /// The plural of HorizontalPodAutoscaler.
 pub const AUTOSCALERS: &str = "horizontalpodautoscalers";
@@ -236,7 +235,7 @@ impl Index {
                 if old != new {
                     let labels =
                         Vec::from_iter(old.into_iter().chain(new).map(|(labels, ..)| labels));
-                    self.mark_services(key.namespace(), &labels);
+                    self.mark_services(key.namespace(), &labels, cache);
                 }
             }
             Some(Fields::Service(_)) => {
@@ -295,15 +294,10 @@ impl Index {
     }
 
     /// Marks the Services that select pods with one of these sets of labels, or may be meant to.
-    fn mark_services(&mut self, namespace: &str, labels: &[&Labels]) {
-        for row in self.tables.rows(List::Services, &format!("{namespace},")) {
-            let Fields::Service(service) = &row.fields else { continue };
-            let Some(selector) = &service.selector else { continue };
-            let is_unmatched = service.ready == 0 && service.apps.is_empty();
-            if is_unmatched || labels.iter().any(|labels| selects(selector, labels)) {
-                self.outdated
-                    .mark(List::Services, [Key::new(SERVICES, Some(namespace), &row.name)]);
-            }
-        }
+    fn mark_services(&mut self, namespace: &str, labels: &[&Labels], cache: &Cache) {
+        let selecting =
+            labels.iter().flat_map(|labels| cache.services_selecting(namespace, labels));
+        let unmatched = self.relations.unmatched_services.get(&namespace.to_owned());
+        self.outdated.mark(List::Services, selecting.chain(unmatched).cloned());
     }
 }

@@ -27,6 +27,6 @@ pub mod words;
 
 pub use demand::Need;
 pub use metrics::write_metrics;
-pub use observer::Observer;
+pub use observer::{Observer, ProblemUpdate};
 pub use shared::{Reader, SharedIndex};
 pub use source::{Reports, Source};

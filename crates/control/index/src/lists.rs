@@ -30,7 +30,6 @@ use pontoon_model::stack::LABEL_STACK;
 use crate::outdated::Outdated;
 use crate::relations::Relations;
 use crate::row::List;
-use crate::words::selects;
 use context::{Context, Rows};
 
 pub(crate) fn rows(context: &Context, list: List, key: &Key, entry: &CachedObject) -> Option<Rows> {
@@ -76,12 +75,11 @@ pub(crate) fn mark_dependents(
     if key.is(PODS) {
         let [old, new] = [&change.old, &change.new].map(|pod| Some(&pod.as_ref()?.meta().labels));
         if old != new {
-            let idle =
-                relations.idle_services.range(Key::new(SERVICES, Some(key.namespace()), "")..);
-            let idle = idle.take_while(|(service, _)| service.namespace == key.namespace);
-            let selecting = idle
-                .filter(|(_, selector)| old.into_iter().chain(new).any(|l| selects(selector, l)));
-            outdated.mark(List::Services, selecting.map(|(service, _)| service.clone()));
+            let labels = old.into_iter().chain(new);
+            let selecting =
+                labels.flat_map(|labels| cache.services_selecting(key.namespace(), labels));
+            let idle = selecting.filter(|service| relations.idle_services.contains(*service));
+            outdated.mark(List::Services, idle.cloned());
         }
         let is_app = change.states().any(|pod| workload::parent(key, pod.meta()).is_none());
         outdated.mark(List::Apps, is_app.then(|| key.clone()));

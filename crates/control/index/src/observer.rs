@@ -13,20 +13,28 @@ use crate::tables::Tables;
 /// A leader observes again after a failure, and may soon be elected again.
 const LINGER: Duration = Duration::from_secs(60);
 
-/// The generation of the tables, and the sum of the versions of some lists.
-type Version = (u64, u64);
+/// The problems of the rows that have changed: as they were, and as they are.
+pub struct ProblemUpdate {
+    pub former: Vec<Problem>,
+    pub present: Vec<Problem>,
+}
 
-/// `problems` and `changes` return `None` until the index is built, and while there is nothing new.
+/// `problems` and `changes` return what is new since their last call, and `None` until the index is
+/// built.
 pub struct Observer {
     reader: Reader,
-    /// What was returned last.
-    problems: Version,
-    changes: Version,
+    /// The tables at their last calls.
+    problems: Tables,
+    changes: Tables,
 }
 
 impl Observer {
     pub fn new(index: &Arc<SharedIndex>, need: Need) -> Self {
-        Self { reader: index.read(need, LINGER), problems: (0, 0), changes: (0, 0) }
+        Self {
+            reader: index.read(need, LINGER),
+            problems: Tables::default(),
+            changes: Tables::default(),
+        }
     }
 
     pub fn need(&self) -> Need {
@@ -43,27 +51,28 @@ impl Observer {
         }
     }
 
-    pub fn problems(&mut self) -> Option<Vec<Problem>> {
-        let lists = [List::Problems, List::Changes, List::Stacks];
-        let tables = if_changed(&self.reader, &mut self.problems, &lists)?;
+    pub fn problems(&mut self) -> Option<ProblemUpdate> {
+        let old = catch_up(&self.reader, &mut self.problems)?;
+        let ids = problem_rows::outdated(&old, &self.problems);
 
-        let mut all = problem_rows::problems(&tables);
-        // An open tab also has the counters read, but its errors would end with that tab.
-        all.retain(|problem| self.need() >= Need::Counters || !problem.is_sampled);
-        Some(all)
+        let [former, present] = [&old, &self.problems].map(|tables| {
+            let rows = ids.iter().filter_map(|id| tables.row(List::Problems, id));
+            let all = rows.flat_map(|row| problem_rows::of_row(tables, row));
+            // An open tab also has the counters read, but its errors would end with that tab.
+            all.filter(|problem| self.need() >= Need::Counters || !problem.is_sampled).collect()
+        });
+        Some(ProblemUpdate { former, present })
     }
 
-    /// Those of the last hour.
+    /// The first call returns those of the last hour.
     pub fn changes(&mut self) -> Option<Vec<Change>> {
-        let tables = if_changed(&self.reader, &mut self.changes, &[List::Changes])?;
-        Some(problem_rows::changes(&tables))
+        let old = catch_up(&self.reader, &mut self.changes)?;
+        Some(problem_rows::new_changes(&old, &self.changes))
     }
 }
 
-/// The tables, if they are built and one of the lists has changed.
-fn if_changed(reader: &Reader, seen: &mut Version, lists: &[List]) -> Option<Tables> {
+/// Replaces `seen` by the current tables, if they are built. Returns the former ones.
+fn catch_up(reader: &Reader, seen: &mut Tables) -> Option<Tables> {
     let tables = reader.tables.borrow();
-    let version: Version =
-        (tables.generation, lists.iter().map(|list| tables.version(*list)).sum());
-    (tables.generation > 0 && std::mem::replace(seen, version) != version).then(|| tables.clone())
+    (tables.generation > 0).then(|| std::mem::replace(seen, tables.clone()))
 }

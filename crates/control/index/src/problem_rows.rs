@@ -22,21 +22,34 @@ const CHANGES_MAX: usize = 3;
 
 /// The first problem of each topic in each row.
 pub(crate) fn problems(tables: &Tables) -> Vec<Problem> {
-    let mut all = Vec::new();
-    for row in tables.rows(List::Problems, "") {
-        let mut topics = BTreeSet::new();
-        let problems = row.findings.iter().filter(|finding| finding.is_problem);
-        let firsts = problems.filter(|finding| topics.insert(finding.cause.topic()));
-        all.extend(firsts.map(|finding| problem(tables, row, finding)));
-    }
-    all
+    tables.rows(List::Problems, "").flat_map(|row| of_row(tables, row)).collect()
 }
 
-pub(crate) fn changes(tables: &Tables) -> Vec<Change> {
+pub(crate) fn of_row(tables: &Tables, row: &Row) -> Vec<Problem> {
+    let mut topics = BTreeSet::new();
+    let problems = row.findings.iter().filter(|finding| finding.is_problem);
+    let firsts = problems.filter(|finding| topics.insert(finding.cause.topic()));
+    firsts.map(|finding| problem(tables, row, finding)).collect()
+}
+
+/// The ids of the rows whose problems may differ between two tables. Those of apps and sites also
+/// name changes and deployments, which are in their namespace.
+pub(crate) fn outdated<'t>(old: &'t Tables, new: &'t Tables) -> BTreeSet<&'t str> {
+    let named = [List::Changes, List::Stacks].map(|list| new.changed_since(old, list));
+    let namespaces = BTreeSet::from_iter(named.iter().flatten().map(|row| &row.namespace));
+    let neighbours = namespaces
+        .into_iter()
+        .flat_map(|namespace| new.rows(List::Problems, &format!("{namespace},")))
+        .filter(|row| matches!(row.fields, Fields::App(_) | Fields::Host(_)));
+    neighbours.chain(new.changed_since(old, List::Problems)).map(|row| &*row.id).collect()
+}
+
+/// The changes that `old` lacks.
+pub(crate) fn new_changes(old: &Tables, new: &Tables) -> Vec<Change> {
     // Single pods and jobs come and go all the time, and a move belongs to its node's loss.
-    let all = tables.rows(List::Changes, "");
+    let all = new.changed_since(old, List::Changes).into_iter();
     let lasting = all.filter(|row| ![PODS.kind, JOBS.kind].contains(&&*row.kind));
-    lasting.filter_map(|row| change(row)).collect()
+    lasting.filter_map(|row| change(new.row(List::Changes, &row.id)?)).collect()
 }
 
 /// Whether the subject of an absent problem makes a new attempt, or cannot say how it is.

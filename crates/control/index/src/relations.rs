@@ -1,11 +1,10 @@
 //! What rows add to the rows of other objects, so that none has to search for it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use pontoon_cache::Key;
 use pontoon_diagnosis::pod::Trouble;
-use pontoon_diagnosis::words::Labels;
 
 use crate::fields::{Autoscale, Fields, PodFields};
 use crate::row::Row;
@@ -70,8 +69,9 @@ pub struct Relations {
     pub(crate) apps_of_claim: MultiMap<Key, Key>,
     pub(crate) pods_of_network: MultiMap<Key, Arc<str>>,
     pub(crate) node_loads: HashMap<String, Load>,
-    /// The selectors of the Services without a ready endpoint.
-    pub(crate) idle_services: BTreeMap<Key, Labels>,
+    /// The Services with a selector but no ready endpoint, and those of them that match no app.
+    pub(crate) idle_services: BTreeSet<Key>,
+    pub(crate) unmatched_services: MultiMap<String, Key>,
 }
 
 impl Relations {
@@ -96,12 +96,15 @@ impl Relations {
                     self.hosts_of_app.count(&app.0, host.host.clone(), count);
                 }
             }
-            Fields::Service(service) => match &service.selector {
-                Some(selector) if service.ready == 0 && count == Count::In => {
-                    self.idle_services.insert(key.clone(), selector.clone());
+            Fields::Service(service) if service.selector.is_some() && service.ready == 0 => {
+                match count {
+                    Count::In => self.idle_services.insert(key.clone()),
+                    Count::Out => self.idle_services.remove(key),
+                };
+                if service.apps.is_empty() {
+                    self.unmatched_services.count(&row.namespace, key.clone(), count);
                 }
-                _ => drop(self.idle_services.remove(key)),
-            },
+            }
             _ => {}
         }
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 
 use crate::kinds::Kinds;
@@ -57,6 +58,17 @@ impl Tables {
 
     pub fn version(&self, list: List) -> u64 {
         self.versions.get(list as usize).copied().unwrap_or(0)
+    }
+
+    /// The rows of a kept list that are new, changed or gone since an earlier copy.
+    pub(crate) fn changed_since<'t>(&'t self, earlier: &'t Self, list: List) -> Vec<&'t Arc<Row>> {
+        let differences = earlier.rows[list as usize].diff(&self.rows[list as usize]);
+        let rows = differences.map(|difference| match difference {
+            DiffItem::Add(_, row)
+            | DiffItem::Update { new: (_, row), .. }
+            | DiffItem::Remove(_, row) => row,
+        });
+        rows.collect()
     }
 
     /// Whether a copy has all changes of rows.

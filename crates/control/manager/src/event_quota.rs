@@ -1,5 +1,5 @@
-//! Rate limit for the events of a node. Each event costs a raft write, and a node may be
-//! compromised.
+//! Rate limits for events. Each event costs a raft write and an hour in the store, and a node may
+//! be compromised.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -11,31 +11,47 @@ const BURST: u32 = 1_000;
 /// The time after which another event is allowed.
 const REFILL: Duration = Duration::from_millis(200);
 
+/// Allows a burst, and then one event after each pause.
+pub(crate) struct TokenBucket {
+    burst: u32,
+    refill: Duration,
+    /// When all tokens will be back.
+    full_at: Instant,
+}
+
+impl TokenBucket {
+    pub(crate) fn new(burst: u32, refill: Duration, now: Instant) -> Self {
+        Self { burst, refill, full_at: now }
+    }
+
+    /// Takes a token. False if there is none.
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
+        let full_at = self.full_at.max(now) + self.refill;
+        let has_token = full_at <= now + self.refill * self.burst;
+        if has_token {
+            self.full_at = full_at;
+        }
+        has_token
+    }
+}
+
 /// A token bucket for each node.
 #[derive(Default)]
-pub struct EventQuota(Mutex<HashMap<String, Bucket>>);
-
-struct Bucket {
-    tokens: u32,
-    refilled_at: Instant,
-}
+pub struct EventQuota(Mutex<HashMap<String, TokenBucket>>);
 
 impl EventQuota {
     /// Takes a token for one event. False if the node has none left.
     pub fn allow(&self, node: &str, now: Instant) -> bool {
         let mut buckets = self.0.lock();
-        // Drop full buckets, so that the map holds active nodes only.
-        buckets.retain(|_, bucket| now.duration_since(bucket.refilled_at) < REFILL * BURST);
-        let bucket =
-            buckets.entry(node.to_owned()).or_insert(Bucket { tokens: BURST, refilled_at: now });
-        let earned = now.duration_since(bucket.refilled_at).as_millis() / REFILL.as_millis();
-        if let Ok(refill @ 1..) = u32::try_from(earned) {
-            bucket.tokens = bucket.tokens.saturating_add(refill).min(BURST);
-            bucket.refilled_at += REFILL * refill;
+        if let Some(bucket) = buckets.get_mut(node) {
+            return bucket.take(now);
         }
-        let allowed = bucket.tokens > 0;
-        bucket.tokens = bucket.tokens.saturating_sub(1);
-        allowed
+
+        // The map grows only for active nodes.
+        if buckets.len() == buckets.capacity() {
+            buckets.retain(|_, bucket| bucket.full_at > now);
+        }
+        buckets.entry(node.to_owned()).or_insert(TokenBucket::new(BURST, REFILL, now)).take(now)
     }
 }
 

@@ -32,6 +32,7 @@ mod signer;
 mod testing;
 mod token_keys;
 mod traefik_hints;
+mod walk;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 //! broadcast of changes.
 
 mod node_changes;
+mod node_interests;
 mod policies;
 
 use std::collections::BTreeSet;
@@ -19,7 +20,8 @@ use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
 use node_changes::NodeSenders;
-pub use node_changes::{LISTED_FOR_ALL, Lagged, NodeChanges, SHARED_RESOURCES};
+pub use node_changes::{LISTED_FOR_ALL, Lagged, NodeChanges, SHARED_RESOURCES, USED_RESOURCES};
+pub use node_interests::NodeInterests;
 
 /// Changes buffered for a slow subscriber. One that falls further behind must list everything
 /// again.
@@ -73,11 +75,17 @@ impl View {
         self.policies.subscribe()
     }
 
-    /// A number that grows with each change of [`LISTED_FOR_ALL`] that is sent to all nodes. While
-    /// it stays the same, a new list tells a node no more than an earlier one.
+    /// Lets a node's stream choose the objects of [`USED_RESOURCES`] whose changes it gets.
     #[must_use]
-    pub fn shared_generation(&self) -> u64 {
-        self.nodes.shared_count()
+    pub fn node_interests(&self, node: &str) -> NodeInterests {
+        self.nodes.interests.register(node)
+    }
+
+    /// The generation, which counts the changes of [`LISTED_FOR_ALL`] that were sent to all nodes,
+    /// and the objects that have changed since an earlier generation, if that is still known.
+    #[must_use]
+    pub fn shared_changes_since(&self, generation: Option<u64>) -> (u64, Option<BTreeSet<Key>>) {
+        self.nodes.changed_since(generation)
     }
 
     /// Whether every resource has been listed once.
@@ -194,7 +202,8 @@ impl View {
     /// namespace.
     pub fn set_root_ca(&self, certificates: &str) {
         self.write().settings.root_ca = Some(certificates.to_owned());
-        self.repeat_changes(|change| change.key.is(resource::NAMESPACES) || is_token(change));
+        self.repeat_changes(resource::NAMESPACES, |_| true);
+        self.repeat_changes(resource::SECRETS, is_token);
     }
 
     /// Sets the id of the key that signs service accounts' tokens. A controller replaces those in
@@ -202,7 +211,7 @@ impl View {
     pub fn set_token_key(&self, id: &str) {
         if self.read().settings.token_key.as_deref() != Some(id) {
             self.write().settings.token_key = Some(id.to_owned());
-            self.repeat_changes(is_token);
+            self.repeat_changes(resource::SECRETS, is_token);
         }
     }
 
@@ -215,9 +224,13 @@ impl View {
 
     /// Pretends that these objects have changed: controllers react only to changes of objects, not
     /// to those of the settings.
-    fn repeat_changes(&self, is_affected: impl Fn(&CacheChange) -> bool) {
-        let changes = self.read().changes().into_iter();
-        for change in changes.filter(is_affected) {
+    fn repeat_changes(
+        &self,
+        resource: &'static Resource,
+        is_affected: impl Fn(&CacheChange) -> bool,
+    ) {
+        let changes = Vec::from_iter(self.read().entries(resource, None).map(CacheChange::added));
+        for change in changes.into_iter().filter(is_affected) {
             self.change(|_| Some(change));
         }
     }
@@ -249,18 +262,20 @@ impl View {
     fn apply(&self, change: ObjectChange) {
         let ObjectChange { resource, namespace, name, object, revision } = change;
         let key = Key { resource, namespace, name };
-        let is_deleted = object.is_none();
-        let new = object.and_then(|object| self.decode_new(&key, object));
+        let new = object.clone().and_then(|object| self.decode_new(&key, object));
         let mut cache = self.write();
         // If this is a deletion, the response to an earlier write of this manager may still arrive.
         // The cache must not restore the object from it, so it notes the revision.
         if !cache.mark_delivered(resource, revision) {
             return;
         }
-        let changed = match new {
-            Some(new) => cache.insert(key, new),
-            None if is_deleted => cache.delete(key, revision),
-            None => None,
+        let changed = match (new, object) {
+            (Some(new), _) => cache.insert(key, new),
+            (None, Some(stored)) => {
+                cache.share_stored(&key, stored);
+                None
+            }
+            (None, None) => cache.delete(key, revision),
         };
         self.publish(changed, &cache);
     }

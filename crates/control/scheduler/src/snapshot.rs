@@ -99,6 +99,9 @@ pub struct ClusterSnapshot {
     outgoing_tasks: FnvMap<(String, String), Vec<String>>,
     /// The pending pods for which others were evicted, counted on their nodes.
     nominations: BTreeMap<(String, String), PlacedPod>,
+    /// The requirements of the pod that was updated last. A new leader reads the pods of a workload
+    /// in a row, and they share theirs.
+    last_info: Option<Arc<PodInfo>>,
     /// Where the next search that compares only a sample of the nodes starts.
     pub(crate) search_start: usize,
 }
@@ -265,7 +268,9 @@ impl ClusterSnapshot {
                 let mut info = PodInfo::of(pod);
                 // The index of the node, below, replaces its name.
                 info.node_name = None;
-                let (node, info) = (self.index_of(node), Arc::new(info));
+                let same = self.last_info.take().filter(|last| **last == info);
+                let (node, info) = (self.index_of(node), same.unwrap_or_else(|| Arc::new(info)));
+                self.last_info = Some(Arc::clone(&info));
                 let started = pod.status.as_ref().and_then(|s| s.start_time.clone());
                 self.place(key, PlacedPod { uid, node, info, started, is_assumed: false });
             }

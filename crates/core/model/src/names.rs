@@ -145,6 +145,8 @@ pub const ANNOTATION_QUOTA_COUNTED: &str = "pontoon.io/quota-counted";
 /// autoscaler made the annotation common.
 pub const ANNOTATION_SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 
+/// What the name of a notification channel's Secret begins with.
+pub const CHANNEL_SECRET_PREFIX: &str = "pontoon-notify-";
 /// The type of a Secret that a controller fills in with a token of a service account.
 pub const SECRET_TYPE_TOKEN: &str = "kubernetes.io/service-account-token";
 /// The types of Secrets with credentials for registries: Docker's current format, and its old one.
@@ -336,6 +338,8 @@ pub const ANNOTATION_RESTART_ON_CHANGE: &str = "pontoon.io/restart-on-change";
 pub const ANNOTATION_CONFIG_HASH: &str = "pontoon.io/config-hash";
 /// The API of a request in the audit log: `kubernetes`, `etcd`, `consul`, `docker` or `socket`.
 pub const ANNOTATION_AUDIT_API: &str = "pontoon.io/api";
+/// The number of requests that a line of the audit log stands for.
+pub const ANNOTATION_AUDIT_COUNT: &str = "pontoon.io/count";
 /// The id of the key that has signed the token in a Secret.
 pub const ANNOTATION_TOKEN_KEY: &str = "pontoon.io/token-key";
 

@@ -4,10 +4,12 @@
 mod edit;
 mod encoding;
 mod fields;
+mod kept;
 mod layout;
 mod meta;
 mod pod;
 mod scan;
+mod typed_slot;
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -26,6 +28,7 @@ pub use edit::ObjectEdit;
 pub use encoding::timestamp;
 use layout::JsonLayout;
 pub use meta::{Meta, OwnerReference};
+pub use typed_slot::TypedSlot;
 
 /// An object whose JSON is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -64,12 +67,14 @@ struct Json {
     layout: OnceLock<Option<Box<JsonLayout>>>,
     /// See [`Object::outdated`].
     is_outdated: bool,
+    /// See [`Object::with_typed`].
+    typed: TypedSlot,
 }
 
 impl Json {
     fn new(stored: Bytes) -> Self {
         let (served, fields, layout) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        Self { stored, served, fields, layout, is_outdated: false }
+        Self { stored, served, fields, layout, is_outdated: false, typed: TypedSlot::default() }
     }
 }
 
@@ -133,6 +138,8 @@ impl Object {
             let mut value = value.clone();
             remove_nulls(resource, &mut value);
             stored = encoding::encode(resource, &value, managed_fields);
+        } else if let Some(meta) = Meta::of_value(&value["metadata"]) {
+            return Ok(Self::assemble(resource, meta, stored, revision));
         }
         let meta = decode_meta(resource, &stored)?;
         Ok(Self::assemble(resource, meta, stored, revision))
@@ -151,6 +158,7 @@ impl Object {
 
     fn assemble(resource: &'static Resource, mut meta: Meta, stored: Bytes, revision: u64) -> Self {
         meta.resource_version = revision;
+        kept::fit(&mut meta.owner_references);
         Self { resource, meta: Arc::new(meta), json: Arc::new(Json::new(stored)) }
     }
 
@@ -159,7 +167,10 @@ impl Object {
         Arc::make_mut(&mut self.meta).resource_version = revision;
         match Arc::get_mut(&mut self.json) {
             Some(json) => drop(json.served.take()),
-            None => self.json = Arc::new(Json::new(self.stored())),
+            None => {
+                let typed = self.json.typed.clone();
+                self.json = Arc::new(Json { typed, ..Json::new(self.stored()) });
+            }
         }
         self
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 use pontoon_ip_family::Ipv6Prefix;
 
@@ -101,6 +101,15 @@ pub const ENCRYPTION_KEY_LIFETIME: Setting = Setting {
 
 /// Whether two nodes without NAT may use a relay in the tunnel, which can read their traffic.
 pub const RELAYS: Setting = flag("relays", "relay between nodes whose tunnel is cut", "true");
+
+/// How many ports of plain Services a node balances by round robin. Each makes changes dearer.
+pub const ROUND_ROBIN_SERVICES: Setting = Setting {
+    name: "round-robin-services",
+    help: "Service ports with round robin; others choose at random",
+    unit: Unit::Count,
+    default: "256",
+    range: (0, 1_000_000),
+};
 
 /// Whether the cluster keeps a Service `kube-dns`.
 pub const KUBE_DNS: Setting =
@@ -244,8 +253,22 @@ pub const STACK_GRANTS: Setting =
 pub const VOLUME_GUARD: Setting =
     flag("volume-guard", "keep Swarm services from starting with empty volumes", "true");
 
+/// A wider range of pod addresses than the cluster was created with.
+pub const CLUSTER_CIDR: Setting =
+    addresses("cluster-cidr", "wider range of pods, for more nodes; only grows", Unit::Network);
+
+/// How many Leases of nodes the leader renews in a second; 0 for no limit.
+pub const NODE_LEASE_RATE: Setting = Setting {
+    name: "node-lease-rate",
+    help: "node Leases renewed each second; 0: all every 10s",
+    unit: Unit::Count,
+    default: "10",
+    range: (0, 10_000),
+};
+
 /// All settings.
-pub const ALL: [Setting; 44] = [
+pub const ALL: [Setting; 47] = [
+    CLUSTER_CIDR,
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     DIRECT_ROUTES,
@@ -270,6 +293,7 @@ pub const ALL: [Setting; 44] = [
     LOAD_BALANCER_POOL,
     LOG_BUDGET,
     LOG_RETENTION,
+    NODE_LEASE_RATE,
     OIDC_CA,
     OIDC_CLIENT_ID,
     OIDC_GROUPS_CLAIM,
@@ -284,6 +308,7 @@ pub const ALL: [Setting; 44] = [
     RELAYS,
     REPLICA_REBUILD_DELAY,
     REPLICA_VERIFY_INTERVAL,
+    ROUND_ROBIN_SERVICES,
     SKIP_UNREACHABLE_NODES,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
@@ -344,6 +369,8 @@ enum Unit {
     Flag,
     /// An IPv4 address, or nothing.
     Address,
+    /// An IPv4 network of up to a /8, or nothing.
+    Network,
     /// See [`address_ranges`].
     Ranges,
     Ipv4Ranges,
@@ -431,7 +458,8 @@ impl Setting {
             Unit::Bytes if text == "0" => return Ok(0),
             Unit::Bytes => crate::quantity::bytes(text.strip_suffix('B').unwrap_or(text)).ok(),
             Unit::Flag => text.parse::<bool>().ok().map(i64::from),
-            Unit::Address if text.is_empty() => Some(0),
+            Unit::Address | Unit::Network if text.is_empty() => Some(0),
+            Unit::Network => network(text).map(|_| 1),
             Unit::Address => text.parse::<Ipv4Addr>().ok().map(|_| 1),
             Unit::Ipv6Prefix if text.is_empty() => Some(0),
             Unit::Ipv6Prefix => text.parse::<Ipv6Prefix>().ok().map(|_| 1),
@@ -460,6 +488,10 @@ impl Setting {
             }
             Unit::Flag => "must be true or false".to_owned(),
             Unit::Address => "must be an IPv4 address".to_owned(),
+            Unit::Network => {
+                "must be an IPv4 range of up to a /8 without host bits, such as 10.240.0.0/12"
+                    .into()
+            }
             Unit::Ipv6Prefix => Ipv6Prefix::EXPECTED.to_owned(),
             Unit::Ranges | Unit::Ipv4Ranges => format!(
                 "must be up to {most} {}addresses or ranges with commas between them, such as \
@@ -479,6 +511,20 @@ impl Setting {
 #[must_use]
 pub fn ipv6_prefix(annotations: Option<&BTreeMap<String, String>>) -> Option<Ipv6Prefix> {
     annotations?.get(&IPV6_PREFIX.annotation())?.parse().ok()
+}
+
+/// The value of [`CLUSTER_CIDR`] in these annotations of `kube-system`, if it widens `current`.
+#[must_use]
+pub fn wider_pod_range(
+    annotations: Option<&BTreeMap<String, String>>,
+    current: Ipv4Net,
+) -> Option<Ipv4Net> {
+    let range = network(annotations?.get(&CLUSTER_CIDR.annotation())?)?;
+    (range != current && range.contains(&current)).then_some(range)
+}
+
+fn network(text: &str) -> Option<Ipv4Net> {
+    text.parse().ok().filter(|range: &Ipv4Net| range.trunc() == *range && range.prefix_len() >= 8)
 }
 
 /// Parses a list such as `192.0.2.1, 192.0.2.16/28, 192.0.2.40-192.0.2.49`, which may be empty.
@@ -541,8 +587,8 @@ mod tests {
         let first =
             [1, 1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
         let from_oidc_on =
-            [0, 0, 6, 5, 0, 0, 13, 3, 5, 1, 0, 1, 600, 604_800, 1, 43_200, 5, 1, 2 << 30, 1];
-        let defaults = [&first[..], &[1 << 30, 1_209_600], &from_oidc_on].concat();
+            [0, 0, 6, 5, 0, 0, 13, 3, 5, 1, 0, 1, 600, 604_800, 256, 1, 43_200, 5, 1, 2 << 30, 1];
+        let defaults = [&[0][..], &first, &[1 << 30, 1_209_600, 10], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {
             assert_eq!(FAILOVER_GRACE_PERIOD.parse(text), Ok(seconds));

@@ -1,6 +1,7 @@
 //! Previews: stacks that belong to another stack, their *parent*, and end by themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,10 @@ pub struct Preview {
     pub password: String,
     /// The variables that it has from its parent's settings.
     pub variables: BTreeMap<String, String>,
+    /// The files with its parent's variables and secrets, from the working directory. Set only
+    /// while a manager reads a directory for the preview.
+    #[serde(skip)]
+    pub parent_files: Vec<PathBuf>,
 }
 
 impl Preview {

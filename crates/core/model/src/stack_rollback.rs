@@ -30,7 +30,7 @@ pub fn has_same_source(a: &StackVersion, b: &StackVersion) -> bool {
 /// The newest deployment that has succeeded.
 #[must_use]
 pub fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
-    history.iter().rfind(|one| one.status.phase == DeploymentPhase::Succeeded)
+    history.iter().rfind(|deployment| deployment.status.phase == DeploymentPhase::Succeeded)
 }
 
 /// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
@@ -50,21 +50,21 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
         return Some(current);
     }
 
-    let follow = |origin, one: &StackDeployment| {
-        one.spec.rollback_to.filter(|_| one.spec.number == origin).unwrap_or(origin)
+    let follow = |origin, deployment: &StackDeployment| {
+        deployment.spec.rollback_to.filter(|_| deployment.spec.number == origin).unwrap_or(origin)
     };
     let origin = history.iter().rev().fold(current.spec.number, follow);
     // Only the first rollback after a change of variables undoes that.
     let has_other_variables = |version: &StackVersion| {
         current.spec.rollback_to.is_none() && version.variables != current.spec.version.variables
     };
-    history.iter().rfind(|one| {
-        one.spec.number < origin
-            && has_run(one)
-            && (!has_same_source(&one.spec.version, &current.spec.version)
-                || (is_exact && one.spec.version != current.spec.version)
-                || has_other_variables(&one.spec.version)
-                || one.status.images != current.status.images)
+    history.iter().rfind(|deployment| {
+        deployment.spec.number < origin
+            && has_run(deployment)
+            && (!has_same_source(&deployment.spec.version, &current.spec.version)
+                || (is_exact && deployment.spec.version != current.spec.version)
+                || has_other_variables(&deployment.spec.version)
+                || deployment.status.images != current.status.images)
     })
 }
 
@@ -111,7 +111,8 @@ mod tests {
             ("aa", None),
             ("Ab", None),
         ] {
-            let target = rollback_target(&history(letters), false).map(|one| one.spec.number);
+            let target =
+                rollback_target(&history(letters), false).map(|deployment| deployment.spec.number);
             assert_eq!(target, expected, "{letters}");
         }
     }
@@ -138,6 +139,9 @@ mod tests {
     fn each_rollback_goes_further_back() {
         let mut history = history("abcb");
         history[3].spec.rollback_to = Some(2);
-        assert_eq!(rollback_target(&history, false).map(|one| one.spec.number), Some(1));
+        assert_eq!(
+            rollback_target(&history, false).map(|deployment| deployment.spec.number),
+            Some(1)
+        );
     }
 }

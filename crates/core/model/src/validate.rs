@@ -35,6 +35,7 @@ pub(crate) mod workload;
 
 use serde_json::Value;
 
+use crate::object::TypedSlot;
 use crate::resource::{PODS, Resource};
 use crate::status::StatusCause;
 
@@ -113,14 +114,22 @@ pub struct WrongType {
 /// Validates a new object after defaulting, unsupported fields included. Returns an error for each
 /// invalid field, and nothing for a valid object.
 pub fn create(resource: &Resource, object: &Value) -> Result<Vec<FieldError>, WrongType> {
+    create_typed(resource, object).map(|(errors, _)| errors)
+}
+
+/// [`create`], which also returns what it has decoded.
+pub fn create_typed(
+    resource: &Resource,
+    object: &Value,
+) -> Result<(Vec<FieldError>, TypedSlot), WrongType> {
     let mut errors = ErrorList::default();
-    resource
+    let typed = resource
         .strategy
         .validate(resource, object, &mut errors)
         .map_err(|e| wrong_type(resource, e))?;
     ephemeral::reject(resource, object, &mut errors);
     crate::unsupported::check(resource, object, &mut errors);
-    Ok(errors.list)
+    Ok((errors.list, typed))
 }
 
 /// The same for an update, which must not change immutable fields either.

@@ -28,8 +28,9 @@ use self::app::AppFiles;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
 pub use self::prepare::{DEPLOYMENT_LABEL, STEP_LABEL};
 use self::preview_files::PreviewFiles;
+pub use self::preview_files::hidden_from_preview;
 use crate::error::{ComposeError, ComposeResult};
-use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal};
+use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal, relative};
 use crate::lifetime;
 use crate::listing::{self, FileListing};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
@@ -255,6 +256,19 @@ fn below(
 /// If its files are invalid, or a service lacks its build.
 pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<Stack, ComposeError> {
     load_ready(name, version, false)
+}
+
+/// The files from which a version has variables or secrets, from its working directory.
+///
+/// # Errors
+/// If its files are invalid.
+pub fn private_files(
+    name: &StackName,
+    version: &StackVersion,
+) -> Result<Vec<PathBuf>, ComposeError> {
+    let directory = Path::new("/").join(&version.directory);
+    let files = load_files(name, version, false)?.private_files;
+    Ok(files.iter().map(|path| relative(path, &directory)).collect())
 }
 
 fn load_ready(

@@ -50,7 +50,8 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    STEP_LABEL, has_compose_file, kept_name, load_kept, snapshot,
+    STEP_LABEL, has_compose_file, hidden_from_preview, kept_name, load_kept, private_files,
+    snapshot,
 };
 pub use lifetime::Lifetime;
 pub use listing::FileListing;

@@ -8,18 +8,18 @@ use std::time::Duration;
 use http::{HeaderValue, Uri};
 use k8s_openapi::api::core::v1::Secret;
 use lettre::message::Mailbox;
+use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_dial::tls::Trust;
-use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::names::{CHANNEL_SECRET_PREFIX, NAMESPACE_SYSTEM};
 use pontoon_model::object::Meta;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::seconds;
 use serde::{Deserialize, Serialize};
 
 use crate::outbox::{Audience, Refusals};
 
-pub const SECRET_PREFIX: &str = "pontoon-notify-";
+pub const SECRET_PREFIX: &str = CHANNEL_SECRET_PREFIX;
 /// The most channels of a namespace.
 pub const CHANNELS_MAX: usize = 10;
 const VALUE_BYTES_MAX: usize = 32 << 10;
@@ -266,9 +266,7 @@ impl StoredChannel {
 
     /// The Secrets of all channels, by their namespaces and names.
     pub(crate) fn secrets(cache: &Cache) -> Vec<Arc<CachedObject>> {
-        let own =
-            cache.entries(SECRETS, None).filter(|(key, _)| key.name.starts_with(SECRET_PREFIX));
-        own.map(|(_, secret)| Arc::clone(secret)).collect()
+        cache.related_keys(&Relation::Channel).filter_map(|key| cache.entry(key)).cloned().collect()
     }
 
     pub(crate) fn read_all(secrets: &[Arc<CachedObject>]) -> Vec<Self> {
@@ -299,6 +297,7 @@ impl StoredChannel {
 pub(crate) mod tests {
     use pontoon_cache::Key;
     use pontoon_model::object::Object;
+    use pontoon_model::resource::SECRETS;
     use serde_json::json;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! The leader's loop: it records incidents and changes, and runs a courier for each channel.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +38,8 @@ pub(crate) const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Durat
 const SAVED_MAX: usize = 50;
 /// The time of a change may move by this much while it takes effect.
 const DRIFT: SignedDuration = SignedDuration::from_mins(1);
+/// How long the index has a change.
+const CHANGE_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
 const ENDED_MAX: usize = 2_000;
 /// Even without a history, a channel that is down has this long to hear of an incident.
 const DELIVERY_SECONDS: i64 = 86_400;
@@ -81,10 +83,10 @@ struct Leader<'m> {
     /// By the uids of their Secrets.
     channels: BTreeMap<String, Running>,
     observer: Option<Observer>,
-    /// `None` until the diagnosis is complete.
-    problems: Option<Vec<Problem>>,
-    /// The changes of the last hour, and the time of the last stored one of each identity.
-    changes: Vec<Change>,
+    /// Whether the tracker has all problems. It lacks them while the index is being built.
+    has_problems: bool,
+    /// The changes that wait to be stored, and the time of the last stored one of each identity.
+    changes: HashMap<(String, String), Change>,
     saved: HashMap<(String, String), Timestamp>,
 }
 
@@ -97,7 +99,7 @@ impl<'m> Leader<'m> {
         let (records, now) = (Records::new(&manager.store), Timestamp::now());
         let head = records.head().await?;
         let incidents = records.incidents(Read::Linearizable).await?;
-        let saved = records.changes(now - SignedDuration::from_hours(1), Read::Local).await?;
+        let saved = records.changes(now - CHANGE_LIFETIME, Read::Local).await?;
 
         Ok(Self {
             published: watch::Sender::new(Arc::new(incidents.clone())),
@@ -107,8 +109,8 @@ impl<'m> Leader<'m> {
             rehearsal: None,
             channels: BTreeMap::new(),
             observer: None,
-            problems: None,
-            changes: Vec::new(),
+            has_problems: false,
+            changes: HashMap::new(),
             manager,
             records,
             head,
@@ -179,24 +181,29 @@ impl<'m> Leader<'m> {
     fn observe(&mut self, has_history: bool) {
         let has_channels = !self.channels.is_empty();
         if !has_history && !has_channels {
-            (self.observer, self.problems) = (None, Some(Vec::new()));
+            (self.observer, self.has_problems) = (None, true);
+            self.tracker.replace_all(Vec::new());
             return;
         }
 
         let need = if has_channels { Need::Counters } else { Need::Objects };
         if self.observer.as_ref().is_none_or(|observer| observer.need() != need) {
             self.observer = Some(Observer::new(&self.manager.index, need));
-            self.problems = None;
+            self.has_problems = false;
+            self.tracker.replace_all(Vec::new());
         }
-        if let Some(mut problems) = self.observer.as_mut().and_then(Observer::problems) {
+        if let Some(mut update) = self.observer.as_mut().and_then(Observer::problems) {
             // That is the alarm's message. A leader that can store it has a quorum again.
-            problems.retain(|problem| problem.topic != Topic::Quorum);
-            self.problems = Some(problems);
+            update.present.retain(|problem| problem.topic != Topic::Quorum);
+            self.tracker.update(&update.former, update.present);
+            self.has_problems = true;
         }
     }
 
     async fn record_incidents(&mut self, now: Timestamp) -> Result<(), RpcError> {
-        let Some(problems) = &self.problems else { return Ok(()) };
+        if !self.has_problems {
+            return Ok(());
+        }
         let is_deleted = |subject: &Subject| {
             subject.key().is_some_and(|key| self.manager.view.read().entry(&key).is_none())
         };
@@ -206,7 +213,7 @@ impl<'m> Leader<'m> {
             _ => Some(Outcome::Resolved),
         };
 
-        let changed = self.tracker.step(problems.iter(), outcome, now);
+        let changed = self.tracker.tick(outcome, now);
         self.save(Vec::from_iter(changed)).await
     }
 
@@ -221,17 +228,17 @@ impl<'m> Leader<'m> {
 
     async fn record_changes(&mut self, oldest: i64) -> Result<(), RpcError> {
         if let Some(changes) = self.observer.as_mut().and_then(Observer::changes) {
-            let present = HashSet::<_>::from_iter(changes.iter().map(identity));
-            self.saved
-                .retain(|change, at| present.contains(change) || *at + DRIFT > Timestamp::now());
-            self.changes = changes;
+            self.changes.extend(changes.into_iter().map(|change| (identity(&change), change)));
         }
 
-        let is_new =
-            |it: &Change| self.saved.get(&identity(it)).is_none_or(|at| it.at > *at + DRIFT);
-        self.changes.retain(|it| it.at.as_second() >= oldest && is_new(it));
-        self.changes.sort_by_key(|change| change.at);
-        let batch = Vec::from_iter(self.changes.iter().take(SAVED_MAX));
+        let oldest = oldest.max((Timestamp::now() - CHANGE_LIFETIME).as_second());
+        self.changes.retain(|identity, change| {
+            let is_new = self.saved.get(identity).is_none_or(|at| change.at > *at + DRIFT);
+            is_new && change.at.as_second() >= oldest
+        });
+        let mut batch = Vec::from_iter(self.changes.values());
+        batch.sort_by_key(|change| change.at);
+        batch.truncate(SAVED_MAX);
         self.records.save_changes(&batch).await?;
         self.saved.extend(batch.into_iter().map(|change| (identity(change), change.at)));
         Ok(())
@@ -251,6 +258,8 @@ impl<'m> Leader<'m> {
         ids.iter().for_each(|id| drop(self.tracker.incidents.remove(id)));
         self.save(ids).await?;
         self.records.expire_changes(now - retention).await?;
+        self.saved
+            .retain(|_, at| (now - at.as_second()).abs() <= (CHANGE_LIFETIME + DRIFT).as_secs());
 
         self.end_orphaned_silences().await?;
 

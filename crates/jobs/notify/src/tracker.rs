@@ -111,6 +111,11 @@ pub(crate) struct Tracker {
     pub next_id: u64,
     open: BTreeMap<Key, Open>,
     pending: BTreeMap<Key, Pending>,
+    /// The problems for which the limits had no room. They wait for the end of an incident.
+    crowded_out: BTreeMap<Key, Pending>,
+    present: BTreeMap<Key, Arc<Problem>>,
+    /// What the next tick looks at. Time alone changes nothing about the other problems.
+    unsettled: BTreeSet<Key>,
     changed: BTreeSet<u64>,
 }
 
@@ -120,29 +125,102 @@ impl Tracker {
         let began = now.as_second();
         let open = incidents.values().filter(|it| it.is_open());
         let open = open.map(|incident| (key_of(&incident.problem), Open::new(incident.id, began)));
-        let (open, pending, changed) = (open.collect(), BTreeMap::new(), BTreeSet::new());
-        Self { incidents, next_id, open, pending, changed }
+        let open = BTreeMap::from_iter(open);
+        Self {
+            unsettled: open.keys().cloned().collect(),
+            pending: BTreeMap::new(),
+            crowded_out: BTreeMap::new(),
+            present: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            incidents,
+            next_id,
+            open,
+        }
     }
 
-    /// Takes all present problems. `outcome` says how an absent one has ended, or `None` if that is
-    /// undecided. Returns the ids of the incidents that have changed.
+    /// Replaces some problems by others.
+    pub(crate) fn update(&mut self, former: &[Problem], present: Vec<Problem>) {
+        let mut gone = BTreeSet::from_iter(former.iter().map(key_of));
+        for problem in present {
+            let key = key_of(&problem);
+            gone.remove(&key);
+            if self.present.get(&key).is_none_or(|known| **known != problem) {
+                self.present.insert(key.clone(), Arc::new(problem));
+                self.unsettled.insert(key);
+            }
+        }
+
+        for key in gone {
+            self.present.remove(&key);
+            self.unsettled.insert(key);
+        }
+    }
+
+    pub(crate) fn replace_all(&mut self, present: Vec<Problem>) {
+        let former = Vec::from_iter(self.present.values().map(|problem| Problem::clone(problem)));
+        self.update(&former, present);
+    }
+
+    /// A [tick](Self::tick) with all present problems.
     pub(crate) fn step<'p>(
         &mut self,
         problems: impl Iterator<Item = &'p Problem>,
         outcome: impl Fn(&Problem) -> Option<Outcome>,
         now: Timestamp,
     ) -> BTreeSet<u64> {
-        let present = BTreeMap::from_iter(problems.map(|problem| (key_of(problem), problem)));
-        for key in Vec::from_iter(self.open.keys().cloned()) {
-            match present.get(&key) {
-                Some(problem) => self.follow(&key, problem, now),
-                None => self.clear(&key, &outcome, now.as_second()),
+        self.replace_all(problems.cloned().collect());
+        self.tick(outcome, now)
+    }
+
+    /// Lets time pass. `outcome` says how an absent problem has ended, or `None` if that is
+    /// undecided. Returns the ids of the incidents that have changed.
+    pub(crate) fn tick(
+        &mut self,
+        outcome: impl Fn(&Problem) -> Option<Outcome>,
+        now: Timestamp,
+    ) -> BTreeSet<u64> {
+        let (mut keys, open_before) = (std::mem::take(&mut self.unsettled), self.open.len());
+        for key in &keys {
+            match self.present.get(key).cloned() {
+                Some(problem) => self.follow(key, &problem, now),
+                None => self.clear(key, &outcome, now.as_second()),
             }
         }
 
+        if self.open.len() < open_before {
+            keys.extend(self.crowded_out.keys().cloned());
+        }
+        self.open_new(&keys, now);
+
+        keys.retain(|key| !self.is_settled(key));
+        self.unsettled = keys;
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Whether nothing happens to a problem or its incident until the problem changes.
+    fn is_settled(&self, key: &Key) -> bool {
+        let Some(open) = self.open.get(key) else { return !self.pending.contains_key(key) };
+        let both = self.present.get(key).zip(self.incidents.get(&open.id));
+        both.is_some_and(|(problem, incident)| {
+            let known = &incident.problem;
+            open.worse_since.is_none()
+                && incident.parent.is_none()
+                && problem.cause == known.cause
+                && !problem.is_of_paths()
+                && !self.changed.contains(&open.id)
+        })
+    }
+
+    /// Opens incidents for those of these problems that have lasted long enough.
+    fn open_new(&mut self, keys: &BTreeSet<Key>, now: Timestamp) {
         let second = now.as_second();
         self.pending.retain(|_, pending| (0..=CLEAR).contains(&(second - pending.last)));
-        let mut new = Vec::from_iter(present.iter().filter(|(key, problem)| {
+        for (key, pending) in keys.iter().filter_map(|key| self.crowded_out.remove_entry(key)) {
+            self.pending.insert(key, Pending { last: second, ..pending });
+        }
+
+        let present = keys.iter().filter_map(|key| Some((key, Arc::clone(self.present.get(key)?))));
+        let mut new = Vec::from_iter(present.filter(|(key, problem)| {
             !self.open.contains_key(key) && problem.origin != Origin::Rollout
         }));
         for (key, problem) in &new {
@@ -162,8 +240,9 @@ impl Tracker {
                 matches!(problem.origin, Origin::Apps(_) | Origin::Paths(_)),
             )
         });
-        self.open_within_limits(new.into_iter().map(|(key, _)| key), now);
-        std::mem::take(&mut self.changed)
+        if !new.is_empty() {
+            self.open_within_limits(new.into_iter().map(|(key, _)| key), now);
+        }
     }
 
     fn open_within_limits<'k>(&mut self, keys: impl Iterator<Item = &'k Key>, now: Timestamp) {
@@ -177,6 +256,8 @@ impl Tracker {
             if self.has_room(&key.0, *own) {
                 self.open_if_due(key, now);
                 *own += usize::from(self.open.contains_key(key));
+            } else {
+                self.crowded_out.extend(self.pending.remove_entry(key));
             }
         }
     }

@@ -5,13 +5,13 @@ mod generated;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
 use pontoon_compose::{BuildSource, ComposeError, ImageBuild, ProjectOptions};
 use pontoon_model::stack::{ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix};
-use pontoon_recipe::ARGUMENT_PORT;
+use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;
@@ -87,6 +87,22 @@ pub fn build_of(tree: &SourceTree, wanted: &ImageBuild) -> Result<LocalBuild, St
         None => read_dockerfile(tree, &from.dockerfile, &mut build)?,
     }
     Ok(build)
+}
+
+/// What each context of a build must ignore to lack these files, and the usual files of variables.
+fn patterns_by_context(wanted: &ImageBuild, files: &[PathBuf]) -> BTreeMap<String, String> {
+    let patterns = |context: &Path| {
+        let inside = files.iter().flat_map(|path| path.strip_prefix(context));
+        private_patterns(&Vec::from_iter(inside.map(|path| path.display().to_string())))
+    };
+
+    let mut all = BTreeMap::from([(CONTEXT.to_owned(), patterns(&wanted.build.context))]);
+    for (name, source) in &wanted.build.contexts {
+        if let BuildSource::Directory(path) = source {
+            all.insert(name.clone(), patterns(path));
+        }
+    }
+    all
 }
 
 /// Has the images of a source built.
@@ -171,13 +187,11 @@ impl Source<'_> {
 
     /// A directory's files of variables may be those of production, so its previews lack them.
     async fn prepare(&self, wanted: ImageBuild) -> Result<LocalBuild, String> {
-        let hides = self.earlier.preview.as_ref().is_some_and(|preview| !preview.is_of_branch);
+        let hidden = pontoon_compose::hidden_from_preview(self.options, self.earlier);
         self.with_files(move |_, tree| {
             let mut build = build_of(tree, &wanted)?;
-            if hides {
-                let shared = || tree.read_text(&wanted.build.context.join(".dockerignore")).ok();
-                let list = build.ignored.take().or_else(shared).unwrap_or_default();
-                build.ignored = Some(format!("{list}\n**/.env*\n**/*.env\n"));
+            if let Some(hidden) = &hidden {
+                build.hidden = patterns_by_context(&wanted, hidden);
             }
             Ok(build)
         })

@@ -216,6 +216,7 @@ impl NodeBridges {
         let table = ServiceTable {
             cluster_cidr: self.network.config().cluster_cidr.into(),
             service_cidr: None,
+            round_robin_max: usize::MAX,
             services: imbl::OrdMap::new(),
             host_ports: host_ports.clone(),
             kept_ports: self.network.kept_ports(|port| published.contains(port)).await?,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::Ipv4Net;
 use pontoon_agent_state::Assignments;
 use pontoon_backoff::Schedule;
 use pontoon_network::{
@@ -20,7 +21,7 @@ use tracing::{debug, info, warn};
 use crate::network::NodeNetwork;
 use crate::services::same_nodes;
 use crate::stored_border;
-use candidates::{Offers, Wanted};
+use candidates::{OfferingNodes, Offers, Wanted};
 
 /// How often the MACs of the nodes on the link are read, and one route is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,9 +38,11 @@ pub(crate) async fn run(
     shutdown: CancellationToken,
 ) {
     let (sender, wanted) = watch::channel(Wanted::Unknown);
-    let deciding = decide(&network.config().node_name, assignments, sender);
+    let subnet = watch::Sender::default();
+    let deciding = decide(&network.config().node_name, assignments, subnet.subscribe(), sender);
     let keeper = DirectRouteKeeper {
         network: &network,
+        subnet,
         link: Err(DirectObstacle::NoNeighbours),
         border: stored_border::load(network.config()),
         next_resync: Instant::now(),
@@ -51,8 +54,10 @@ pub(crate) async fn run(
 async fn decide(
     node_name: &str,
     mut assignments: watch::Receiver<Arc<Assignments>>,
+    mut subnet: watch::Receiver<Option<Ipv4Net>>,
     wanted: watch::Sender<Wanted>,
 ) {
+    let mut known = OfferingNodes::default();
     let mut last: Option<Arc<Assignments>> = None;
     loop {
         let newest = assignments.borrow_and_update().clone();
@@ -61,21 +66,24 @@ async fn decide(
                 && same_nodes(&last, &newest)
         });
         if !is_same {
-            let new = Wanted::of(&newest, node_name);
+            let new = Wanted::of(&mut known, &newest, node_name, *subnet.borrow_and_update());
             if *wanted.borrow() != new {
                 wanted.send_replace(new);
             }
         }
 
         last = Some(newest);
-        if assignments.changed().await.is_err() {
-            return;
+        tokio::select! {
+            changed = assignments.changed() => if changed.is_err() { return },
+            Ok(()) = subnet.changed() => last = None,
         }
     }
 }
 
 struct DirectRouteKeeper<'a> {
     network: &'a NodeNetwork,
+    /// Gets the subnet of the node's address, so that other nodes' changes cause no resync.
+    subnet: watch::Sender<Option<Ipv4Net>>,
     /// As of the last resync.
     link: Result<OuterLink, DirectObstacle>,
     /// What the forward guard has.
@@ -189,6 +197,10 @@ impl DirectRouteKeeper<'_> {
         offers: &Offers,
     ) -> Result<Result<OuterLink, DirectObstacle>, NetworkError> {
         let (own, nodes) = (self.network.config().node_address, offers.nodes.keys().copied());
+        let addresses = self.network.kernel().addresses().await?;
+        let subnet = addresses.iter().map(|host| host.address).find(|subnet| subnet.addr() == own);
+        self.subnet.send_if_modified(|old| std::mem::replace(old, subnet) != subnet);
+
         let found = self.network.direct_routes.outer_link(own, nodes.collect()).await?;
         let Ok(link) = &found else { return Ok(found) };
 

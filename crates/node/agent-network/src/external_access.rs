@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::core::v1::{Node, Service, ServicePort};
 use pontoon_agent_state::Assignments;
 use pontoon_ip_family::IpFamily;
 use pontoon_model::load_balancer::{
@@ -15,6 +15,8 @@ use pontoon_network::ExternalAccess;
 use pontoon_routes::gateway::is_of_gateway;
 
 use crate::config::NetworkConfig;
+use crate::node_set::any_node_differs;
+use crate::topology::node_addresses;
 
 /// What the access to all Services depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,14 +40,18 @@ impl AccessScope {
         let allowed = AllowedAddresses::new(assignments.settings(), internal);
         let has_pool = !allowed.pool.is_empty() || allowed.ingress.is_some();
         let nodes = assignments.nodes.values().take_while(|_| has_pool);
-        let statuses = nodes.filter_map(|node| node.status.as_ref());
-        let addresses = statuses.flat_map(|status| status.addresses.iter().flatten());
-        let addresses = addresses.filter_map(|one| one.address.parse().ok());
-        let nodes_in_pool = addresses.filter(|address| allowed.is_of_pool(*address)).collect();
-        let labels = assignments.node.as_ref().and_then(|node| node.metadata.labels.as_ref());
-        let is_excluded = labels.is_some_and(|all| all.contains_key(LABEL_EXCLUDED));
+        let nodes_in_pool = nodes.flat_map(|node| addresses_in_pool(&allowed, node)).collect();
+        let is_excluded = is_excluded(assignments);
         let proxy_ports = proxy_ports.filter(|_| has_pool).map(<[u16]>::to_vec);
         Self { allowed, nodes_in_pool, is_excluded, proxy_ports }
+    }
+
+    /// Whether this scope of the `old` assignments is also that of the `new` ones.
+    pub(crate) fn outlasts(&self, old: &Assignments, new: &Assignments) -> bool {
+        let in_pool = |node| addresses_in_pool(&self.allowed, node);
+        old.settings() == new.settings()
+            && self.is_excluded == is_excluded(new)
+            && !any_node_differs(&old.nodes, &new.nodes, in_pool)
     }
 
     /// The Service's address of the pool.
@@ -98,6 +104,16 @@ impl AccessScope {
     }
 }
 
+fn addresses_in_pool(allowed: &AllowedAddresses, node: &Node) -> Vec<Ipv4Addr> {
+    let addresses = node_addresses(node).iter().filter_map(|entry| entry.address.parse().ok());
+    addresses.filter(|address| allowed.is_of_pool(*address)).collect()
+}
+
+fn is_excluded(assignments: &Assignments) -> bool {
+    let labels = assignments.node.as_ref().and_then(|node| node.metadata.labels.as_ref());
+    labels.is_some_and(|labels| labels.contains_key(LABEL_EXCLUDED))
+}
+
 /// Whether the Service's pods see the addresses of external clients: by default those of a load
 /// balancer. All nodes must agree on it.
 pub(crate) fn keeps_client_address(
@@ -139,7 +155,10 @@ mod tests {
         let node = json!({"metadata": {}, "status": {"addresses": addresses}});
         let assignments = Assignments {
             system: Some(Arc::new(serde_json::from_value(system).unwrap())),
-            nodes: [("n2".to_owned(), Arc::new(serde_json::from_value(node).unwrap()))].into(),
+            nodes: imbl::OrdMap::unit(
+                "n2".to_owned(),
+                Arc::new(serde_json::from_value(node).unwrap()),
+            ),
             ..Assignments::default()
         };
         AccessScope::of(

@@ -63,8 +63,11 @@ impl FirewallKeeper {
         let mut was_open = false;
         loop {
             let checked_at = Instant::now();
-            let sample =
-                sample_of(peers(&self.assignments.borrow(), &self.network.config().node_name));
+            let assignments = self.assignments.borrow().clone();
+            let sample = sample_of(peers(&assignments, &self.network.config().node_name));
+            let is_encrypted = assignments.is_encrypted();
+            drop(assignments);
+
             let mut result = self.check(&sample).await;
             if may_be_temporary(&result, was_open) {
                 sleep(RECHECK_DELAY).await;
@@ -77,7 +80,9 @@ impl FirewallKeeper {
             report(&self.problems, result, dropped);
             tokio::select! {
                 () = sleep(interval) => {}
-                () = self.changed(&sample) => sleep_until(checked_at + MIN_INTERVAL).await,
+                () = self.changed(&sample, is_encrypted) => {
+                    sleep_until(checked_at + MIN_INTERVAL).await;
+                }
             }
         }
     }
@@ -116,10 +121,16 @@ impl FirewallKeeper {
     }
 
     /// Waits until the firewall may have changed, or must be checked for other peers.
-    async fn changed(&mut self, checked: &[OverlayPeer]) {
+    async fn changed(&mut self, checked: &[OverlayPeer], was_encrypted: bool) {
         let Self { network, assignments, .. } = self;
         let name = &network.config().node_name;
-        let has_other_peer = |newest: &Arc<Assignments>| sample_of(peers(newest, name)) != checked;
+        let has_other_peer = |newest: &Arc<Assignments>| {
+            // Among many nodes, one sample is as good as another.
+            if newest.nodes.len() > SAMPLE_MAX && checked.len() > SAMPLE_MAX / 2 {
+                return newest.is_encrypted() != was_encrypted;
+            }
+            sample_of(peers(newest, name)) != checked
+        };
         let peer_changed = async {
             if assignments.wait_for(has_other_peer).await.is_err() {
                 // The agent is shutting down, which ends this task, too.

@@ -23,6 +23,7 @@ mod membership;
 mod network;
 mod networking;
 mod networks;
+mod node_set;
 mod open_requests;
 mod paths;
 mod pod_network;

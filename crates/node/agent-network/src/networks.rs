@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use imbl::OrdSet;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::NetworkZones;
@@ -25,6 +26,7 @@ use tracing::{debug, info, warn};
 
 use crate::config::NetworkConfig;
 use crate::membership::NetworkPod;
+use crate::node_set::NodeSet;
 use crate::pod_network::{PodMembership, PodNetworkError};
 pub(crate) use driver::{KernelSegments, SegmentDriver};
 use driver::{PodGuardRules, SegmentPort};
@@ -51,6 +53,7 @@ pub(crate) struct NodeNetworks {
     connections: Mutex<BTreeMap<String, PodConnections>>,
     /// The restrictions in the kernel; `None` if they are unknown, as after an error.
     guard: tokio::sync::Mutex<Option<PodRestrictions>>,
+    guarded_nodes: Mutex<NodeSet<Ipv4Addr>>,
     /// For the node's DNS server.
     zones: watch::Sender<NetworkZones>,
     /// Notified when another program may have changed the kernel's state.
@@ -84,7 +87,7 @@ struct PodRestrictions {
     isolated: BTreeSet<Ipv4Addr>,
     internal: BTreeSet<Ipv4Addr>,
     /// The addresses from which nodes connect to pods.
-    nodes: BTreeSet<Ipv4Addr>,
+    nodes: OrdSet<Ipv4Addr>,
     /// The address of the node's DNS server.
     dns: Option<Ipv4Addr>,
     ipv6: Option<Ipv6Prefix>,
@@ -105,6 +108,7 @@ impl NodeNetworks {
             segments: watch::Sender::default(),
             connections: Mutex::default(),
             guard: tokio::sync::Mutex::default(),
+            guarded_nodes: Mutex::default(),
             zones: watch::Sender::default(),
             must_check: Notify::new(),
             tunnel_partners: watch::Sender::default(),
@@ -274,8 +278,10 @@ impl NodeNetworks {
         if isolated.is_empty() && internal.is_empty() {
             return Some(PodRestrictions::default());
         }
-        let (nodes, dns) = guarded_addresses(&self.assignments.borrow(), &self.config.node_name)?;
-        let ipv6 = self.assignments.borrow().ipv6_prefix();
+
+        let (assignments, name) = (self.assignments.borrow().clone(), &self.config.node_name);
+        let (nodes, dns) = guarded_addresses(&mut self.guarded_nodes.lock(), &assignments, name)?;
+        let ipv6 = assignments.ipv6_prefix();
         Some(PodRestrictions { isolated, internal, nodes, dns: Some(dns), ipv6 })
     }
 }

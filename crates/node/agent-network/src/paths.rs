@@ -194,7 +194,7 @@ impl PathKeeper {
         let name = &self.network.config().node_name;
         let view = slot.get_or_insert_with(|| PathView::new(name, endpoint.address, &surroundings));
         if view.follow(surroundings, &earlier) {
-            endpoint.listen_to(&view.prober);
+            endpoint.listen_to(view.sources.values().copied());
         }
 
         let has_link = endpoint.send(&mut view.prober);

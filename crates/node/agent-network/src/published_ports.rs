@@ -51,6 +51,8 @@ pub(crate) struct TakenPort {
 /// The node ports that conflict with other users of the same port, or may do so later.
 #[derive(Default)]
 pub(crate) struct PublishedPorts {
+    /// Those of the last update.
+    services: ServicePortMap,
     /// The sockets that reserve the ports. They get no connections, because nftables redirects the
     /// packets first.
     claims: BTreeMap<(TransportProtocol, u16), OwnedFd>,
@@ -74,6 +76,7 @@ impl PublishedPorts {
         services: &ServicePortMap,
         pods: &PortHolders,
     ) -> Vec<TakenPort> {
+        self.services = services.clone();
         let usual = NODE_PORTS.0..=NODE_PORTS.1;
         let (mut published, outranked) = owners(services);
         published.retain(|port, _| !usual.contains(&port.1) || pods.contains_key(port));
@@ -116,6 +119,11 @@ impl PublishedPorts {
         new
     }
 
+    /// The Service ports of the last update.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &ServicePortKey> {
+        self.services.keys()
+    }
+
     /// The Services that have TCP ports outside of the usual range.
     pub(crate) fn owners(&self) -> &PortOwners {
         &self.owners
@@ -152,7 +160,7 @@ impl PublishedPorts {
         if self.taken.is_empty() && self.outranked.is_empty() {
             return served;
         }
-        for (key, service) in services {
+        for (key, service) in self.keys().filter_map(|key| services.get_key_value(key)) {
             let has_program = |number| {
                 self.taken.get(&(service.protocol, number)).is_some_and(|taken| taken.by_program)
             };

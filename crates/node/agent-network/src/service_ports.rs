@@ -21,6 +21,8 @@ pub(crate) struct ServicePorts {
     node_name: String,
     family: IpFamily,
     pub(crate) by_key: OrdMap<ServicePortKey, Arc<VirtualService>>,
+    /// Those that have a port on this node.
+    keys_on_node: BTreeSet<ServicePortKey>,
     /// The ports on this node, with the number of Service ports that use each.
     node_ports: BTreeMap<(TransportProtocol, u16), usize>,
     /// The Services whose pods see the addresses of external clients.
@@ -37,11 +39,21 @@ impl ServicePorts {
             node_name,
             family,
             by_key: OrdMap::new(),
+            keys_on_node: BTreeSet::new(),
             node_ports: BTreeMap::new(),
             with_client_address: BTreeSet::new(),
             scope: AccessScope::default(),
             held: BTreeMap::new(),
         }
+    }
+
+    /// The Service ports that have a port on this node.
+    pub(crate) fn on_node(&self) -> OrdMap<ServicePortKey, Arc<VirtualService>> {
+        self.keys_on_node.iter().map(|key| (key.clone(), self.by_key[key].clone())).collect()
+    }
+
+    pub(crate) fn scope(&self) -> &AccessScope {
+        &self.scope
     }
 
     /// Returns whether the scope is new, so that all Services must be updated.
@@ -84,10 +96,15 @@ impl ServicePorts {
                 node_ports_changed = true;
                 self.count_node_ports(&before, &after);
             }
-            old.keys().filter(|key| !new.contains_key(*key)).for_each(|key| {
+            for key in old.keys().filter(|key| !new.contains_key(*key)) {
                 self.by_key.remove(key);
-            });
+                node_ports_changed |= self.keys_on_node.remove(key);
+            }
             for (key, port) in new.into_iter().filter(|(key, port)| old.get(key) != Some(port)) {
+                node_ports_changed |= match ports_on_node(&port).next() {
+                    Some(_) => self.keys_on_node.insert(key.clone()),
+                    None => self.keys_on_node.remove(&key),
+                };
                 self.by_key.insert(key, port);
             }
         }

@@ -11,6 +11,7 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
+use imbl::OrdSet;
 use ipnet::{IpNet, Ipv4Net};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
@@ -25,10 +26,8 @@ use pontoon_model::conditions::ConditionExt;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::node_state::internal_address;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_network::{
-    HostPortForward, HostRoute, NarrowPaths, OverlayPeer, PeerPaths, ServiceRules, ServiceTable,
-    TransportProtocol,
-};
+use pontoon_model::settings::ROUND_ROBIN_SERVICES;
+use pontoon_network::{HostPortForward, HostRoute, ServiceRules, ServiceTable, TransportProtocol};
 use pontoon_paths::Choices;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -41,14 +40,16 @@ use crate::external_access::AccessScope;
 use crate::host_ports::{PodPort, PodPorts};
 use crate::network::{NodeNetwork, ProxyPortSet};
 use crate::networks::NodeNetworks;
+use crate::node_set::{NodeSet, any_node_differs};
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::pool_holder::{self, HeldAddresses};
 use crate::published_ports::{PortOwners, PublishedPorts, port_holders};
 use crate::routing;
 use crate::service_ports::ServicePorts;
-use crate::topology::{own_range, peers, pod_range};
+use crate::topology::{node_addresses, own_range, pod_range};
 use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
 use ipv6::AppliedIpv6;
+use overlay::AppliedOverlay;
 
 /// Changes within this interval are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -104,17 +105,14 @@ struct AppliedState {
     kept_ports: Option<BTreeSet<(TransportProtocol, u16)>>,
     /// The node ports that programs of the host or pods may use, too.
     published_ports: PublishedPorts,
-    /// The overlay's peers; `None` if this daemon has not configured them yet.
-    peers: Option<Vec<OverlayPeer>>,
-    paths: PeerPaths,
-    /// The paths on which the MSS is clamped; `None` if that is unknown.
-    narrow: Option<NarrowPaths>,
-    /// The peers to which pods can respond for clients of these; `None` if that is unknown.
-    return_paths: Option<Vec<OverlayPeer>>,
+    overlay: AppliedOverlay,
+    /// The pod ranges of all nodes, for DNS.
+    pod_ranges: NodeSet<IpNet>,
+    lost_ranges: NodeSet<Ipv4Net>,
     /// The host's own routes in the cluster's ranges.
     route_conflicts: Vec<HostRoute>,
     /// The address ranges of the lost nodes, to whose pods connections are reset.
-    unreachable: BTreeSet<Ipv4Net>,
+    unreachable: OrdSet<Ipv4Net>,
     zone: watch::Sender<Arc<ClusterZone>>,
     /// The address of the running DNS server, and the token that stops it.
     dns: Option<(SocketAddrV4, CancellationToken)>,
@@ -247,7 +245,12 @@ impl ServiceUpdater {
         resync: bool,
         shutdown: &CancellationToken,
     ) -> Result<(), PodNetworkError> {
-        crate::egress::exempt_cluster(&self.config, assignments);
+        if applied.computed_from.as_ref().is_none_or(|old| {
+            old.settings() != assignments.settings()
+                || any_node_differs(&old.nodes, &assignments.nodes, node_addresses)
+        }) {
+            crate::egress::exempt_cluster(&self.config, assignments);
+        }
 
         // First the table that another program may have removed: connections fail without it.
         if resync && let Some(table) = applied.table.clone() {
@@ -260,15 +263,17 @@ impl ServiceUpdater {
         // table is not changed then.
         let keeps_table =
             !assignments.complete && applied.table.is_none() && self.service_rules.exists().await?;
-        let peers = peers(assignments, &self.config.node_name);
-        let mut must_set_peers = !keeps_table && (resync || applied.peers.as_ref() != Some(&peers));
+
+        let peers = applied.overlay.source.update(assignments, &self.config.node_name);
+        let mut must_set_peers = !keeps_table && (resync || !applied.overlay.has(&peers));
         if must_set_peers {
             // Before the overlay is created or gets new peers.
-            self.network.admit(&peers).await?;
+            self.network.admit(peers.senders.clone()).await?;
         }
         if let Some(range) = own_range(assignments, &self.config.node_name) {
             if self.network.ensure(range, assignments, resync).await? {
-                (must_set_peers, applied.return_paths) = (true, None);
+                must_set_peers = true;
+                applied.overlay.forget_peers();
             }
             let problem = self.network.source_filter_problem().await;
             self.problems.set(ProblemKind::SourceFilter, problem);
@@ -276,13 +281,7 @@ impl ServiceUpdater {
         let Some(gateway) = self.network.gateway() else { return Ok(()) };
         self.ensure_dns(gateway, applied, shutdown).await;
         self.sync_overlay(assignments, must_set_peers.then_some(peers), applied, resync).await?;
-        if must_set_peers || resync {
-            let conflicts = self.network.defend_ranges(assignments).await;
-            self.problems.set(ProblemKind::Routes, routing::problem(&conflicts));
-            if let Ok(conflicts) = conflicts {
-                applied.route_conflicts = conflicts;
-            }
-        }
+
         if !keeps_table {
             let table = self.service_table(pod_ports, applied, resync).await?;
             self.sync_table(Arc::new(table), applied, resync).await?;
@@ -300,7 +299,8 @@ impl ServiceUpdater {
         assignments: &Assignments,
         applied: &mut AppliedState,
     ) -> Result<(), PodNetworkError> {
-        let unreachable = lost_ranges(assignments, &self.config.node_name);
+        let unreachable =
+            lost_ranges(&mut applied.lost_ranges, assignments, &self.config.node_name);
         if applied.unreachable != unreachable {
             let ranges = unreachable.iter().copied().map(IpNet::V4).collect();
             let reset = self.service_rules.set_unreachable(ranges).await?;
@@ -378,6 +378,7 @@ impl ServiceUpdater {
         Ok(ServiceTable {
             cluster_cidr: self.config.cluster_cidr.into(),
             service_cidr: Some(refused),
+            round_robin_max: applied.round_robin_max(),
             services,
             host_ports: applied.host_ports.clone(),
             kept_ports,
@@ -387,8 +388,7 @@ impl ServiceUpdater {
     /// Finds the node ports that programs of the host or pods have, and reports them.
     async fn update_published_ports(&self, pod_ports: &PodPorts, applied: &mut AppliedState) {
         // A port belongs to one Service in both families.
-        let services =
-            &applied.service_ports.by_key.clone().union(applied.ipv6.ports.by_key.clone());
+        let services = &applied.service_ports.on_node().union(applied.ipv6.ports.on_node());
         let network: &NodeNetwork = &self.network;
         let assignments = applied.computed_from.as_deref();
         let pods = assignments.map(|all| port_holders(pod_ports, all)).unwrap_or_default();
@@ -427,16 +427,20 @@ impl AppliedState {
             host_ports: BTreeSet::new(),
             kept_ports: None,
             published_ports: PublishedPorts::default(),
-            peers: None,
-            paths: PeerPaths::new(),
-            narrow: None,
-            return_paths: None,
+            overlay: AppliedOverlay::default(),
+            pod_ranges: NodeSet::default(),
+            lost_ranges: NodeSet::default(),
             route_conflicts: Vec::new(),
-            unreachable: BTreeSet::new(),
+            unreachable: OrdSet::new(),
             zone,
             dns: None,
             dns_failed: false,
         }
+    }
+
+    fn round_robin_max(&self) -> usize {
+        let settings = self.computed_from.as_deref().and_then(Assignments::settings);
+        usize::try_from(ROUND_ROBIN_SERVICES.value(settings)).unwrap_or(usize::MAX)
     }
 
     /// A Service as the subject of an event.
@@ -483,9 +487,10 @@ impl AppliedState {
     fn update_zone_and_ports(&mut self, config: &NetworkConfig, assignments: &Arc<Assignments>) {
         self.services.set_unreachable(unreachable_nodes(assignments, &self.choices));
         let mut changed = self.services.update(&assignments.services, &assignments.slices);
-        let has_same_scope = self.computed_from.as_ref().is_some_and(|old| {
-            old.settings() == assignments.settings() && same_nodes(old, assignments)
-        });
+        let has_same_scope = self
+            .computed_from
+            .as_ref()
+            .is_some_and(|old| self.service_ports.scope().outlasts(old, assignments));
         let scope = || AccessScope::of(config, assignments, self.proxy_ports.as_deref());
         if !has_same_scope && self.service_ports.set_scope(scope()) {
             self.ipv6.ports.set_scope(scope());
@@ -503,7 +508,8 @@ impl AppliedState {
             zone.set_services(&self.services, &changed);
             if !same_pods {
                 let pods = assignments.pods.values().map(AsRef::as_ref);
-                zone.set_pods(pods, assignments.nodes.values().map(AsRef::as_ref));
+                let ranges = |_: &str, node: &Node| ClusterZone::pod_ranges(node);
+                zone.set_pods(pods, self.pod_ranges.update(&assignments.nodes, ranges));
             }
             self.zone.send_replace(Arc::new(zone));
         }
@@ -518,11 +524,11 @@ pub(crate) fn empty_zone(config: &NetworkConfig) -> watch::Sender<Arc<ClusterZon
 
 /// Whether both have the same Nodes, compared by pointer, and reach them in the same way.
 pub(crate) fn same_nodes(a: &Assignments, b: &Assignments) -> bool {
-    let same = |(a, b): (&Arc<Node>, &Arc<Node>)| Arc::ptr_eq(a, b);
-    a.nodes.len() == b.nodes.len()
-        && a.nodes.values().zip(b.nodes.values()).all(same)
-        && a.tunnel == b.tunnel
-        && a.is_encrypted() == b.is_encrypted()
+    a.nodes.ptr_eq(&b.nodes) && same_tunnel(a, b)
+}
+
+pub(crate) fn same_tunnel(a: &Assignments, b: &Assignments) -> bool {
+    a.tunnel == b.tunnel && a.is_encrypted() == b.is_encrypted()
 }
 
 /// Whether pods and nodes have the same addresses in both, so that DNS has the same names for them.
@@ -533,25 +539,22 @@ fn same_pod_addresses(a: &Assignments, b: &Assignments) -> bool {
     };
     let same_pod =
         |(a, b): (&Arc<Pod>, &Arc<Pod>)| Arc::ptr_eq(a, b) || addresses(a) == addresses(b);
-    let ranges = |node: &Node| {
-        let spec = node.spec.as_ref()?;
-        Some((spec.pod_cidr.clone(), spec.pod_cidrs.clone()))
-    };
-    let same_node = |(a, b): (&Arc<Node>, &Arc<Node>)| Arc::ptr_eq(a, b) || ranges(a) == ranges(b);
     a.pods.keys().eq(b.pods.keys())
         && a.pods.values().zip(b.pods.values()).all(same_pod)
-        && a.nodes.len() == b.nodes.len()
-        && a.nodes.values().zip(b.nodes.values()).all(same_node)
+        && !any_node_differs(&a.nodes, &b.nodes, ClusterZone::pod_ranges)
 }
 
 /// The addresses of the lost nodes and the ranges of their pods. `name` is the name of this node,
 /// which is not lost for itself.
-pub(crate) fn lost_ranges(assignments: &Assignments, name: &str) -> BTreeSet<Ipv4Net> {
-    let lost = assignments.nodes.iter().filter(|(other, node)| *other != name && is_lost(node));
-    let ranges = |(_, node): (&String, &Arc<Node>)| {
-        [internal_address(node).map(Ipv4Net::from), pod_range(node)]
-    };
-    lost.flat_map(ranges).flatten().collect()
+pub(crate) fn lost_ranges(
+    known: &mut NodeSet<Ipv4Net>,
+    assignments: &Assignments,
+    name: &str,
+) -> OrdSet<Ipv4Net> {
+    known.update(&assignments.nodes, |other, node| {
+        let ranges = || [internal_address(node).map(Ipv4Net::from), pod_range(node)];
+        (other != name && is_lost(node)).then(ranges).into_iter().flatten().flatten()
+    })
 }
 
 /// Whether the managers have found that the whole machine does not respond. If only its daemon is

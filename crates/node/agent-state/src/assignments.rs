@@ -21,6 +21,9 @@ use pontoon_model::tunnel::TunnelPeers;
 use pontoon_network::TransportProtocol;
 use pontoon_routes::gateway::Served;
 
+/// Nodes by name, in a persistent map like [`ObjectMap`].
+pub type NodeMap = imbl::OrdMap<String, Arc<Node>>;
+
 /// The desired state of one node. Objects are shared and compared by pointer first, so that the
 /// cost of an update depends on what changed.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +58,7 @@ pub struct Assignments {
     /// All NetworkPolicies, and the sets of peers that the pods of this node need.
     pub policies: Policies,
     /// All Nodes by name, for the overlay's peers.
-    pub nodes: BTreeMap<String, Arc<Node>>,
+    pub nodes: NodeMap,
     /// The nodes that have a key for the tunnel.
     pub tunnel: Arc<TunnelPeers>,
     /// The namespace `kube-system`, for the cluster's settings. Older managers do not send it.

@@ -10,7 +10,9 @@ mod report;
 
 use std::path::{Path, PathBuf};
 
-pub use assignments::{Assignments, ObjectKey, ObjectMap, is_ready, old_and_new, same_objects};
+pub use assignments::{
+    Assignments, NodeMap, ObjectKey, ObjectMap, is_ready, old_and_new, same_objects,
+};
 pub use cause::{EventCause, StartFailure};
 pub use csi::{CsiReports, CsiState, NotAttached};
 pub use problems::{ProblemKind, ProblemMap, Problems};

@@ -1,7 +1,6 @@
 //! Compresses the part of a full list that is the same for all nodes: other nodes, Services,
-//! EndpointSlices and DNS records. With 5,000 nodes it has 4 MB, which all of them need at once
-//! when a manager fails. It is cut into chunks by content, and the next list reuses those that have
-//! not changed.
+//! EndpointSlices and DNS records. The records have no keys here, so they are cut into chunks by
+//! content, and the next list reuses the chunks that have not changed.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -23,6 +22,23 @@ use crate::AssignmentEvent;
 pub(crate) const CHUNK_EVENTS: usize = 128;
 /// A chunk also ends with the event that exceeds this size.
 const CHUNK_BYTES: usize = 1 << 20;
+/// Less than this is not worth compressing.
+const BYTES_MIN: usize = 1 << 10;
+
+/// The events as [`AssignmentEvent::Compressed`], unless they are small.
+pub(crate) fn compress(mut events: &[AssignmentEvent]) -> Vec<AssignmentEvent> {
+    if events.iter().filter_map(content).map(|json| json.get().len()).sum::<usize>() < BYTES_MIN {
+        return events.to_vec();
+    }
+
+    let mut chunks = Vec::new();
+    while !events.is_empty() {
+        let (chunk, later) = events.split_at(next_chunk(events).0);
+        chunks.push(AssignmentEvent::Compressed(CompressedChunk::new(chunk).compressed));
+        events = later;
+    }
+    chunks
+}
 
 /// The chunks of the last list, by the checksum of their last event.
 #[derive(Default)]
@@ -70,8 +86,7 @@ impl CompressedChunk {
         Self { events: events.to_vec(), compressed: compressed.into() }
     }
 
-    /// Whether the chunk has exactly these events. A Node has another copy of the same JSON after
-    /// each heartbeat.
+    /// Whether the chunk has exactly these events.
     fn has(&self, events: &[AssignmentEvent]) -> bool {
         let is_same = |(known, event)| match (content(known), content(event)) {
             (Some(known), Some(new)) => Arc::ptr_eq(known, new) || known.get() == new.get(),

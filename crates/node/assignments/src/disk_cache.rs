@@ -1,195 +1,64 @@
 //! The on-disk cache of services, endpoints, nodes, Ingresses and the DNS records of a dialect.
 //! With it, a daemon that starts while no manager responds still serves DNS, services and sites. It
 //! has no pods or ConfigMaps, and of the Secrets only those of Ingresses; only root can read it.
+//!
+//! The first line of the file is a [`snapshot`], and each further line a batch of the [`journal`].
+//! Versions before protocol 9 read only a file without a journal, which is what a daemon leaves
+//! when it stops.
 
-use std::collections::BTreeMap;
+mod journal;
+mod snapshot;
+
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
-use k8s_openapi::api::core::v1::{Namespace, Node, Secret, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::networking::v1::Ingress;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::{CachedDnsRecords, DnsDomain, LatestDnsRecords};
 use pontoon_files::write_private;
-use pontoon_model::dns_service::is_built_in;
-use pontoon_model::load_balancer;
-use pontoon_model::names::{
-    ANNOTATION_ALIASES, ANNOTATION_ATTACHMENTS, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME,
-    ANNOTATION_NETWORKS,
-};
-use pontoon_model::tunnel::TunnelPeers;
-use pontoon_routes::gateway::Served;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::other_node;
+use crate::AssignmentEvent;
 
-/// The minimum interval between writes. It is longer for large files, so that the average stays
+/// The minimum interval between writes. It is longer after a large one, so that the average stays
 /// below [`BYTES_PER_SECOND`].
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const BYTES_PER_SECOND: usize = 512 << 10;
 /// The largest file that is written or read; no supported cluster needs more.
 const BYTES_MAX: usize = 256 << 20;
+/// The journal may grow to the size of the snapshot, and at least to this size.
+const JOURNAL_BYTES_MIN: usize = 64 << 10;
 
-/// The annotations that `Network`s, published ports and load balancers need.
-const ANNOTATIONS: [&str; 6] = [
-    ANNOTATION_ALIASES,
-    ANNOTATION_ATTACHMENTS,
-    ANNOTATION_CLIENT_ADDRESS,
-    ANNOTATION_DOCKER_NAME,
-    ANNOTATION_NETWORKS,
-    load_balancer::ANNOTATION_SOURCE_RANGES,
-];
-
-/// The cached part of the [`Assignments`].
-#[derive(Serialize, Deserialize)]
-struct CachedAssignments {
-    #[serde(with = "pontoon_codec::list")]
-    nodes: Vec<Arc<Node>>,
-    #[serde(with = "pontoon_codec::list")]
-    services: Vec<Arc<Service>>,
-    #[serde(with = "pontoon_codec::list")]
-    slices: Vec<Arc<EndpointSlice>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    system: Option<Arc<Namespace>>,
-    #[serde(default, skip_serializing_if = "TunnelPeers::is_empty")]
-    tunnel: Arc<TunnelPeers>,
-    /// `None` on a node that serves no Ingress.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    ingress: Option<CachedIngresses>,
-}
-
-/// The Ingresses, Gateways and routes that a node serves, and their Secrets.
-#[derive(Default, Serialize, Deserialize)]
-struct CachedIngresses {
-    #[serde(with = "pontoon_codec::list")]
-    ingresses: Vec<Arc<Ingress>>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    gateways: Vec<Arc<Served>>,
-    #[serde(with = "pontoon_codec::list")]
-    secrets: Vec<Arc<Secret>>,
-}
-
-/// The fields of [`CachedAssignments`].
-const ASSIGNMENT_FIELDS: [&str; 6] = ["nodes", "services", "slices", "system", "tunnel", "ingress"];
-
-/// The content of the file. The DNS records are a further field beside the assignments:
-/// `{"nodes": […], "services": […], "slices": […], "consul": …}`.
-#[derive(Serialize)]
-struct CacheFile<'a> {
-    #[serde(flatten)]
-    assignments: CachedAssignments,
-    #[serde(flatten)]
-    records: &'a CachedDnsRecords,
-}
-
-impl CachedAssignments {
-    /// Keeps only what DNS and service routing need.
-    fn of(all: &Assignments) -> Self {
-        let service = |service: &Arc<Service>| Service {
-            metadata: ObjectMeta {
-                // A label tells the built-in `kube-dns` from a user's.
-                labels: service.metadata.labels.clone().filter(|_| is_built_in(service)),
-                ..object_name(&service.metadata)
-            },
-            spec: service.spec.clone(),
-            status: service.status.clone().filter(|_| {
-                load_balancer::is_served(service)
-                    || load_balancer::foreign_addresses(service).next().is_some()
-            }),
-        };
-        let slice = |slice: &Arc<EndpointSlice>| EndpointSlice {
-            metadata: ObjectMeta {
-                labels: slice.metadata.labels.clone(),
-                ..object_name(&slice.metadata)
-            },
-            ..EndpointSlice::clone(slice)
-        };
-        Self {
-            nodes: all.nodes.values().map(|one| Arc::new(other_node(one))).collect(),
-            services: all.services.values().map(|one| Arc::new(service(one))).collect(),
-            slices: all.slices.values().map(|one| Arc::new(slice(one))).collect(),
-            system: all.system.clone(),
-            tunnel: all.tunnel.clone(),
-            ingress: all.has_routes().then(|| CachedIngresses {
-                ingresses: all.ingresses.values().cloned().collect(),
-                gateways: all.gateways.values().cloned().collect(),
-                secrets: all.ingress_secrets.values().cloned().collect(),
-            }),
-        }
-    }
-
-    /// The result is marked as remembered and not as complete: the agent uses it for DNS and
-    /// routing, but neither starts nor stops pods because of it.
-    fn into_assignments(self, this_node: &str) -> Assignments {
-        let nodes: BTreeMap<String, Arc<Node>> = self
-            .nodes
-            .into_iter()
-            .map(|node| (node.metadata.name.clone().unwrap_or_default(), node))
-            .collect();
-        let key = |meta: &ObjectMeta| {
-            (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
-        };
-        let serves_ingress = self.ingress.is_some();
-        let CachedIngresses { ingresses, gateways, secrets } = self.ingress.unwrap_or_default();
-        Assignments {
-            serves_ingress,
-            ingresses: ingresses.into_iter().map(|one| (key(&one.metadata), one)).collect(),
-            gateways: gateways.into_iter().map(|one| (one.key(), one)).collect(),
-            ingress_secrets: secrets.into_iter().map(|one| (key(&one.metadata), one)).collect(),
-            remembered: true,
-            system: self.system,
-            tunnel: self.tunnel,
-            node: nodes.get(this_node).cloned(),
-            nodes,
-            services: self.services.into_iter().map(|one| (key(&one.metadata), one)).collect(),
-            slices: self.slices.into_iter().map(|one| (key(&one.metadata), one)).collect(),
-            ..Assignments::default()
-        }
-    }
-}
-
-/// Metadata with only the namespace, the name, and [`ANNOTATIONS`].
-fn object_name(meta: &ObjectMeta) -> ObjectMeta {
-    let annotations = meta.annotations.iter().flatten();
-    let kept = annotations.filter(|(name, _)| ANNOTATIONS.contains(&name.as_str()));
-    let kept: BTreeMap<String, String> =
-        kept.map(|(name, value)| (name.clone(), value.clone())).collect();
-    ObjectMeta {
-        namespace: meta.namespace.clone(),
-        name: meta.name.clone(),
-        annotations: Some(kept).filter(|kept| !kept.is_empty()),
-        ..ObjectMeta::default()
-    }
-}
+/// The cached assignments and DNS records, and later changes for [`DnsDomain::apply`].
+pub type LoadedCache = (Assignments, CachedDnsRecords, Vec<Arc<RawValue>>);
 
 /// Reads the cache, if there is one. An unusable file counts as missing.
-pub fn load(path: &Path, this_node: &str) -> Option<(Assignments, CachedDnsRecords)> {
-    let read = || -> io::Result<(CachedAssignments, CachedDnsRecords)> {
+pub fn load(path: &Path, this_node: &str) -> Option<LoadedCache> {
+    let read = || -> io::Result<LoadedCache> {
         if fs::metadata(path)?.len() > BYTES_MAX as u64 {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        let bytes = fs::read(path)?;
-        let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(&bytes)?;
-        let domains = fields.into_iter().filter(|(key, _)| !ASSIGNMENT_FIELDS.contains(key));
-        let records = domains.map(|(key, records)| (key.to_owned(), records.to_owned()));
-        Ok((serde_json::from_slice(&bytes)?, records.collect()))
+        Ok(decode(&fs::read(path)?, this_node)?)
     };
     match read() {
-        Ok((cached, records)) => Some((cached.into_assignments(this_node), records)),
+        Ok(cache) => Some(cache),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
             tracing::warn!(%error, path = %path.display(), "cannot read the cached assignments");
             None
         }
     }
+}
+
+fn decode(bytes: &[u8], this_node: &str) -> serde_json::Result<LoadedCache> {
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    let (assignments, records) = snapshot::decode(lines.next().unwrap_or_default(), this_node)?;
+    let (assignments, dns_changes) = journal::replay(assignments, this_node, lines);
+    Ok((assignments, records, dns_changes))
 }
 
 /// Writes changes to the file at a bounded rate until `stop` is cancelled, then one last time. Each
@@ -200,26 +69,27 @@ pub async fn write_changes(
     domain: Option<Arc<dyn DnsDomain>>,
     stop: CancellationToken,
 ) {
-    let mut last_written = FileDigest::default();
+    let domain_key = domain.as_ref().map(|domain| domain.key());
+    let mut writer = CacheWriter { path, domain_key, ..CacheWriter::default() };
     let mut records = domain.as_ref().map(|domain| domain.records());
     loop {
+        let (is_last, mut bytes) = (stop.is_cancelled(), 0);
         let all = assignments.borrow_and_update().clone();
         let newest = records.as_mut().and_then(|records| records.borrow_and_update().clone());
-        // Until a manager has sent the full list, the file is more complete than these assignments.
-        if all.complete {
-            let (path, key) = (path.clone(), domain.as_ref().map(|domain| domain.key()));
-            let writing = tokio::task::spawn_blocking(move || {
-                let records =
-                    key.zip(newest).map(|(key, records)| (key.to_owned(), records.to_json()));
-                write(&path, &all, &records.into_iter().collect(), last_written)
-            });
-            last_written = writing.await.unwrap_or_default();
+        // Until a manager has sent the full list there is nothing new, but a daemon that was killed
+        // may have left a journal.
+        if all.complete || (is_last && all.remembered) {
+            let content = CacheContent { assignments: all, records: newest };
+            let write = move || (writer.write(content, is_last), writer);
+            let Ok(written) = tokio::task::spawn_blocking(write).await else { return };
+            (bytes, writer) = written;
         }
-        if stop.is_cancelled() {
+        if is_last {
             return;
         }
+
         // The additional pause after a write of this size.
-        let seconds = (last_written.bytes / BYTES_PER_SECOND) as u64;
+        let seconds = (bytes / BYTES_PER_SECOND) as u64;
         let next_change = async {
             tokio::time::sleep(WRITE_INTERVAL + Duration::from_secs(seconds)).await;
             // The senders live as long as the member, so an error means that it stops, and `stop`
@@ -244,138 +114,102 @@ async fn changed(records: &mut Option<watch::Receiver<LatestDnsRecords>>) {
     }
 }
 
-/// Size and digest of the file's content; the default is that of no file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct FileDigest {
-    bytes: usize,
-    digest: [u8; 32],
+/// What is to be cached.
+struct CacheContent {
+    assignments: Arc<Assignments>,
+    records: LatestDnsRecords,
 }
 
-/// Writes the file unless its content would stay the same as `last_written`. Returns the digest of
-/// what it holds afterwards.
-fn write(
-    path: &Path,
-    all: &Assignments,
-    records: &CachedDnsRecords,
-    last_written: FileDigest,
-) -> FileDigest {
-    let file = CacheFile { assignments: CachedAssignments::of(all), records };
-    let bytes = serde_json::to_vec(&file).expect("plain data becomes JSON");
-    let new = FileDigest { bytes: bytes.len(), digest: Sha256::digest(&bytes).into() };
-    if new == last_written {
-        return last_written;
-    }
-    if bytes.len() > BYTES_MAX {
-        tracing::warn!(bytes = bytes.len(), "the assignments are too large to be cached on disk");
-        return last_written;
-    }
-    match write_private(path, &bytes) {
-        Ok(()) => new,
-        Err(error) => {
-            tracing::warn!(%error, path = %path.display(), "cannot cache the assignments on disk");
-            last_written
+impl CacheContent {
+    /// `None` if the change needs a new snapshot.
+    fn changes_since(&self, old: &Self) -> Option<Vec<AssignmentEvent>> {
+        if journal::needs_snapshot(&old.assignments, &self.assignments) {
+            return None;
         }
+
+        let mut events = journal::changes(&old.assignments, &self.assignments);
+        let records = self.records.iter().flat_map(|new| new.since(old.records.as_deref()));
+        events.extend(records.map(AssignmentEvent::DnsChange));
+        Some(events)
     }
+}
+
+#[derive(Default)]
+struct CacheWriter {
+    path: PathBuf,
+    /// [`DnsDomain::key`].
+    domain_key: Option<&'static str>,
+    /// What the file holds. `None` at first and after an error, when its last line may be torn.
+    written: Option<CacheContent>,
+    snapshot_bytes: usize,
+    journal_bytes: usize,
+}
+
+impl CacheWriter {
+    /// Brings the file up to date. Returns how many bytes it has tried to write.
+    fn write(&mut self, content: CacheContent, is_last: bool) -> usize {
+        let line = self.written.take().and_then(|old| content.changes_since(&old));
+        let line = line.map(|events| journal_line(&events));
+        let room = match is_last {
+            true => 0,
+            false => self.journal_bytes_max(),
+        };
+
+        let (bytes, result) = match line.filter(|line| self.journal_bytes + line.len() <= room) {
+            Some(line) => (line.len(), self.append(&line)),
+            None => {
+                let records = self.domain_key.zip(content.records.as_ref());
+                let records = records.map(|(key, records)| (key.to_owned(), records.to_json()));
+                let line = snapshot::encode(&content.assignments, &records.into_iter().collect());
+                (line.len(), self.replace(&line))
+            }
+        };
+
+        match result {
+            Ok(()) => self.written = Some(content),
+            Err(error) => {
+                let path = self.path.display();
+                tracing::warn!(%error, %path, bytes, "cannot cache the assignments on disk");
+            }
+        }
+        bytes
+    }
+
+    fn journal_bytes_max(&self) -> usize {
+        self.snapshot_bytes.max(JOURNAL_BYTES_MIN).min(BYTES_MAX - self.snapshot_bytes)
+    }
+
+    fn append(&mut self, line: &[u8]) -> io::Result<()> {
+        if line.is_empty() {
+            return Ok(());
+        }
+
+        self.journal_bytes += line.len();
+        let mut file = File::options().append(true).open(&self.path)?;
+        file.write_all(line)?;
+        file.sync_data()
+    }
+
+    fn replace(&mut self, snapshot: &[u8]) -> io::Result<()> {
+        if snapshot.len() > BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+
+        (self.snapshot_bytes, self.journal_bytes) = (snapshot.len(), 0);
+        write_private(&self.path, snapshot)
+    }
+}
+
+/// The bytes to append; none without events.
+fn journal_line(events: &[AssignmentEvent]) -> Vec<u8> {
+    if events.is_empty() {
+        return Vec::new();
+    }
+
+    let mut line = serde_json::to_vec(events).expect("plain data becomes JSON");
+    line.push(b'\n');
+    line
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// Assignments with an object of each kind. What must not be in the cache is `hidden`;
-    /// `aGlkZGVu` is that in base64.
-    fn assignments() -> Assignments {
-        let mut all = Assignments { complete: true, ..Assignments::default() };
-        let key = |name: &str| ("d".to_owned(), name.to_owned());
-        let service = json!({"metadata": {"namespace": "d", "name": "web",
-            "annotations": {"note": "hidden", ANNOTATION_NETWORKS: "shop"}}, "spec": {"clusterIP": "10.96.0.9"}});
-        all.services.insert(key("web"), Arc::new(serde_json::from_value(service).unwrap()));
-        let slice = json!({"metadata": {"namespace": "d", "name": "web-1",
-            "labels": {"kubernetes.io/service-name": "web"}}, "addressType": "IPv4",
-            "endpoints": [{"addresses": ["10.244.1.2"]}], "ports": [{"port": 80}]});
-        all.slices.insert(key("web-1"), Arc::new(serde_json::from_value(slice).unwrap()));
-        let node = json!({"metadata": {"name": "n1"}, "spec": {"podCIDR": "10.244.1.0/24"},
-            "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}],
-                "conditions": [{"type": "Ready", "status": "True"}]}});
-        all.nodes.insert("n1".to_owned(), Arc::new(serde_json::from_value(node).unwrap()));
-        let secret = json!({"metadata": {"name": "s"}, "data": {"k": "aGlkZGVu"}});
-        all.secrets.insert(key("s"), Arc::new(serde_json::from_value(secret).unwrap()));
-        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [
-            {"name": "m", "env": [{"name": "K", "value": "hidden"}]}]}});
-        all.pods.insert(key("p"), Arc::new(serde_json::from_value(pod).unwrap()));
-        all
-    }
-
-    #[test]
-    fn services_are_cached_without_secrets() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("names.json");
-        assert!(load(&path, "n1").is_none(), "there is no file yet");
-        let all = assignments();
-        let other_domain = RawValue::from_string("[1]".to_owned()).unwrap();
-        let records = CachedDnsRecords::from([("other".to_owned(), other_domain)]);
-        write(&path, &all, &records, FileDigest::default());
-        let text = fs::read_to_string(&path).unwrap();
-        assert!(!text.contains("hidden") && !text.contains("aGlkZGVu"), "{text}");
-        let (loaded, loaded_records) = load(&path, "n1").unwrap();
-        assert_eq!(loaded_records["other"].get(), "[1]");
-        assert!(loaded.remembered && !loaded.complete && loaded.pods.is_empty());
-        assert!(loaded.services.keys().eq(all.services.keys()));
-        let web = &loaded.services[&("d".to_owned(), "web".to_owned())];
-        assert_eq!(web.metadata.annotations.as_ref().unwrap()[ANNOTATION_NETWORKS], "shop");
-        let key = ("d".to_owned(), "web-1".to_owned());
-        assert_eq!(loaded.slices[&key], all.slices[&key]);
-        assert_eq!(loaded.node.unwrap().spec, all.nodes["n1"].spec);
-        fs::write(&path, &text[..text.len() - 1]).unwrap();
-        assert!(load(&path, "n1").is_none(), "a truncated file is ignored");
-    }
-
-    #[test]
-    fn load_balancers_keep_their_status_and_source_ranges() {
-        let annotations = json!({load_balancer::ANNOTATION_SOURCE_RANGES: "192.0.2.0/24"});
-        let service = json!({"metadata": {"annotations": annotations},
-            "spec": {"type": "LoadBalancer"},
-            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}}});
-        let service: Arc<Service> = Arc::new(serde_json::from_value(service).unwrap());
-        let mut all = Assignments::default();
-        all.services.insert(Default::default(), service.clone());
-        assert_eq!(CachedAssignments::of(&all).services, [service]);
-    }
-
-    #[test]
-    fn kube_dns_stays_the_built_in_service() {
-        let service = serde_json::from_value(pontoon_model::dns_service::new(None)).unwrap();
-        let mut all = Assignments::default();
-        all.services.insert(Default::default(), Arc::new(service));
-        assert!(is_built_in(&CachedAssignments::of(&all).services[0]));
-    }
-
-    #[test]
-    fn changes_of_what_is_not_cached_cause_no_write() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("names.json");
-        let (mut all, no_records) = (assignments(), CachedDnsRecords::new());
-        let last_written = write(&path, &all, &no_records, FileDigest::default());
-        fs::remove_file(&path).unwrap();
-        // Heartbeats change the conditions of a node.
-        let node = Arc::make_mut(all.nodes.get_mut("n1").unwrap());
-        node.status.as_mut().unwrap().conditions = None;
-        assert_eq!(write(&path, &all, &no_records, last_written), last_written);
-        assert!(!path.exists(), "the file was not written again");
-    }
-
-    #[tokio::test]
-    async fn the_last_change_is_written_before_the_end() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("names.json");
-        let (sender, receiver) = watch::channel(Arc::new(Assignments::default()));
-        let stop = CancellationToken::new();
-        let writer = tokio::spawn(write_changes(path.clone(), receiver, None, stop.clone()));
-        sender.send_replace(Arc::new(assignments()));
-        stop.cancel();
-        writer.await.unwrap();
-        assert_eq!(load(&path, "n1").unwrap().0.services.len(), 1);
-    }
-}
+mod tests;

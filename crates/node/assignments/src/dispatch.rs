@@ -1,44 +1,36 @@
 //! The manager's side of the assignment stream: filters the watch cache for what one node needs.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::VolumeAttachment;
-use pontoon_cache::relations::Relation;
-use pontoon_cache::{CacheChange, CachedObject, Key};
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_cluster::gossip_keys::GossipKeys;
-use pontoon_cluster::known_nodes::KnownNode;
-use pontoon_cluster::records::{CaBundle, NodeRecord, manager_addresses, tunnel_peers};
-use pontoon_controllers::volumes::{is_claim_used_on, is_needed_on, volumes_on};
+use pontoon_cluster::records::{CaBundle, NodeRecord};
 use pontoon_discovery::dns::LatestDnsRecords;
 use pontoon_manager::view::{Lagged, NodeChanges, View};
-use pontoon_model::csi::has_volume_devices;
-use pontoon_model::names::{ANNOTATION_ATTACHMENTS, ANNOTATION_RUNTIME_HANDLER, NAMESPACE_SYSTEM};
-use pontoon_model::pod_references::{self, PodReference};
-use pontoon_model::resource::{self, Resource};
-use pontoon_model::runtime_class::HANDLERS;
-use pontoon_model::volumes::volume_name;
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::resource;
 use pontoon_store::PROTOCOL;
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::compressed::ListCompressor;
+use crate::digests::BucketDigests;
 use crate::encode::{ServedFeatures, put_event};
 use crate::ingresses::IngressFeed;
-use crate::pacing::StreamPacing;
+use crate::node_list::NodeList;
+use crate::pacing::{StreamPacing, not_before};
 use crate::policies::PolicyStream;
-use crate::shared_list::SharedList;
-use crate::{AssignedKind, AssignmentEvent, csi};
+use crate::records::{Ended, RecordFeed, RecordReceivers};
+use crate::references::{ObjectUpdate, ReferenceFeed};
+use crate::shared_list::{SharedList, plain_events};
+use crate::{AssignedKind, AssignmentEvent};
 
-/// The minimum interval between two full node lists on a stream, per node in the list. It limits
-/// the traffic while many nodes join: each join changes the list for all of them.
-const PAUSE_PER_NODE: Duration = Duration::from_millis(1);
 /// Events buffered for one node. A slow node delays only its own stream.
 const EVENTS_BUFFERED: usize = 256;
 
@@ -64,6 +56,7 @@ pub struct AssignmentSource {
 pub struct SharedByStreams {
     pacing: StreamPacing,
     objects: SharedList,
+    nodes: Mutex<NodeList>,
     dns_records: ListCompressor,
 }
 
@@ -80,20 +73,19 @@ pub enum StreamReader {
     },
 }
 
-/// Why a stream ends: the node has disconnected or was removed, or this manager stops.
-struct Ended;
-
 impl AssignmentSource {
     /// Starts a node's stream. It ends when the node disconnects or is removed, or with `stop`.
+    /// `digests` are those of the objects that the node has from an earlier stream.
     #[must_use]
     pub fn events(
         &self,
         node: &NodeRecord,
         reader: StreamReader,
+        digests: Option<BucketDigests>,
         stop: CancellationToken,
     ) -> mpsc::Receiver<AssignmentEvent> {
         let (out, events) = mpsc::channel(EVENTS_BUFFERED);
-        let stream = NodeWatch::new(self.clone(), node, reader, out);
+        let stream = NodeWatch { digests, ..NodeWatch::new(self.clone(), node, reader, out) };
         let streaming = async move {
             tokio::select! {
                 _ = stream.run() => {}
@@ -105,30 +97,21 @@ impl AssignmentSource {
     }
 }
 
-/// Kind, namespace and name of an object.
-type AssignedObjectId = (AssignedKind, String, String);
-
 /// One node's stream, with what the node has received so far.
 struct NodeWatch {
     source: AssignmentSource,
     node: String,
-    node_id: u64,
     /// Whether this is the manager's own node.
     is_own: bool,
     /// Whether the node can read compressed events.
     decompresses: bool,
     serves: ServedFeatures,
-    ingresses: IngressFeed,
-    /// Whether the node records have changed since the node has received them, and when it may
-    /// receive them again.
-    has_unsent_records: bool,
-    records_from: Instant,
-    /// Whether this manager has seen the node's record. If it never has, the node may be new rather
-    /// than removed.
-    has_seen_record: bool,
+    /// What the node had when it connected.
+    digests: Option<BucketDigests>,
     out: mpsc::Sender<AssignmentEvent>,
-    /// The objects that the node has, without those that all nodes have.
-    sent: BTreeSet<AssignedObjectId>,
+    ingresses: IngressFeed,
+    records: RecordFeed,
+    references: ReferenceFeed,
     /// The DNS records that the node has; `None` before the first were sent.
     dns_records: LatestDnsRecords,
     policies: PolicyStream,
@@ -148,20 +131,25 @@ impl NodeWatch {
         let is_own = reader == StreamReader::OwnNode;
         // A manager already has the DNS records that it sends.
         let domain = source.domain.filter(|_| !is_own);
+        let serves = ServedFeatures::of(protocol);
+        let records = RecordReceivers {
+            nodes: source.node_records.clone(),
+            gossip_keys: source.gossip_keys.clone(),
+            ca_bundle: source.ca_bundle.clone(),
+        };
+
         Self {
-            policies: PolicyStream::new(&source.view, ServedFeatures::of(protocol)),
+            policies: PolicyStream::new(&source.view, serves),
+            ingresses: IngressFeed::new(&node.name, serves),
+            records: RecordFeed::new(node, serves, records),
+            references: ReferenceFeed::new(&source.view, &node.name, serves),
             source: AssignmentSource { domain, ..source },
             node: node.name.clone(),
-            node_id: node.node_id,
             is_own,
             decompresses,
-            serves: ServedFeatures::of(protocol),
-            ingresses: IngressFeed::new(&node.name, ServedFeatures::of(protocol)),
-            has_unsent_records: false,
-            records_from: Instant::now(),
-            has_seen_record: false,
+            serves,
+            digests: None,
             out,
-            sent: BTreeSet::new(),
             dns_records: None,
         }
     }
@@ -176,36 +164,31 @@ impl NodeWatch {
             let mut changes = self.list_in_turn().await?;
             let mut ping = self.source.shared.pacing.keepalives();
             let mut is_first_ping = true;
+            let [mut policies_from, mut records_from, mut dns_from] = [Instant::now(); 3];
             loop {
-                // `biased` prefers changes: a keepalive says that the node has received them.
+                // `biased` prefers changes: a keepalive says that the node has those of its pods.
                 tokio::select! {
                     biased;
                     change = changes.next() => match change {
                         Ok(change) => self.send_change(&change).await?,
-                        // Changes were lost, so a new full list is sent.
+                        // Changes were lost. A node with digests reconnects, and so gets only what
+                        // it lacks. The others get a new full list.
+                        Err(Lagged) if self.digests.is_some() => return Err(Ended),
                         Err(Lagged) => break,
                     },
-                    () = self.policies.changed() => self.send_policies().await?,
-                    changed = self.source.node_records.changed() => {
-                        changed.map_err(|_| Ended)?;
-                        let records = self.source.node_records.borrow().clone();
-                        self.own_record(&records)?;
-                        self.has_unsent_records = true;
+                    () = not_before(policies_from, self.policies.changed()) => {
+                        self.send_policies().await?;
+                        policies_from = Instant::now() + changes.pause();
                     }
-                    () = sleep_until(self.records_from), if self.has_unsent_records => {
+                    changed = self.records.changed(records_from) => {
+                        changed?;
                         self.send_records().await?;
+                        records_from = Instant::now() + changes.pause();
                     }
-                    changed = self.source.gossip_keys.changed() => {
-                        changed.map_err(|_| Ended)?;
-                        self.send_records().await?;
-                    }
-                    changed = self.source.ca_bundle.changed() => {
-                        changed.map_err(|_| Ended)?;
-                        self.send_records().await?;
-                    }
-                    changed = changed(&mut self.source.domain) => {
+                    changed = not_before(dns_from, changed(&mut self.source.domain)) => {
                         changed?;
                         self.send_dns_changes().await?;
+                        dns_from = Instant::now() + changes.pause();
                     }
                     // The node learns at once that it is up to date. Without tokio's budget this
                     // is not ready, as changes may then only seem to be absent.
@@ -225,8 +208,7 @@ impl NodeWatch {
             return self.list().await;
         }
         // A node that is removed while it waits must not be taken for a new one.
-        let records = self.source.node_records.borrow().clone();
-        self.own_record(&records)?;
+        self.records.check_membership()?;
         let shared = Arc::clone(&self.source.shared);
         let (mut turn, mut ping) = (pin!(shared.pacing.turn()), shared.pacing.keepalives());
         loop {
@@ -252,11 +234,21 @@ impl NodeWatch {
         self.out.send(event).await.map_err(|_| Ended)
     }
 
-    async fn send_policies(&mut self) -> Result<(), Ended> {
-        for event in self.policies.events() {
+    async fn send_all(&self, events: Vec<AssignmentEvent>) -> Result<(), Ended> {
+        for event in events {
             self.send(event).await?;
         }
         Ok(())
+    }
+
+    async fn send_policies(&mut self) -> Result<(), Ended> {
+        let events = self.policies.events();
+        self.send_all(events).await
+    }
+
+    async fn send_records(&mut self) -> Result<(), Ended> {
+        let events = self.records.events(&self.source.shared.nodes)?;
+        self.send_all(events).await
     }
 
     async fn send_keepalive(&self) -> Result<(), Ended> {
@@ -267,232 +259,71 @@ impl NodeWatch {
     /// Sends the records of the cluster and all objects that the node needs.
     async fn send_full_list(&mut self) -> Result<(), Ended> {
         self.send(AssignmentEvent::Begin).await?;
-        self.sent.clear();
-        self.policies.restart(&self.source.view, &self.node);
+        let view = Arc::clone(&self.source.view);
+        self.references = ReferenceFeed::new(&view, &self.node, self.serves);
+        self.policies.restart(&view, &self.node);
+        self.records.restart();
         self.send_policies().await?;
         self.send_records().await?;
-        let (view, shared) = (&self.source.view, &self.source.shared.objects);
-        let ingresses = self.ingresses.list(&view.read());
-        for event in
-            shared.events(view, self.serves, self.decompresses).into_iter().chain(ingresses)
-        {
-            self.send(event).await?;
-        }
-        for (kind, entry) in self.own_objects() {
-            self.send_object(kind, &entry).await?;
-        }
+
+        let (shared, digests) = (&self.source.shared.objects, self.digests.as_ref());
+        let mut events = match self.decompresses {
+            true => shared.events(&view, self.serves, digests).await,
+            false => plain_events(&view, self.serves),
+        };
+        events.extend(self.ingresses.list(&view.read()));
+        self.send_all(events).await?;
+
+        let own_objects = self.own_objects(&view.read());
+        self.send_updates(own_objects).await?;
         self.send(AssignmentEvent::Complete).await
     }
 
     /// The objects that only this node needs. Its whole Node object replaces the shared one.
-    fn own_objects(&self) -> Vec<(AssignedKind, Arc<CachedObject>)> {
-        let cache = self.source.view.read();
-        let mut found = Vec::new();
-        let own_node = cache.entry(&Key::new(resource::NODES, None, &self.node));
-        found.extend(own_node.map(|entry| (AssignedKind::Node, entry.clone())));
-        let system = cache.entry(&Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM));
-        found.extend(system.map(|entry| (AssignedKind::Namespace, entry.clone())));
-        for key in volumes_on(&cache, &self.node) {
-            found.extend(cache.entry(&key).map(|entry| (AssignedKind::Volume, entry.clone())));
+    fn own_objects(&mut self, cache: &Cache) -> Vec<ObjectUpdate> {
+        let node = Key::new(resource::NODES, None, &self.node);
+        let system = Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM);
+        let pods = cache.pods_on(&self.node).map(|pod| Key::of_pod(pod));
+
+        let mut updates = self.references.add_all(cache);
+        for key in [node, system].into_iter().chain(pods) {
+            updates.extend(cache.entry(&key).cloned().map(|entry| (key, Some(entry))));
         }
-        let drivers = cache.entries(resource::CSI_DRIVERS, None);
-        found.extend(drivers.map(|(_, entry)| (AssignedKind::Driver, entry.clone())));
-        for one in cache.related::<VolumeAttachment>(&Relation::AttachedTo(self.node.clone())) {
-            let name = one.metadata.name.as_deref().unwrap_or_default();
-            let entry = cache.entry(&Key::new(resource::VOLUME_ATTACHMENTS, None, name));
-            found.extend(entry.map(|entry| (AssignedKind::Attachment, entry.clone())));
-        }
-        // What a pod uses is sent before the pod.
-        for pod in cache.pods_on(&self.node) {
-            found.extend(referenced_entries(&cache, pod, self.serves).into_values());
-        }
-        for pod in cache.pods_on(&self.node) {
-            let (namespace, name) = namespace_and_name(pod);
-            let key = Key::new(resource::PODS, Some(namespace), name);
-            found.extend(cache.entry(&key).map(|entry| (AssignedKind::Pod, entry.clone())));
-        }
-        found
+        updates
     }
 
     /// Sends a change of an object, if the node needs the object or has it.
     async fn send_change(&mut self, change: &CacheChange) -> Result<(), Ended> {
+        let key = &change.key;
         let events = self.ingresses.change(change, &self.source.view.read());
-        for event in events {
-            self.send(event).await?;
-        }
-        let Some(kind) = AssignedKind::of(change.key.resource) else { return Ok(()) };
-        match kind {
+        self.send_all(events).await?;
+
+        let updates = match AssignedKind::of(key.resource) {
+            None => return Ok(()),
             // Others matter only for the routes in them.
-            AssignedKind::Namespace if change.key.name != NAMESPACE_SYSTEM => Ok(()),
-            AssignedKind::Node
-            | AssignedKind::Service
-            | AssignedKind::Slice
-            | AssignedKind::Namespace => match &change.new {
-                Some(entry) => self.send_object(kind, entry).await,
-                None => self.send_removal(kind, &change.key).await,
-            },
-            AssignedKind::Pod => self.send_pod(change).await,
-            AssignedKind::Ingress | AssignedKind::IngressSecret | AssignedKind::Gateway => Ok(()),
-            AssignedKind::ConfigMap
-            | AssignedKind::Secret
-            | AssignedKind::Claim
-            | AssignedKind::Volume
-            | AssignedKind::Driver
-            | AssignedKind::Attachment => {
-                let id = (kind, change.key.namespace().to_owned(), change.key.name.clone());
-                match &change.new {
-                    Some(entry) if self.sent.contains(&id) || self.is_needed(&id) => {
-                        self.send_volume_secrets(entry).await?;
-                        self.send_object(kind, entry).await
-                    }
-                    None if self.sent.contains(&id) => self.send_removal(kind, &change.key).await,
-                    _ => Ok(()),
-                }
+            Some(AssignedKind::Namespace) if key.name != NAMESPACE_SYSTEM => return Ok(()),
+            Some(kind) if kind.is_for_all_nodes() || kind == AssignedKind::Namespace => {
+                return self.send_object(key, change.new.as_ref()).await;
             }
-        }
-    }
-
-    /// Sends the Secrets that a claim or a volume leads to, if it was bound after its pod came.
-    async fn send_volume_secrets(&mut self, entry: &CachedObject) -> Result<(), Ended> {
-        let missing: Vec<_> = {
-            let cache = self.source.view.read();
-            let needed = csi::secrets_for(&cache, &self.node, entry).into_iter();
-            let needed =
-                needed.filter(|key| self.serves.csi && !self.sent.contains(&secret_id(key)));
-            needed.filter_map(|key| cache.entry(&key).cloned()).collect()
+            Some(AssignedKind::Pod) => return self.send_pod(change).await,
+            Some(_) => self.references.change(&self.source.view.read(), key),
         };
-        for secret in missing {
-            self.send_object(AssignedKind::Secret, &secret).await?;
-        }
-        Ok(())
+        self.send_updates(updates).await
     }
 
-    /// Sends a change of a pod of this node, after the objects that it references.
-    /// For a pod that the node has and should not have any more, sends the removal.
+    /// Sends a pod after the objects that it references, or its removal before theirs.
     async fn send_pod(&mut self, change: &CacheChange) -> Result<(), Ended> {
-        let is_on_node = |entry: &&Arc<CachedObject>| {
-            let pod = entry.get::<Pod>();
-            pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_deref()) == Some(self.node.as_str())
-        };
-        let Some(entry) = change.new.as_ref().filter(is_on_node) else {
-            let id =
-                (AssignedKind::Pod, change.key.namespace().to_owned(), change.key.name.clone());
-            if self.sent.contains(&id) {
-                self.send_removal(AssignedKind::Pod, &change.key).await?;
-                self.remove_unreferenced(change.key.namespace()).await?;
-            }
-            return Ok(());
-        };
-        let needed = {
-            let cache = self.source.view.read();
-            entry
-                .get::<Pod>()
-                .map(|pod| referenced_entries(&cache, pod, self.serves))
-                .unwrap_or_default()
-        };
-        for (id, (kind, entry)) in needed {
-            if !self.sent.contains(&id) {
-                self.send_object(kind, &entry).await?;
-            }
+        let pod = change.new.as_ref().and_then(|entry| entry.get::<Pod>());
+        let node = pod.and_then(|pod| pod.spec.as_ref()?.node_name.as_ref());
+        if let Some(pod) = pod.filter(|_| node == Some(&self.node)) {
+            let referenced = self.references.add_pod(&self.source.view.read(), pod);
+            self.send_updates(referenced).await?;
+            return self.send_object(&change.key, change.new.as_ref()).await;
         }
-        self.send_object(AssignedKind::Pod, entry).await
-    }
 
-    /// Removes the objects that no pod of this node references any more, so that the node does not
-    /// see their later changes.
-    async fn remove_unreferenced(&mut self, namespace: &str) -> Result<(), Ended> {
-        let used: BTreeSet<AssignedObjectId> = {
-            let cache = self.source.view.read();
-            // Claims of any namespace have volumes.
-            let pods = cache.pods_on(&self.node);
-            let referenced =
-                pods.flat_map(|pod| referenced_entries(&cache, pod, self.serves).into_keys());
-            let kept = volumes_on(&cache, &self.node).into_iter();
-            let kept = kept.map(|key| (AssignedKind::Volume, String::new(), key.name));
-            referenced.chain(kept).collect()
-        };
-        let is_unused = |id: &&AssignedObjectId| match id.0 {
-            AssignedKind::ConfigMap | AssignedKind::Claim => {
-                id.1 == namespace && !used.contains(*id)
-            }
-            // The Secrets of a volume may be in another namespace.
-            AssignedKind::Volume | AssignedKind::Secret => !used.contains(*id),
-            _ => false,
-        };
-        let unused: Vec<_> = self.sent.iter().filter(is_unused).cloned().collect();
-        for (kind, namespace, name) in unused {
-            let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
-            self.send_removal(kind, &Key::new(resource_of(kind), namespace, &name)).await?;
-        }
-        Ok(())
-    }
-
-    /// Whether a pod of this node references the object, or the node has to keep the volume.
-    fn is_needed(&self, (kind, namespace, name): &AssignedObjectId) -> bool {
-        let cache = self.source.view.read();
-        match kind {
-            AssignedKind::Claim => return is_claim_used_on(&cache, &self.node, namespace, name),
-            AssignedKind::Volume => return is_needed_on(&cache, &self.node, name),
-            AssignedKind::Driver => return true,
-            AssignedKind::Attachment => {
-                let attachment = cache.get::<VolumeAttachment>(None, name);
-                return attachment.is_some_and(|one| one.spec.node_name == self.node);
-            }
-            AssignedKind::Secret
-                if self.serves.csi
-                    && csi::is_secret_needed(&cache, &self.node, namespace, name) =>
-            {
-                return true;
-            }
-            _ => {}
-        }
-        let is_it = |reference: &PodReference| {
-            reference.name == *name && AssignedKind::of(reference.resource) == Some(*kind)
-        };
-        cache
-            .pods_on(&self.node)
-            .filter(|pod| namespace_and_name(pod).0 == namespace)
-            .any(|pod| pod_references::of_pod(pod).iter().any(is_it))
-    }
-
-    /// Sends what the node needs of the cluster's records: managers, nodes, its role and the gossip
-    /// keys.
-    async fn send_records(&mut self) -> Result<(), Ended> {
-        // Read the keys before the records, so that the records are at least as new: a removed node
-        // must not get a new key.
-        let keys = self.source.gossip_keys.borrow_and_update().clone();
-        let records = self.source.node_records.borrow_and_update().clone();
-        let ca_bundle = self.source.ca_bundle.borrow_and_update().clone();
-        let role = self.own_record(&records)?.map(|record| record.role);
-        let node_count = u32::try_from(records.len()).unwrap_or(u32::MAX);
-        self.records_from = Instant::now() + PAUSE_PER_NODE * node_count;
-        self.has_unsent_records = false;
-        self.send(AssignmentEvent::Managers { managers: manager_addresses(&records), ca_bundle })
-            .await?;
-        let known_node = |r: &NodeRecord| KnownNode { name: r.name.clone(), node_id: r.node_id };
-        let nodes = records.iter().map(known_node).collect();
-        self.send(AssignmentEvent::Nodes { nodes, tunnel: tunnel_peers(&records) }).await?;
-        // Without a role, this function is called again when the node records change.
-        let Some(role) = role else { return Ok(()) };
-        self.send(AssignmentEvent::Role { role }).await?;
-        match keys {
-            Some(keys) => self.send(AssignmentEvent::Gossip { keys: keys.decryption_keys() }).await,
-            None => Ok(()),
-        }
-    }
-
-    /// The node's own record among these, which are sorted by name. `None` if this manager lags
-    /// behind. Ends the stream if the node was removed.
-    fn own_record<'r>(
-        &mut self,
-        records: &'r [NodeRecord],
-    ) -> Result<Option<&'r NodeRecord>, Ended> {
-        let position = records.binary_search_by(|record| record.name.as_str().cmp(&self.node));
-        let record = position.ok().map(|position| &records[position]);
-        let record = record.filter(|record| record.node_id == self.node_id);
-        let is_removed = record.is_none() && self.has_seen_record;
-        self.has_seen_record |= record.is_some();
-        if is_removed { Err(Ended) } else { Ok(record) }
+        self.send_object(&change.key, None).await?;
+        let unused = self.references.remove_unused(&self.source.view.read());
+        self.send_updates(unused).await
     }
 
     /// Sends the changes of the DNS records since the last ones that the node has received.
@@ -504,77 +335,41 @@ impl NodeWatch {
         if self.dns_records.replace(records).is_none() && self.decompresses {
             changes = self.source.shared.dns_records.compress(changes);
         }
-        for change in changes {
-            self.send(change).await?;
+        self.send_all(changes).await
+    }
+
+    async fn send_updates(&mut self, updates: Vec<ObjectUpdate>) -> Result<(), Ended> {
+        for (key, entry) in updates {
+            self.send_object(&key, entry.as_ref()).await?;
         }
         Ok(())
     }
 
-    /// Sends an object that was created or changed.
+    /// Sends an object, or without an entry its removal.
     async fn send_object(
         &mut self,
-        kind: AssignedKind,
-        entry: &Arc<CachedObject>,
+        key: &Key,
+        entry: Option<&Arc<CachedObject>>,
     ) -> Result<(), Ended> {
-        if matches!(kind, AssignedKind::Claim | AssignedKind::Volume) && !self.serves.volumes {
-            return Ok(());
-        }
-        if kind == AssignedKind::Namespace && !self.serves.traffic {
-            return Ok(());
-        }
-        if matches!(kind, AssignedKind::Driver | AssignedKind::Attachment) && !self.serves.csi {
-            return Ok(());
-        }
-        let meta = entry.meta();
-        if !self.serves.csi && entry.get::<Pod>().is_some_and(|pod| has_volume_devices(pod)) {
-            tracing::warn!(
-                node = self.node,
-                pod = meta.name,
-                "a pod waits, because its node's version would ignore its volumeDevices"
-            );
-            return Ok(());
-        }
-        let is_in_network = || meta.annotations.contains_key(ANNOTATION_ATTACHMENTS);
-        if kind == AssignedKind::Pod && !self.serves.networks && is_in_network() {
-            tracing::warn!(
-                node = self.node,
-                pod = meta.name,
-                "a pod waits, because its node's version cannot connect it to its networks"
-            );
-            return Ok(());
-        }
-        let handler = || meta.annotations.get(ANNOTATION_RUNTIME_HANDLER).map(String::as_str);
-        let needs_sandbox = || handler().is_some_and(|handler| !HANDLERS.contains(&handler));
-        if kind == AssignedKind::Pod && !self.serves.traffic && needs_sandbox() {
-            tracing::warn!(
-                node = self.node,
-                pod = meta.name,
-                "a pod waits, because its node's version would ignore its RuntimeClass"
-            );
-            return Ok(());
-        }
-        let Some(event) = put_event(kind, entry, &self.node, self.serves) else {
-            return Ok(());
+        let kind = AssignedKind::of(key.resource).filter(|kind| self.serves.knows(*kind));
+        let Some(kind) = kind else { return Ok(()) };
+        let Some(entry) = entry else {
+            self.policies.remove(key);
+            let Key { namespace, name, .. } = key.clone();
+            return self.send(AssignmentEvent::Gone { kind, namespace, name }).await;
         };
+        if let Some(obstacle) = self.serves.obstacle(entry) {
+            let (node, pod) = (&self.node, &key.name);
+            tracing::warn!(node, pod, "a pod waits, because its node's version {obstacle}");
+            return Ok(());
+        }
+
+        let Some(event) = put_event(kind, entry, &self.node, self.serves) else { return Ok(()) };
         if kind == AssignedKind::Pod {
             self.policies.set_pod(entry);
             self.send_policies().await?;
         }
-        if !kind.is_for_all_nodes() {
-            self.sent.insert((kind, meta.namespace.clone().unwrap_or_default(), meta.name.clone()));
-        }
         self.send(event).await
-    }
-
-    async fn send_removal(&mut self, kind: AssignedKind, key: &Key) -> Result<(), Ended> {
-        self.policies.remove(key);
-        self.sent.remove(&(kind, key.namespace().to_owned(), key.name.clone()));
-        self.send(AssignmentEvent::Gone {
-            kind,
-            namespace: key.namespace.clone(),
-            name: key.name.clone(),
-        })
-        .await
     }
 }
 
@@ -584,63 +379,6 @@ async fn changed(domain: &mut Option<watch::Receiver<LatestDnsRecords>>) -> Resu
         Some(domain) => domain.changed().await.map_err(|_| Ended),
         None => std::future::pending().await,
     }
-}
-
-/// Referenced objects by their id.
-type Referenced = BTreeMap<AssignedObjectId, (AssignedKind, Arc<CachedObject>)>;
-
-/// The ConfigMaps, Secrets and claims that a pod references, and the volumes of the claims with
-/// their Secrets, as far as they exist.
-fn referenced_entries(
-    cache: &pontoon_cache::Cache,
-    pod: &Pod,
-    serves: ServedFeatures,
-) -> Referenced {
-    let namespace = namespace_and_name(pod).0;
-    let entry = |PodReference { resource, name, .. }: PodReference| {
-        let kind = AssignedKind::of(resource)?;
-        let found = cache.entry(&Key::new(resource, Some(namespace), &name))?.clone();
-        Some(((kind, namespace.to_owned(), name), (kind, found)))
-    };
-    let references = pod_references::of_pod(pod).into_iter();
-    let mut found: Referenced = references.filter_map(entry).collect();
-    let volume = |(_, claim): &(AssignedKind, Arc<CachedObject>)| {
-        let name = volume_name(claim.get::<PersistentVolumeClaim>()?)?;
-        let volume = cache.entry(&Key::new(resource::PERSISTENT_VOLUMES, None, name))?.clone();
-        Some((
-            (AssignedKind::Volume, String::new(), name.to_owned()),
-            (AssignedKind::Volume, volume),
-        ))
-    };
-    let volumes: Vec<_> = found.values().filter_map(volume).collect();
-    found.extend(volumes);
-
-    let claims = found.values().filter_map(|(_, entry)| entry.get::<PersistentVolumeClaim>());
-    let secrets = claims.filter(|_| serves.csi).flat_map(|claim| csi::secrets_of(cache, claim));
-    for key in Vec::from_iter(secrets) {
-        let secret = cache.entry(&key).map(|entry| (AssignedKind::Secret, entry.clone()));
-        found.extend(secret.map(|secret| (secret_id(&key), secret)));
-    }
-    found
-}
-
-fn secret_id(key: &Key) -> AssignedObjectId {
-    (AssignedKind::Secret, key.namespace().to_owned(), key.name.clone())
-}
-
-/// The resource of a referenced object.
-fn resource_of(kind: AssignedKind) -> &'static Resource {
-    match kind {
-        AssignedKind::Secret => resource::SECRETS,
-        AssignedKind::Claim => resource::PERSISTENT_VOLUME_CLAIMS,
-        AssignedKind::Volume => resource::PERSISTENT_VOLUMES,
-        _ => resource::CONFIG_MAPS,
-    }
-}
-
-fn namespace_and_name(pod: &Pod) -> (&str, &str) {
-    let meta = &pod.metadata;
-    (meta.namespace.as_deref().unwrap_or_default(), meta.name.as_deref().unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -3,20 +3,27 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_apiserver::{
     DOCKER_PROTOCOL, STORAGE_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL,
 };
 use pontoon_cache::CachedObject;
 use pontoon_codec::Codec;
-use pontoon_model::names::ANNOTATION_LAST_APPLIED;
+use pontoon_model::csi::has_volume_devices;
+use pontoon_model::names::{
+    ANNOTATION_ATTACHMENTS, ANNOTATION_LAST_APPLIED, ANNOTATION_RUNTIME_HANDLER,
+};
 use pontoon_model::node_paths::current_offer;
+use pontoon_model::runtime_class::HANDLERS;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::older_nodes::{without_other_ports, without_token};
 use crate::{AssignedKind, AssignmentEvent, other_node};
+
+/// The first protocol version with [`AssignmentEvent::NodesChanged`].
+const NODE_CHANGES_PROTOCOL: u32 = 9;
 
 /// What the version of a node can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +38,8 @@ pub(crate) struct ServedFeatures {
     pub traffic: bool,
     /// CSI drivers and `volumeDevices`.
     pub csi: bool,
+    /// Differences of the list of nodes.
+    pub node_changes: bool,
 }
 
 impl ServedFeatures {
@@ -42,21 +51,55 @@ impl ServedFeatures {
             networks: protocol >= DOCKER_PROTOCOL,
             traffic: protocol >= TRAFFIC_PROTOCOL,
             csi: protocol >= STORAGE_PROTOCOL,
+            node_changes: protocol >= NODE_CHANGES_PROTOCOL,
         }
     }
+
+    /// Whether the node gets objects of this kind.
+    pub(crate) fn knows(self, kind: AssignedKind) -> bool {
+        match kind {
+            AssignedKind::Claim | AssignedKind::Volume => self.volumes,
+            AssignedKind::Namespace => self.traffic,
+            AssignedKind::Driver | AssignedKind::Attachment => self.csi,
+            _ => true,
+        }
+    }
+
+    /// Why the node's version must not get this object, if it is a pod.
+    pub(crate) fn obstacle(self, entry: &CachedObject) -> Option<&'static str> {
+        let (pod, annotations) = (entry.get::<Pod>()?, &entry.meta().annotations);
+        let handler = || annotations.get(ANNOTATION_RUNTIME_HANDLER).map(String::as_str);
+        if !self.csi && has_volume_devices(pod) {
+            Some("would ignore its volumeDevices")
+        } else if !self.networks && annotations.contains_key(ANNOTATION_ATTACHMENTS) {
+            Some("cannot connect it to its networks")
+        } else if !self.traffic && handler().is_some_and(|handler| !HANDLERS.contains(&handler)) {
+            Some("would ignore its RuntimeClass")
+        } else {
+            None
+        }
+    }
+}
+
+/// Encodes an event once for many streams.
+pub(crate) fn encoded(event: &AssignmentEvent) -> AssignmentEvent {
+    AssignmentEvent::Encoded(serde_json::to_string(event).expect("plain data becomes JSON").into())
 }
 
 /// Appends the JSON of an event. That of a pod is copied from the store: it is valid, since the
 /// watch cache has decoded it.
 pub fn put_json(event: &AssignmentEvent, out: &mut Vec<u8>) {
-    let AssignmentEvent::PutPod(pod) = event else {
-        return serde_json::to_writer(out, event).expect("plain data becomes JSON");
-    };
-    out.extend_from_slice(br#"{"put":{"kind":"pod","object":"#);
-    let start = out.len();
-    pod.object.put_json_without_managed_fields(out);
-    replace_line_breaks(&mut out[start..]);
-    out.extend_from_slice(b"}}");
+    match event {
+        AssignmentEvent::PutPod(pod) => {
+            out.extend_from_slice(br#"{"put":{"kind":"pod","object":"#);
+            let start = out.len();
+            pod.object.put_json_without_managed_fields(out);
+            replace_line_breaks(&mut out[start..]);
+            out.extend_from_slice(b"}}");
+        }
+        AssignmentEvent::Encoded(json) => out.extend_from_slice(json.as_bytes()),
+        _ => serde_json::to_writer(out, event).expect("plain data becomes JSON"),
+    }
 }
 
 /// An event is one line, but an etcd client may have stored an object in several.

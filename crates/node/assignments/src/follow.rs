@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use pontoon_agent_state::{Assignments, ObjectMap};
+use pontoon_agent_state::{Assignments, ObjectKey, ObjectMap};
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
@@ -17,15 +17,17 @@ use pontoon_routes::gateway::Served;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use crate::{AssignedKind, AssignmentEvent};
+use crate::digests::{BucketDigests, ReceivedDigests};
+use crate::{AssignedKind, AssignmentEvent, NodeListChange};
 
 /// Applies events and publishes the resulting [`Assignments`].
 pub struct AssignmentReceiver {
     /// The name of this node.
     this_node: String,
     assignments: watch::Sender<Arc<Assignments>>,
+    digests: ReceivedDigests,
     /// The full list that is being received, between `Begin` and `Complete`.
-    incoming: Option<Assignments>,
+    incoming: Option<(Assignments, ReceivedDigests)>,
 }
 
 /// An event that is not for the agent: about the node or the cluster rather than an object. For the
@@ -33,6 +35,7 @@ pub struct AssignmentReceiver {
 pub enum NodeUpdate {
     Managers(Vec<ManagerAddress>, Option<CaBundle>),
     Nodes(Vec<KnownNode>),
+    NodesChanged { put: Vec<KnownNode>, gone: Vec<String> },
     Role(NodeRole),
     Gossip(Vec<GossipKey>),
     DnsChange(Arc<RawValue>),
@@ -44,13 +47,24 @@ impl AssignmentReceiver {
     #[must_use]
     pub fn new(this_node: &str, cached: Assignments) -> Self {
         let (assignments, _) = watch::channel(Arc::new(cached));
-        Self { this_node: this_node.to_owned(), assignments, incoming: None }
+        Self {
+            this_node: this_node.to_owned(),
+            assignments,
+            digests: ReceivedDigests::default(),
+            incoming: None,
+        }
     }
 
     /// The newest desired state. At first it is the cached one, which is not marked complete.
     #[must_use]
     pub fn assignments(&self) -> watch::Receiver<Arc<Assignments>> {
         self.assignments.subscribe()
+    }
+
+    /// What the node has, for the request of its next stream.
+    #[must_use]
+    pub fn digests(&self) -> BucketDigests {
+        self.digests.sums()
     }
 
     /// Drops an incomplete list: the stream broke off, and the next one starts with a full list.
@@ -63,23 +77,29 @@ impl AssignmentReceiver {
         match event {
             AssignmentEvent::Begin => {
                 let tunnel = Arc::clone(&self.assignments.borrow().tunnel);
-                self.incoming = Some(Assignments { tunnel, ..Assignments::default() });
+                let empty = Assignments { tunnel, ..Assignments::default() };
+                self.incoming = Some((empty, ReceivedDigests::default()));
             }
+            AssignmentEvent::Kept(buckets) => self.keep(&buckets),
             AssignmentEvent::Complete => {
-                if let Some(mut complete) = self.incoming.take() {
+                if let Some((mut complete, digests)) = self.incoming.take() {
+                    self.digests = digests;
                     complete.complete = true;
                     self.assignments.send_replace(Arc::new(complete));
                 }
             }
             AssignmentEvent::Put { kind, object } => {
-                self.change(|all, this_node| put(all, this_node, kind, &object))
+                let mut key = None;
+                self.change(|all, this_node| key = put(all, this_node, kind, &object));
+                self.digests_mut().set(kind, key?, Some(&object));
             }
             AssignmentEvent::PutPod(pod) => {
-                self.change(|all, _| insert(&mut all.pods, pod.get::<Pod>().cloned()));
+                self.change(|all, _| drop(insert(&mut all.pods, pod.get::<Pod>().cloned())));
             }
             AssignmentEvent::Gone { kind, namespace, name } => {
                 let key = (namespace.unwrap_or_default(), name);
                 self.change(|all, this_node| remove(all, this_node, kind, &key));
+                self.digests_mut().set(kind, key, None);
             }
             AssignmentEvent::ServesIngress(serves) => self.change(|all, _| {
                 all.serves_ingress = serves;
@@ -98,6 +118,8 @@ impl AssignmentReceiver {
                 }
                 return Some(NodeUpdate::Nodes(nodes));
             }
+            AssignmentEvent::NodesChanged(change) => return Some(self.change_nodes(change)),
+            AssignmentEvent::Encoded(json) => return self.apply(serde_json::from_str(&json).ok()?),
             AssignmentEvent::Role { role } => return Some(NodeUpdate::Role(role)),
             AssignmentEvent::Gossip { keys } => return Some(NodeUpdate::Gossip(keys)),
             AssignmentEvent::DnsChange(change) => return Some(NodeUpdate::DnsChange(change)),
@@ -108,10 +130,49 @@ impl AssignmentReceiver {
         None
     }
 
+    /// Takes buckets over into the incomplete list. Its maps then share their unchanged parts with
+    /// the published maps, so that readers compare only the rest.
+    fn keep(&mut self, buckets: &[u8]) {
+        let Some((incoming, digests)) = &mut self.incoming else { return };
+        let published = self.assignments.borrow().clone();
+        incoming.nodes = published.nodes.clone();
+        incoming.services = published.services.clone();
+        incoming.slices = published.slices.clone();
+
+        *digests = self.digests.clone();
+        for (kind, key) in digests.keep(buckets) {
+            remove(incoming, &self.this_node, kind, &key);
+        }
+    }
+
+    fn change_nodes(&mut self, NodeListChange { put, gone, tunnel }: NodeListChange) -> NodeUpdate {
+        if !tunnel.is_empty() {
+            self.change(|all, _| {
+                let peers = Arc::make_mut(&mut all.tunnel);
+                for (name, peer) in tunnel {
+                    match peer {
+                        Some(peer) => peers.insert(name, peer),
+                        None => peers.remove(&name),
+                    };
+                }
+            });
+        }
+        NodeUpdate::NodesChanged { put, gone }
+    }
+
     fn set_tunnel(&mut self, peers: TunnelPeers) {
-        if self.incoming.is_some() || *self.assignments.borrow().tunnel != peers {
+        let is_same = match &self.incoming {
+            Some((incoming, _)) => *incoming.tunnel == peers,
+            None => *self.assignments.borrow().tunnel == peers,
+        };
+        if !is_same {
             self.change(|all, _| all.tunnel = Arc::new(peers));
         }
+    }
+
+    /// The digests of the assignments that [`Self::change`] changes.
+    fn digests_mut(&mut self) -> &mut ReceivedDigests {
+        self.incoming.as_mut().map_or(&mut self.digests, |(_, digests)| digests)
     }
 
     /// Changes the incomplete list if there is one, otherwise the published assignments. `change`
@@ -119,15 +180,20 @@ impl AssignmentReceiver {
     fn change(&mut self, change: impl FnOnce(&mut Assignments, &str)) {
         let this_node = self.this_node.as_str();
         match &mut self.incoming {
-            Some(incoming) => change(incoming, this_node),
+            Some((incoming, _)) => change(incoming, this_node),
             // Copies only what changes, and only while a reader still holds the old value.
             None => self.assignments.send_modify(|all| change(Arc::make_mut(all), this_node)),
         }
     }
 }
 
-/// Adds or replaces an object.
-fn put(all: &mut Assignments, this_node: &str, kind: AssignedKind, raw: &RawValue) {
+/// Adds or replaces an object. Returns its key, if the object is valid and kept in a map.
+fn put(
+    all: &mut Assignments,
+    this_node: &str,
+    kind: AssignedKind,
+    raw: &RawValue,
+) -> Option<ObjectKey> {
     match kind {
         AssignedKind::Pod => insert(&mut all.pods, read::<Pod>(raw)),
         AssignedKind::ConfigMap => insert(&mut all.config_maps, read::<ConfigMap>(raw)),
@@ -138,32 +204,39 @@ fn put(all: &mut Assignments, this_node: &str, kind: AssignedKind, raw: &RawValu
         AssignedKind::Volume => insert(&mut all.volumes, read::<PersistentVolume>(raw)),
         AssignedKind::Driver => insert(&mut all.csi_drivers, read(raw)),
         AssignedKind::Attachment => insert(&mut all.attachments, read(raw)),
-        AssignedKind::Namespace => all.system = read(raw),
+        AssignedKind::Namespace => {
+            all.system = read(raw);
+            None
+        }
         AssignedKind::Ingress => insert(&mut all.ingresses, read(raw)),
         AssignedKind::IngressSecret => insert(&mut all.ingress_secrets, read(raw)),
         AssignedKind::Gateway => {
-            let served = shared::<Served>(serde_json::from_str(raw.get()));
-            all.gateways.extend(served.map(|served| (served.key(), served)));
+            let served = shared::<Served>(serde_json::from_str(raw.get()))?;
+            let key = served.key();
+            all.gateways.insert(key.clone(), served);
+            Some(key)
         }
         AssignedKind::Node => {
-            let Some(object) = read::<Node>(raw) else { return };
+            let object = read::<Node>(raw)?;
             let name = object.metadata.name.clone().unwrap_or_default();
             if name == this_node {
                 all.node = Some(object.clone());
             }
-            all.nodes.insert(name, object);
+            all.nodes.insert(name.clone(), object);
+            Some((String::new(), name))
         }
     }
 }
 
-fn insert<K>(map: &mut ObjectMap<K>, object: Option<Arc<K>>)
+fn insert<K>(map: &mut ObjectMap<K>, object: Option<Arc<K>>) -> Option<ObjectKey>
 where
     K: k8s_openapi::Metadata<Ty = k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta>,
 {
-    let Some(object) = object else { return };
+    let object = object?;
     let meta = object.metadata();
     let key = (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default());
-    map.insert(key, object);
+    map.insert(key.clone(), object);
+    Some(key)
 }
 
 fn read<K: Codec>(raw: &RawValue) -> Option<Arc<K>> {

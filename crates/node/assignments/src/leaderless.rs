@@ -6,27 +6,25 @@
 //! the leader, so a node whose daemon only restarts keeps its endpoints. A new leader takes over
 //! after a grace period.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod filter;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use pontoon_agent_state::{Assignments, is_ready};
+use pontoon_agent_state::{Assignments, NodeMap};
 use pontoon_cache::Liveness;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::identity::NodeRole;
-use pontoon_cluster::node_addresses::NodeAddresses;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::tls::Tls;
 use pontoon_gossip::GossipMember;
 use pontoon_manager::leader::liveness::{LONG_PROBE_TIMEOUT, UNKNOWN_GRACE, probe};
-use pontoon_model::load_balancer::without_holders;
-use pontoon_model::names::{LABEL_NETWORK, LABEL_SERVICE_NAME};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::filter::{FailedNodes, FailureFilter};
 use crate::reboots::{self, NodeNames};
 
 /// How often unresponsive nodes are probed again.
@@ -181,18 +179,12 @@ async fn forward_assignments(
     mut rebooted: watch::Receiver<NodeNames>,
     out: watch::Sender<Arc<Assignments>>,
 ) {
+    let mut filter = FailureFilter::default();
     loop {
         let all = assignments.borrow_and_update().clone();
         let Findings { dead, abandoned } = findings.borrow_and_update().clone();
-        let rebooted_nodes = rebooted.borrow_and_update().clone();
-        let is_unfiltered = dead.is_empty() && abandoned.is_empty() && rebooted_nodes.is_empty();
-        out.send_replace(if is_unfiltered {
-            all
-        } else {
-            let mut filtered = without_dead_endpoints(&all, &dead, &rebooted_nodes);
-            remove_holders(&mut filtered, &abandoned);
-            Arc::new(filtered)
-        });
+        let failed = FailedNodes::new(&all, &dead, &abandoned, &rebooted.borrow_and_update());
+        out.send_replace(filter.apply(all, failed));
         tokio::select! {
             changed = assignments.changed() => if changed.is_err() { return },
             changed = findings.changed() => if changed.is_err() { return },
@@ -201,12 +193,10 @@ async fn forward_assignments(
     }
 }
 
-/// Node objects by name.
-type Nodes = BTreeMap<String, Arc<Node>>;
-
 /// Whether gossip sees a majority of the managers alive, so that they can have a leader.
-fn has_majority(nodes: &Nodes, gossip_members: &[GossipMember]) -> bool {
-    let is_manager = |m: &&GossipMember| m.meta.role == NodeRole::Manager.to_string();
+fn has_majority(nodes: &NodeMap, gossip_members: &[GossipMember]) -> bool {
+    let role = NodeRole::Manager.to_string();
+    let is_manager = |member: &&GossipMember| member.meta.role == role;
     let managers = gossip_members.iter().filter(|m| is_manager(m) && nodes.contains_key(&m.name));
     let (alive, dead): (Vec<_>, Vec<_>) = managers.partition(|m| is_alive(m));
     alive.len() > dead.len()
@@ -216,89 +206,21 @@ fn has_majority(nodes: &Nodes, gossip_members: &[GossipMember]) -> bool {
 /// are not suspects: gossip needs time to learn of all nodes.
 fn suspects(
     this_node: &str,
-    nodes: &Nodes,
+    nodes: &NodeMap,
     gossip_members: &[GossipMember],
     is_starting: bool,
 ) -> Vec<String> {
-    let is_suspect = |name: &&String| {
-        let member = gossip_members.iter().find(|member| member.name == **name);
-        !member.map_or(is_starting, is_alive) && *name != this_node
-    };
+    let alive: BTreeMap<&String, bool> =
+        gossip_members.iter().map(|member| (&member.name, is_alive(member))).collect();
+    let is_suspect =
+        |name: &&String| !alive.get(*name).copied().unwrap_or(is_starting) && *name != this_node;
     nodes.keys().filter(is_suspect).cloned().collect()
-}
-
-/// The assignments without the endpoints on dead and rebooted nodes. A service port that would lose
-/// its last endpoint keeps them all.
-fn without_dead_endpoints(
-    all: &Assignments,
-    dead: &NodeNames,
-    rebooted: &NodeNames,
-) -> Assignments {
-    let dead_addresses: BTreeSet<String> = dead
-        .iter()
-        .filter_map(|name| {
-            Some(NodeAddresses::reported(all.nodes.get(name)?)?.underlay.to_string())
-        })
-        .collect();
-    let is_dead = |endpoint: &Endpoint| match &endpoint.node_name {
-        Some(node) => dead.contains(node) || rebooted.contains(node),
-        // The Service `kubernetes` has the managers' addresses as its endpoints. On a rebooted
-        // manager the API server runs again.
-        None => endpoint.addresses.iter().any(|address| dead_addresses.contains(address)),
-    };
-    let serves = |endpoint: &Endpoint| is_ready(endpoint) && !is_dead(endpoint);
-    let serving_slices = all.slices.values().filter(|s| s.endpoints.iter().flatten().any(serves));
-    // The service ports that still have an endpoint.
-    let served: BTreeSet<ServicePortId> = serving_slices.flat_map(|slice| ports(slice)).collect();
-    let mut filtered = all.clone();
-    remove_holders(&mut filtered, dead);
-    // The members of networks stay: the slices of Services say which of them respond.
-    let of_services = all.slices.iter().filter(|(_, slice)| !has_label(slice, LABEL_NETWORK));
-    for (key, slice) in of_services {
-        let has_dead_endpoints = slice.endpoints.iter().flatten().any(is_dead);
-        if has_dead_endpoints && ports(slice).iter().all(|port| served.contains(port)) {
-            let mut slice = EndpointSlice::clone(slice);
-            slice.endpoints.get_or_insert_default().retain(|e| !is_dead(e));
-            filtered.slices.insert(key.clone(), Arc::new(slice));
-        }
-    }
-    filtered
-}
-
-/// Moves the addresses of load balancers from these nodes. All nodes choose the same successor: the
-/// next in the Service's list.
-fn remove_holders(all: &mut Assignments, nodes: &NodeNames) {
-    for (key, service) in all.services.clone().iter().take_while(|_| !nodes.is_empty()) {
-        if let Some(service) = without_holders(service, |node| nodes.contains(node)) {
-            all.services.insert(key.clone(), Arc::new(service));
-        }
-    }
-}
-
-fn has_label(slice: &EndpointSlice, label: &str) -> bool {
-    slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label))
-}
-
-/// A service port: namespace and name of the service, name and protocol of the port.
-type ServicePortId = [String; 4];
-
-/// The service ports that a slice belongs to. A headless service without ports counts as one port
-/// without a name.
-fn ports(slice: &EndpointSlice) -> Vec<ServicePortId> {
-    let labels = slice.metadata.labels.as_ref();
-    let service = labels.and_then(|labels| labels.get(LABEL_SERVICE_NAME));
-    let namespace = slice.metadata.namespace.as_ref();
-    let port = |name: Option<&String>, protocol: Option<&String>| {
-        [namespace, service, name, protocol].map(|text| text.cloned().unwrap_or_default())
-    };
-    match slice.ports.as_deref().unwrap_or_default() {
-        [] => vec![port(None, None)],
-        ports => ports.iter().map(|p| port(p.name.as_ref(), p.protocol.as_ref())).collect(),
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Node;
+    use k8s_openapi::api::discovery::v1::EndpointSlice;
     use pontoon_gossip::GossipStatus;
     use serde_json::{Value, json};
 
@@ -309,17 +231,18 @@ mod tests {
             name: name.to_owned(),
             address: "192.0.2.9:7946".parse().unwrap(),
             status,
-            meta: pontoon_gossip::MemberMeta { role: role.to_string(), ..Default::default() },
+            meta: pontoon_gossip::MemberMeta { role: role.to_string(), ..Default::default() }
+                .into(),
             incarnation: 1,
             since_ms: 0,
         }
     }
 
-    fn nodes(names: &[&str]) -> Nodes {
+    fn nodes(names: &[&str]) -> NodeMap {
         let node = |(at, name): (usize, &&str)| {
             let address = json!({"type": "InternalIP", "address": format!("192.0.2.{}", at + 1)});
             let node = json!({"metadata": {"name": name}, "status": {"addresses": [address]}});
-            ((*name).to_owned(), Arc::new(serde_json::from_value(node).unwrap()))
+            ((*name).to_owned(), Arc::<Node>::new(serde_json::from_value(node).unwrap()))
         };
         names.iter().enumerate().map(node).collect()
     }
@@ -352,6 +275,22 @@ mod tests {
 
     fn names(dead: &[&str]) -> NodeNames {
         dead.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    /// Also checks that the result does not depend on what the filter has seen before.
+    fn without_dead_endpoints(
+        all: &Assignments,
+        dead: &NodeNames,
+        rebooted: &NodeNames,
+    ) -> Arc<Assignments> {
+        let failed = || FailedNodes::new(all, dead, &NodeNames::new(), rebooted);
+        let filtered = FailureFilter::default().apply(Arc::new(all.clone()), failed());
+
+        let earlier: Slice<'_> = (&["http", "admin"], &["a", "b"]);
+        let mut filter = FailureFilter::default();
+        filter.apply(Arc::new(assignments(&[earlier; 3])), failed());
+        assert_eq!(filter.apply(Arc::new(all.clone()), failed()).slices, filtered.slices);
+        filtered
     }
 
     /// Checks on which nodes the endpoints of each slice are after those on dead nodes were

@@ -4,21 +4,25 @@
 //! In the other direction, the node sends its agent's `reports`, which renew its `pod_lease`.
 
 pub mod compressed;
-mod csi;
+pub mod digests;
 pub mod disk_cache;
 pub mod dispatch;
 pub mod encode;
 pub mod follow;
 mod ingresses;
 pub mod leaderless;
+mod node_list;
 mod older_nodes;
 mod pacing;
 pub mod pod_lease;
 mod policies;
 pub mod reboots;
+mod records;
+mod references;
 pub mod reports;
 mod shared_list;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, NodeSystemInfo};
@@ -32,7 +36,7 @@ use pontoon_discovery::policy::PolicyChange;
 use pontoon_model::names::ANNOTATION_PATH_OFFER;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
-use pontoon_model::tunnel::TunnelPeers;
+use pontoon_model::tunnel::{TunnelPeer, TunnelPeers};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -43,6 +47,9 @@ pub enum AssignmentEvent {
     /// A full list begins. At [`AssignmentEvent::Complete`] it replaces all that the node received
     /// before.
     Begin,
+    /// The list includes these [buckets](digests) as the node has them. It comes before all
+    /// objects, and only to a node that has sent its digests.
+    Kept(Vec<u8>),
     /// An object was created or changed.
     Put { kind: AssignedKind, object: Arc<RawValue> },
     /// The same for a pod of the watch cache. The manager's own node shares it; for others,
@@ -68,6 +75,11 @@ pub enum AssignmentEvent {
         #[serde(default, skip_serializing_if = "TunnelPeers::is_empty")]
         tunnel: TunnelPeers,
     },
+    /// A change of those. Nodes before protocol version 9 get all nodes again instead.
+    NodesChanged(NodeListChange),
+    /// The JSON of another event, which many streams share.
+    #[serde(skip)]
+    Encoded(Arc<str>),
     /// The role that the node must take.
     Role { role: NodeRole },
     /// Whether the node serves Ingresses. A full list says so only if it does.
@@ -82,8 +94,22 @@ pub enum AssignmentEvent {
     /// A keepalive.
     Ping,
     /// A keepalive of a manager that has contact with the leader: the node has received all changes
-    /// up to now. Nodes before protocol version 5 get a [`AssignmentEvent::Ping`] instead.
+    /// of its own pods up to now. Nodes before protocol version 5 get a [`AssignmentEvent::Ping`].
     Current,
+}
+
+/// The difference between two [`AssignmentEvent::Nodes`].
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeListChange {
+    /// The nodes that have joined. Each replaces an earlier node of its name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    put: Vec<KnownNode>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gone: Vec<String>,
+    /// The peers that have changed; `None` for those that have left the tunnel.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tunnel: BTreeMap<String, Option<TunnelPeer>>,
 }
 
 /// The resources that nodes receive.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pontoon_cluster::rpc::lines::KEEPALIVE_INTERVAL;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until, timeout_at};
 
 /// How many full lists are sent at the same time.
 pub(crate) const LISTS_MAX: usize = 16;
@@ -64,6 +64,14 @@ impl ListTurn<'_> {
         drop(timeout_at(end, out.reserve_many(out.max_capacity())).await);
         result
     }
+}
+
+/// Waits for `future`, which cannot wake the task before `start`.
+pub(crate) async fn not_before<T>(start: Instant, future: impl Future<Output = T>) -> T {
+    if Instant::now() < start {
+        sleep_until(start).await;
+    }
+    future.await
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Node;
-use pontoon_agent_state::Assignments;
+use pontoon_agent_state::{Assignments, NodeMap, old_and_new};
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::tags;
 use pontoon_gossip::GossipMember;
@@ -61,8 +61,8 @@ pub(crate) async fn detect(
     let mut unreported_at: BTreeMap<String, Instant> = BTreeMap::new();
     let mut answers = Answers::new();
     loop {
-        let all = assignments.borrow_and_update().clone();
-        let suspected_reboots = suspected_reboots(&all.nodes, &gossip_members.borrow_and_update());
+        let nodes = assignments.borrow_and_update().nodes.clone();
+        let suspected_reboots = suspected_reboots(&nodes, &gossip_members.borrow_and_update());
         // Drop the answers of nodes that have reported since their reboot.
         answers.retain(|name, _| suspected_reboots.iter().any(|suspect| suspect.node == *name));
         let unconfirmed: Vec<&SuspectedReboot> = suspected_reboots
@@ -96,11 +96,34 @@ pub(crate) async fn detect(
         let must_check_again = !unreported_at.is_empty()
             || suspected_reboots.iter().any(|suspect| suspect.needs_confirmation(&answers));
         tokio::select! {
-            changed = assignments.changed() => if changed.is_err() { return },
+            changed = boot_id_changed(&mut assignments, nodes) => if changed.is_err() { return },
             changed = gossip_members.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(CHECK_INTERVAL), if must_check_again => {}
         }
     }
+}
+
+/// Waits until a node reports another boot ID than in `seen`.
+async fn boot_id_changed(
+    assignments: &mut watch::Receiver<Arc<Assignments>>,
+    mut seen: NodeMap,
+) -> Result<(), watch::error::RecvError> {
+    loop {
+        assignments.changed().await?;
+        let nodes = assignments.borrow_and_update().nodes.clone();
+        let has_changed = seen
+            .diff(&nodes)
+            .map(old_and_new)
+            .any(|(_, old, new)| reported_boot_id(old) != reported_boot_id(new));
+        if has_changed {
+            return Ok(());
+        }
+        seen = nodes;
+    }
+}
+
+fn reported_boot_id(node: Option<&Arc<Node>>) -> Option<&String> {
+    Some(&node?.status.as_ref()?.node_info.as_ref()?.boot_id)
 }
 
 /// By node: the boot ID in gossip for which the node was asked, and the boot ID that it returned.
@@ -130,15 +153,11 @@ impl SuspectedReboot {
 }
 
 /// The nodes that may have rebooted since their last report, according to gossip.
-fn suspected_reboots(
-    nodes: &BTreeMap<String, Arc<Node>>,
-    gossip_members: &[GossipMember],
-) -> Vec<SuspectedReboot> {
+fn suspected_reboots(nodes: &NodeMap, gossip_members: &[GossipMember]) -> Vec<SuspectedReboot> {
     let suspect = |member: &GossipMember| {
-        let node = nodes.get(&member.name)?;
-        let reported = &node.status.as_ref()?.node_info.as_ref()?.boot_id;
+        let reported = reported_boot_id(nodes.get(&member.name))?;
         let gossiped = tags::boot_id(member)?;
-        (!reported.is_empty() && reported != gossiped).then_some(SuspectedReboot {
+        (!reported.is_empty() && reported != gossiped).then(|| SuspectedReboot {
             node: member.name.clone(),
             reported: reported.clone(),
             gossiped: gossiped.to_owned(),
@@ -163,7 +182,7 @@ mod tests {
             let addresses = json!([{"type": "InternalIP", "address": "192.0.2.7"}]);
             let status = json!({"nodeInfo": info, "addresses": addresses});
             let node = json!({"metadata": {"name": name}, "status": status});
-            ((*name).to_owned(), Arc::new(serde_json::from_value(node).unwrap()))
+            ((*name).to_owned(), Arc::<Node>::new(serde_json::from_value(node).unwrap()))
         };
         let nodes = nodes.iter().map(node).collect();
         Arc::new(Assignments { nodes, ..Assignments::default() })
@@ -177,7 +196,7 @@ mod tests {
             name: name.to_owned(),
             address: "192.0.2.1:7946".parse().unwrap(),
             status: GossipStatus::Alive,
-            meta: MemberMeta { tags, ..MemberMeta::default() },
+            meta: MemberMeta { tags, ..MemberMeta::default() }.into(),
             incarnation: 1,
             since_ms: 0,
         }

@@ -1,60 +1,144 @@
 //! The objects in a full list that all nodes need: Nodes, Services and EndpointSlices. When a
-//! manager fails, thousands of nodes ask for the same list, so the compressed one is reused until
-//! there is a change that nodes need to know.
+//! manager fails, thousands of nodes ask for the same list. So the list is kept in
+//! [buckets](crate::digests), and each is compressed once for as long as it does not change.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use pontoon_cache::Key;
 use pontoon_manager::view::{LISTED_FOR_ALL, View};
+use serde_json::value::RawValue;
+use tokio::sync::Mutex;
+use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 
-use crate::compressed::ListCompressor;
+use crate::compressed::compress;
+use crate::digests::{BucketDigests, bucket_of, digest_of};
 use crate::encode::{ServedFeatures, put_event};
 use crate::{AssignedKind, AssignmentEvent};
 
-/// Makes the lists of all streams of a manager.
+/// Makes the compressed lists of all streams of a manager.
 #[derive(Default)]
 pub(crate) struct SharedList {
-    compressor: ListCompressor,
-    last: Mutex<Option<CompressedList>>,
+    current: Mutex<BucketedList>,
+    /// For nodes without [`ServedFeatures::networks`], whose Services differ.
+    older: Mutex<BucketedList>,
 }
 
-struct CompressedList {
-    /// [`View::shared_generation`] before the objects were read, and for whom they are encoded.
-    made_for: (u64, ServedFeatures),
-    events: Vec<AssignmentEvent>,
+#[derive(Default)]
+struct BucketedList {
+    /// The list has all changes up to this generation of [`View::shared_changes_since`].
+    generation: Option<u64>,
+    buckets: BTreeMap<u8, ListBucket>,
+    digests: BucketDigests,
+}
+
+#[derive(Default)]
+struct ListBucket {
+    objects: BTreeMap<Key, ListedObject>,
+    /// `None` until a node needs the bucket.
+    compressed: Option<Vec<AssignmentEvent>>,
+}
+
+struct ListedObject {
+    kind: AssignedKind,
+    json: Arc<RawValue>,
+    digest: u64,
 }
 
 impl SharedList {
-    /// The events with the objects. Subscribe to the node's changes first.
-    pub(crate) fn events(
+    /// The events for a node that has `received`. Subscribe to the node's changes first.
+    pub(crate) async fn events(
         &self,
         view: &View,
         serves: ServedFeatures,
-        compress: bool,
+        received: Option<&BucketDigests>,
     ) -> Vec<AssignmentEvent> {
-        if !compress {
-            return put_events(view, serves);
+        let list = if serves.networks { &self.current } else { &self.older };
+        let list = &mut *list.lock().await;
+        list.catch_up(view, serves).await;
+
+        let (mut kept, mut events) = (Vec::new(), Vec::new());
+        for (number, bucket) in &mut list.buckets {
+            if received.is_some_and(|received| received.agrees_with(&list.digests, *number)) {
+                kept.push(*number);
+                continue;
+            }
+            if bucket.compressed.is_none() {
+                let objects = bucket.objects.values().map(ListedObject::event);
+                bucket.compressed = Some(compress(&Vec::from_iter(objects)));
+                yield_now().await;
+            }
+            events.extend(bucket.compressed.iter().flatten().cloned());
         }
-        let last = || self.last.lock();
-        let made_for = (view.shared_generation(), serves);
-        if let Some(list) = last().as_ref().filter(|list| list.made_for == made_for) {
-            return list.events.clone();
+
+        if !kept.is_empty() {
+            events.insert(0, AssignmentEvent::Kept(kept));
         }
-        let events = self.compressor.compress(put_events(view, serves));
-        *last() = Some(CompressedList { made_for, events: events.clone() });
         events
     }
 }
 
-fn put_events(view: &View, serves: ServedFeatures) -> Vec<AssignmentEvent> {
-    let (cache, mut entries) = (view.read(), Vec::new());
-    for resource in LISTED_FOR_ALL {
-        let Some(kind) = AssignedKind::of(resource) else { continue };
-        entries.extend(cache.entries(resource, None).map(|(_, entry)| (kind, Arc::clone(entry))));
+impl BucketedList {
+    /// Cancel safe: the next call reads the same objects again.
+    async fn catch_up(&mut self, view: &View, serves: ServedFeatures) {
+        let (generation, changed) = view.shared_changes_since(self.generation);
+        let changed: BTreeSet<Key> = changed.unwrap_or_else(|| {
+            let listed = self.buckets.values().flat_map(|bucket| bucket.objects.keys());
+            listed.cloned().chain(all_keys(view)).collect()
+        });
+
+        for key in changed {
+            let event = shared_event(view, &key, serves);
+            self.set(key, event);
+            consume_budget().await;
+        }
+        self.generation = Some(generation);
     }
-    drop(cache);
+
+    fn set(&mut self, key: Key, event: Option<AssignmentEvent>) {
+        let number = bucket_of(key.namespace(), &key.name);
+        let bucket = self.buckets.entry(number).or_default();
+        let old = bucket.objects.remove(&key);
+
+        let mut new_digest = None;
+        if let Some(AssignmentEvent::Put { kind, object: json }) = event {
+            let unchanged = old.as_ref().filter(|old| Arc::ptr_eq(&old.json, &json));
+            let digest = unchanged.map_or_else(|| digest_of(&json), |old| old.digest);
+            bucket.objects.insert(key, ListedObject { kind, json, digest });
+            new_digest = Some(digest);
+        }
+
+        let old_digest = old.map(|old| old.digest);
+        if old_digest != new_digest {
+            self.digests.replace(number, old_digest, new_digest);
+            bucket.compressed = None;
+        }
+    }
+}
+
+impl ListedObject {
+    fn event(&self) -> AssignmentEvent {
+        AssignmentEvent::Put { kind: self.kind, object: Arc::clone(&self.json) }
+    }
+}
+
+/// The list for a node that does not decompress.
+pub(crate) fn plain_events(view: &View, serves: ServedFeatures) -> Vec<AssignmentEvent> {
+    all_keys(view).iter().filter_map(|key| shared_event(view, key, serves)).collect()
+}
+
+fn all_keys(view: &View) -> Vec<Key> {
+    let cache = view.read();
+    let entries = LISTED_FOR_ALL.into_iter().flat_map(|resource| cache.entries(resource, None));
+    entries.map(|(key, _)| key.clone()).collect()
+}
+
+/// The event with an object, if it exists.
+fn shared_event(view: &View, key: &Key, serves: ServedFeatures) -> Option<AssignmentEvent> {
+    let entry = view.read().entry(key).cloned()?;
     let no_node = "";
-    entries.iter().filter_map(|(kind, entry)| put_event(*kind, entry, no_node, serves)).collect()
+    put_event(AssignedKind::of(key.resource)?, &entry, no_node, serves)
 }
 
 #[cfg(test)]
@@ -67,20 +151,21 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_list_is_reused_until_a_node_changes_in_more_than_its_heartbeat() {
+    #[tokio::test]
+    async fn a_bucket_is_reused_until_a_node_changes_in_more_than_its_heartbeat() {
         let (view, list) = (View::new(ClusterSettings::default()), SharedList::default());
-        let listed_after = |revision: u64, address: &str| {
+        let listed_after = async |revision: u64, address: &str| {
             let status = json!({"addresses": [{"type": "InternalIP", "address": address}]});
             let node = json!({"metadata": {"name": "a", "uid": "u"}, "status": status});
             view.apply_written(Object::from_value(resource::NODES, node, revision).unwrap());
-            match list.events(&view, ServedFeatures::of(PROTOCOL), true).as_slice() {
+            match list.events(&view, ServedFeatures::of(PROTOCOL), None).await.as_slice() {
                 [AssignmentEvent::Put { object, .. }] => Arc::clone(object),
                 _ => panic!("one node is listed"),
             }
         };
-        let first = listed_after(1, "192.0.2.1");
-        assert!(Arc::ptr_eq(&first, &listed_after(2, "192.0.2.1")));
-        assert!(listed_after(3, "192.0.2.2").get().contains("192.0.2.2"));
+
+        let first = listed_after(1, "192.0.2.1").await;
+        assert!(Arc::ptr_eq(&first, &listed_after(2, "192.0.2.1").await));
+        assert!(listed_after(3, "192.0.2.2").await.get().contains("192.0.2.2"));
     }
 }

@@ -11,6 +11,8 @@ pub const DEFAULT_AUDIT_LOG_MAXBACKUP: u32 = 4;
 #[derive(Clone, Debug)]
 pub struct AuditOptions {
     pub level: AuditLevel,
+    /// Whether frequent writes of users' keys in etcd and Consul are only counted.
+    pub counts_keys: bool,
     /// The file; `None` writes to standard error, where the daemon's log is.
     pub path: Option<PathBuf>,
     /// The size in bytes at which the file is rotated.

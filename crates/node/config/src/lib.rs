@@ -385,6 +385,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         page: PageOptions::default(),
         audit: AuditOptions {
             level: AuditLevel::None,
+            counts_keys: true,
             path: None,
             max_size: 1 << 20,
             max_backup: DEFAULT_AUDIT_LOG_MAXBACKUP,

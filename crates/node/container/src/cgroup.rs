@@ -14,6 +14,7 @@ mod device;
 mod docker;
 mod freezer;
 mod group;
+mod mount_table;
 mod parent;
 mod pause;
 mod remove;

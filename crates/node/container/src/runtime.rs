@@ -182,10 +182,9 @@ impl SandboxRuntime {
     }
 }
 
-/// Detects the mounted cgroup hierarchies. The result is not cached, because an operator may mount
-/// one while the daemon runs, and each shim detects them itself.
+/// The mounted cgroup hierarchies. An operator may mount another while the daemon runs.
 fn hierarchies() -> Result<Hierarchies> {
-    Hierarchies::detect().map_err(|source| ContainerError::File {
+    Hierarchies::current().map_err(|source| ContainerError::File {
         action: "read",
         path: "/proc/self/mountinfo".into(),
         source,

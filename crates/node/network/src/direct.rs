@@ -21,7 +21,7 @@ use crate::rtnl::route::{self, RouteEntry, RouteKind};
 use crate::rtnl::rule::{self, RoutedPackets, RoutingAction, RoutingRule};
 use crate::{Netns, Result};
 
-pub use outer_link::{DirectObstacle, OuterLink, PeerMac};
+pub use outer_link::{DIRECT_PEERS_MAX, DirectObstacle, OuterLink, PeerMac};
 
 /// The type of service of the probes that take the direct route. All other probes take the overlay.
 pub const DIRECT_PROBE_TOS: u8 = 0x10;

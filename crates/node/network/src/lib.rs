@@ -35,7 +35,10 @@ pub mod wireguard;
 
 pub use attachment::{Attached, Attachment, MachineLink, PodNamespace, PodNamespaces};
 pub use connections::{InboundConnection, inbound_connections};
-pub use direct::{DIRECT_PROBE_TOS, DirectObstacle, DirectPeer, DirectRoutes, OuterLink, PeerMac};
+pub use direct::{
+    DIRECT_PEERS_MAX, DIRECT_PROBE_TOS, DirectObstacle, DirectPeer, DirectRoutes, OuterLink,
+    PeerMac,
+};
 pub use error::NetworkError;
 pub use firewall::{
     BlockedTraffic, Firewall, Opener, PortRulings, PortTraffic, RequiredTraffic, Ruling,

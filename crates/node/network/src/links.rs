@@ -20,6 +20,7 @@ use crate::wireguard::KernelWireGuard;
 use crate::{Netns, NetworkError, Result};
 use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -43,6 +44,8 @@ pub(crate) struct Links {
     /// The links from which the host itself forwards, with their last index. They may be deleted,
     /// and created again.
     host_forwards_from: Mutex<BTreeMap<String, u32>>,
+    /// See [`crate::Network::has_clear_ranges`].
+    pub(crate) has_clear_ranges: AtomicBool,
     /// These are opened when they are needed.
     return_marks: Mutex<Option<ReturnMarks>>,
     wireguard: Mutex<Option<KernelWireGuard>>,
@@ -59,6 +62,7 @@ impl Links {
             owner: owner.to_owned(),
             socket: Mutex::new(NetlinkSocket::open(NetlinkFamily::Route)?),
             host_forwards_from: Mutex::default(),
+            has_clear_ranges: AtomicBool::new(false),
             return_marks: Mutex::default(),
             wireguard: Mutex::default(),
         })

@@ -11,6 +11,7 @@ use pontoon_ip_family::{Ipv6Prefix, Stack};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The links of the network namespace in which it was created, whatever thread calls it. Cheap to
@@ -91,6 +92,20 @@ impl Network {
         self.run("update the overlay's peers", update).await
     }
 
+    /// Adds peers without reading the others. Returns false if a route to one of them existed,
+    /// which only [`Network::set_peers`] corrects.
+    pub async fn add_peers(
+        &self,
+        vxlan: &str,
+        stack: Stack,
+        peers: Vec<OverlayPeer>,
+        paths: PeerPaths,
+    ) -> Result<bool> {
+        let vxlan = vxlan.to_owned();
+        let add = move |links: &Links| links.add_peers(&vxlan, stack, &peers, &paths);
+        self.run("add peers to the overlay", add).await
+    }
+
     /// Enables IPv6 on the bridge and the VXLAN device, and its forwarding on the host.
     /// [`crate::ForwardGuard::ensure_ipv6`] restricts what is forwarded.
     pub async fn ensure_ipv6(&self, devices: Ipv6Links) -> Result<()> {
@@ -152,6 +167,19 @@ impl Network {
             links.set_return_paths(&vxlan, &peers, &paths)
         })
         .await
+    }
+
+    /// Adds return paths to those that [`Network::set_return_paths`] has set, of which there must
+    /// be some.
+    pub async fn add_return_paths(
+        &self,
+        vxlan: &str,
+        peers: Vec<OverlayPeer>,
+        paths: PeerPaths,
+    ) -> Result<()> {
+        let vxlan = vxlan.to_owned();
+        let add = move |links: &Links| links.add_return_paths(&vxlan, &peers, &paths);
+        self.run("add return paths", add).await
     }
 
     /// Creates a WireGuard device, unless there is a link of that name. Returns whether the link is
@@ -251,6 +279,13 @@ impl Network {
     /// cover them. Returns the foreign routes that conflict with the ranges.
     pub async fn defend_ranges(&self, ranges: Vec<ClusterRange>) -> Result<Vec<HostRoute>> {
         self.run("set the routing rules", move |links| links.defend_ranges(&ranges)).await
+    }
+
+    /// Whether the last [`Network::defend_ranges`] has found no foreign route inside the ranges. A
+    /// new part of a range then needs no further call.
+    #[must_use]
+    pub fn has_clear_ranges(&self) -> bool {
+        self.0.has_clear_ranges.load(Ordering::Relaxed)
     }
 
     /// The route of packets from an address of the host; `None` if they are dropped.

@@ -25,6 +25,7 @@ mod replication;
 mod return_marks;
 mod rule;
 mod schema;
+mod shared;
 mod sync;
 mod table;
 mod tunnel;

@@ -457,6 +457,7 @@ pub(crate) fn table<const N: usize>(services: [(&str, VirtualService); N]) -> Se
     ServiceTable {
         cluster_cidr: cluster_cidr().into(),
         service_cidr: Some(service_cidr().into()),
+        round_robin_max: usize::MAX,
         services: services_by_key,
         host_ports: BTreeSet::new(),
         kept_ports: BTreeSet::new(),

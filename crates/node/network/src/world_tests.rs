@@ -18,5 +18,6 @@ mod repair;
 mod return_paths;
 mod segments;
 mod services;
+mod shared_services;
 mod tables;
 mod vxlan_flows;

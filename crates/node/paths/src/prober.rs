@@ -209,11 +209,6 @@ impl Prober {
         &self.choices
     }
 
-    /// The addresses of the peers' probe endpoints.
-    pub fn endpoints(&self) -> impl Iterator<Item = Ipv4Addr> {
-        self.paths.keys().copied()
-    }
-
     #[must_use]
     pub fn measurement(&self, name: &str) -> Option<Measurement> {
         self.paths.get(self.ids.get(name)?).map(|(_, path)| path.measurement())

@@ -14,13 +14,14 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use pontoon_routes::table::Forwarding;
-use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::access_log::Exchange;
 use crate::compression::Encoder;
 use crate::http2;
 use crate::pool::Lease;
 use crate::refusal::Refusal;
+use crate::stall::Stall;
 use crate::usage::OpenRequest;
 
 /// A body up to this size that arrives within this time is read before a backend is chosen. Its
@@ -39,26 +40,6 @@ pub(crate) fn seconds(count: u32) -> Duration {
 }
 
 type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
-
-/// A timer that is made only when a body has to wait.
-#[derive(Default)]
-struct Stall {
-    timer: Option<Pin<Box<Sleep>>>,
-    is_running: bool,
-}
-
-impl Stall {
-    /// Whether the deadline has passed. `deadline` is asked when the wait begins.
-    fn is_over(&mut self, cx: &mut Context<'_>, deadline: impl FnOnce() -> Instant) -> bool {
-        if !std::mem::replace(&mut self.is_running, true) {
-            match &mut self.timer {
-                Some(timer) => timer.as_mut().reset(deadline()),
-                None => self.timer = Some(Box::pin(sleep_until(deadline()))),
-            }
-        }
-        self.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
-    }
-}
 
 /// A request's body as it arrives.
 pub(crate) enum ClientBody {
@@ -190,7 +171,7 @@ impl Upload {
                 false => Poll::Pending,
             };
         };
-        self.stall.is_running = false;
+        self.stall.end();
         self.state.taken_at.set(Some(Instant::now()));
         self.state.is_complete.set(frame.is_none() || self.incoming.is_end_stream());
         let Ok(frame) = frame.transpose() else {
@@ -274,7 +255,6 @@ impl Content {
 pub(crate) struct ResponseBody {
     content: Content,
     encoder: Option<Box<Encoder>>,
-    stall: Stall,
     exchange: Exchange,
 }
 
@@ -285,7 +265,7 @@ impl ResponseBody {
         mut exchange: Exchange,
     ) -> Self {
         exchange.set_sending(true);
-        Self { content, encoder, stall: Stall::default(), exchange }
+        Self { content, encoder, exchange }
     }
 
     fn poll_encoded(&mut self, cx: &mut Context<'_>) -> Polled {
@@ -310,7 +290,7 @@ impl ResponseBody {
             return late();
         }
         if let Poll::Ready(frame) = Pin::new(&mut download.incoming).poll_frame(cx) {
-            self.stall.is_running = false;
+            download.lease.stall.end();
             self.exchange.set_sending(true);
             return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
         }
@@ -324,7 +304,7 @@ impl ResponseBody {
             let next = deadline.unwrap_or(Instant::now() + download.timeout);
             download.end.map_or(next, |end| end.min(next))
         };
-        while self.stall.is_over(cx, || next(deadline)) {
+        while download.lease.stall.is_over(cx, || next(deadline)) {
             if is_late(download) {
                 return late();
             }
@@ -334,7 +314,7 @@ impl ResponseBody {
             if deadline.is_none() {
                 return Poll::Ready(Some(Err(io::Error::other("the backend stopped sending"))));
             }
-            self.stall.is_running = false;
+            download.lease.stall.end();
         }
         Poll::Pending
     }

@@ -3,10 +3,12 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::{IpAddr, Ipv6Addr};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use http::HeaderValue;
 
+use crate::socket::Ending;
 use crate::tunnel::Upgrade;
 use crate::worker::Worker;
 
@@ -63,6 +65,8 @@ pub(crate) struct Activity {
     is_overdue: Cell<bool>,
     must_close: Cell<bool>,
     task: OnceCell<Waker>,
+    is_last_request: Cell<bool>,
+    pub ending: Arc<Ending>,
 }
 
 impl Activity {
@@ -74,7 +78,17 @@ impl Activity {
         self.set_limit(IDLE_SECONDS);
     }
 
+    /// Says that the next request has arrived in full, and that the connection closes after it.
+    pub(crate) fn begin_last_request(&self) {
+        // The end of an earlier response must not be taken for that of this one.
+        self.is_last_request.set(self.requests.get() == 0);
+        self.ending.expect_no_more();
+    }
+
     pub(crate) fn end_request(&self) {
+        if self.is_last_request.get() {
+            self.ending.begin_last_writes();
+        }
         self.requests.set(self.requests.get() - 1);
         self.progress();
     }
@@ -116,6 +130,10 @@ impl Activity {
 
     /// Counts a second. Returns whether the connection is overdue.
     pub(crate) fn tick(&self, is_draining: bool) -> bool {
+        if self.ending.watch_peer() {
+            self.task.get().inspect(|task| task.wake_by_ref());
+        }
+
         let quiet = if self.waiting.get() > 0 { 0 } else { self.quiet_seconds.get() + 1 };
         self.quiet_seconds.set(quiet);
         self.seconds.update(|seconds| seconds + 1);

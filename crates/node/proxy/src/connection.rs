@@ -3,33 +3,32 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpStream};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Buf;
 use futures::TryFutureExt;
-use http::{Request, StatusCode};
-use hyper::body::Incoming;
+use http::{Request, StatusCode, Version};
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pontoon_routes::table::Route;
 use ppp::{PartialResult, v1, v2};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use crate::body::ClientBody;
 use crate::client::{Activity, Client};
 use crate::edge::{Edge, Requests};
-use crate::headers::{address_value, is_trusted};
+use crate::headers::{address_value, is_last_request, is_trusted};
+use crate::interim::Recipient;
 use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
-use crate::prefixed::Prefixed;
 use crate::served::OF_INGRESSES;
+use crate::socket::Socket;
 use crate::worker::Worker;
-use crate::{HTTP_PORT, HTTPS_PORT, http2, interim, request, tunnel};
+use crate::{HTTP_PORT, HTTPS_PORT, http2, request, tunnel};
 
 /// The most bytes of a TLS hello that are read for its name.
 const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -46,7 +45,7 @@ pub(crate) async fn serve(
     activity: Rc<Activity>,
 ) -> io::Result<()> {
     let local_address = stream.local_addr()?.ip().to_canonical();
-    let mut stream = Prefixed::new(stream);
+    let mut stream = Socket::accepted(stream, activity.ending.clone());
     stream.read_ahead().await?;
     let settings = worker.served().table.settings.clone();
     let mut address = peer;
@@ -73,7 +72,7 @@ pub(crate) async fn serve(
 }
 
 /// Reads the header of the PROXY protocol, if there is one, and returns the client that it names.
-async fn read_proxy_header(stream: &mut Prefixed) -> io::Result<Option<IpAddr>> {
+async fn read_proxy_header(stream: &mut Socket) -> io::Result<Option<IpAddr>> {
     let is_text = stream.starts_with(b"PROXY ").await?;
     if !is_text && !stream.starts_with(v2::PROTOCOL_PREFIX).await? {
         return Ok(None);
@@ -97,7 +96,7 @@ async fn read_proxy_header(stream: &mut Prefixed) -> io::Result<Option<IpAddr>> 
         }
         stream.read_ahead().await?;
     };
-    stream.prefix.advance(length);
+    stream.prefix.drain(..length);
     Ok(source)
 }
 
@@ -116,7 +115,7 @@ fn binary_source(header: &v2::Header<'_>) -> Option<IpAddr> {
     }
 }
 
-async fn serve_tls(client: Rc<Client>, mut stream: Prefixed) -> io::Result<()> {
+async fn serve_tls(client: Rc<Client>, mut stream: Socket) -> io::Result<()> {
     let entrance = (client.worker.served().own_address(client.local_address), client.port);
     if entrance == OF_INGRESSES
         && let Some(route) = passthrough_route(&client.worker, &mut stream).await?
@@ -132,10 +131,7 @@ async fn serve_tls(client: Rc<Client>, mut stream: Prefixed) -> io::Result<()> {
 }
 
 /// Reads ahead to the end of the TLS hello. Returns the route if its host does TLS itself.
-async fn passthrough_route(
-    worker: &Worker,
-    stream: &mut Prefixed,
-) -> io::Result<Option<Arc<Route>>> {
+async fn passthrough_route(worker: &Worker, stream: &mut Socket) -> io::Result<Option<Arc<Route>>> {
     let (mut acceptor, mut parsed) = (rustls::server::Acceptor::default(), 0);
     while parsed < HELLO_BYTES_MAX && !worker.served().passthrough.is_empty() {
         if parsed == stream.prefix.len() {
@@ -164,18 +160,23 @@ async fn serve_http1(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> io::Result<()> {
     let (requests, outlet) = Requests::new();
+    let send_interim = |response| outlet.send(&response);
     let service = service_fn(|request: Request<Incoming>| {
-        let (client, outlet) = (client.clone(), &outlet);
-        let mut request = request.map(ClientBody::Http1);
-        let interim = interim::Responses::to(&mut request);
-        let handling = request::handle(client, request);
-        interim.pass_while(handling, move |response| outlet.send(&response)).inspect_ok(
-            move |response| {
-                if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                    outlet.begin_tunnel();
-                }
-            },
-        )
+        if request.body().is_end_stream() && is_last_request(&request) {
+            client.activity.begin_last_request();
+        }
+
+        // A client with HTTP/1.0 would take an interim response for the final one.
+        let interim: Recipient<'_> = match request.version() {
+            Version::HTTP_10 => None,
+            _ => Some(&send_interim),
+        };
+        let handling = request::handle(client.clone(), request.map(ClientBody::Http1), interim);
+        handling.inspect_ok(|response| {
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                outlet.begin_tunnel();
+            }
+        })
     });
     let mut builder = http1::Builder::new();
     builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);

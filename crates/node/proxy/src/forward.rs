@@ -1,21 +1,25 @@
 //! Sends a request to an endpoint, and to others while that is safe: always if it has not left the
 //! proxy, and otherwise if it is idempotent and its body is at hand.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, HOST, TE, TRANSFER_ENCODING};
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Body;
 use pontoon_routes::table::{Forwarding, Protocol};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::body::{Download, RequestBody, UploadState, seconds};
-use crate::pool::{Endpoint, Upstream};
+use crate::interim::Recipient;
+use crate::pool::{Endpoint, Lease, Upstream};
 use crate::refusal::Refusal;
+use crate::repeat::Spare;
 use crate::target;
 use crate::worker::Worker;
 
@@ -52,6 +56,7 @@ pub(crate) struct Attempts<'a> {
     began: Option<Instant>,
     failure: Option<Refusal>,
     may_hold: bool,
+    interim: Recipient<'a>,
 }
 
 impl<'a> Attempts<'a> {
@@ -70,12 +75,18 @@ impl<'a> Attempts<'a> {
             began: None,
             failure: None,
             may_hold: false,
+            interim: None,
         }
     }
 
     /// Lets the request wait, once, while the backend sleeps or its only endpoint is being replaced.
     pub(crate) fn holding(self) -> Self {
         Self { may_hold: true, ..self }
+    }
+
+    /// Passes interim responses to the recipient.
+    pub(crate) fn informing(self, interim: Recipient<'a>) -> Self {
+        Self { interim, ..self }
     }
 
     /// The next endpoint to try, by the newest table, and the backend's protocol.
@@ -200,9 +211,9 @@ pub(crate) async fn send(
         };
         let Some(mut lease) = lease else { continue };
         frame(&mut request, protocol)?;
-        let copy = copy_if_repeatable(&request);
+        let spare = Spare::of(&request);
         let response = pin!(lease.send(request).ok_or_else(no_endpoints)?);
-        let mut error = match wait(response, &endpoint, options, upload.as_deref()).await? {
+        let mut error = match wait(response, &mut lease, &attempts, upload.as_deref()).await? {
             Ok(response) => {
                 let timeout = seconds(options.read_timeout);
                 return Ok(response.map(|incoming| Download {
@@ -224,7 +235,7 @@ pub(crate) async fn send(
         *(if returned.is_some() { &mut returns } else { &mut sends }) += 1;
         let is_malformed = error.error().is_parse();
         match returned
-            .or(copy)
+            .or_else(|| spare?.into_request(&lease))
             .filter(|_| sends < SENDS_MAX && returns < RETURNS_MAX && !is_malformed)
         {
             Some(again) => request = again,
@@ -283,47 +294,39 @@ fn frame(request: &mut Request<RequestBody>, protocol: Protocol) -> Result<(), R
     Ok(())
 }
 
-fn copy_if_repeatable(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
-    let is_idempotent = request.method().is_idempotent() && request.method() != Method::TRACE;
-    is_idempotent.then(|| copy(request))?
-}
-
-/// A copy of a request, if its whole body is at hand.
-pub(crate) fn copy(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
-    let mut copy = Request::new(request.body().try_clone()?);
-    *copy.method_mut() = request.method().clone();
-    *copy.uri_mut() = request.uri().clone();
-    *copy.headers_mut() = request.headers().clone();
-    // They have the case of the headers' names.
-    *copy.extensions_mut() = request.extensions().clone();
-    Some(copy)
-}
-
 /// Waits for the head of a response as long as the upload goes on.
-async fn wait<T>(
+fn wait<T>(
     mut response: Pin<&mut impl Future<Output = T>>,
-    endpoint: &Endpoint,
-    options: &Forwarding,
+    lease: &mut Lease,
+    attempts: &Attempts<'_>,
     upload: Option<&UploadState>,
-) -> Result<T, Refusal> {
+) -> impl Future<Output = Result<T, Refusal>> {
+    let options = attempts.options;
     let (read, write) = (seconds(options.read_timeout), seconds(options.send_timeout));
     let mut deadline = Instant::now() + if upload.is_some() { read.min(write) } else { read };
-    loop {
-        if let Ok(sent) = timeout_at(deadline, &mut response).await {
-            return Ok(sent);
+
+    poll_fn(move |cx| {
+        if let Some((responses, send)) = lease.interim().zip(attempts.interim) {
+            responses.pass(cx, send);
         }
-        let now = Instant::now();
-        let later = upload.map(|upload| match upload.taken_at.get() {
-            // The upload has a timeout of its own for the client.
-            None => now + read.min(write),
-            Some(at) => at + if upload.is_complete.get() { read } else { write },
-        });
-        let timeout = || {
-            Refusal::new(
-                StatusCode::GATEWAY_TIMEOUT,
-                format!("{}: no response in time", endpoint.text),
-            )
-        };
-        deadline = later.filter(|later| *later > now).ok_or_else(timeout)?;
-    }
+        if let Poll::Ready(sent) = response.as_mut().poll(cx) {
+            lease.stall.end();
+            return Poll::Ready(Ok(sent));
+        }
+
+        while lease.stall.is_over(cx, || deadline) {
+            let now = Instant::now();
+            let later = upload.map(|upload| match upload.taken_at.get() {
+                // The upload has a timeout of its own for the client.
+                None => now + read.min(write),
+                Some(at) => at + if upload.is_complete.get() { read } else { write },
+            });
+            deadline = later.filter(|later| *later > now).ok_or_else(|| {
+                let reason = format!("{}: no response in time", lease.endpoint.text);
+                Refusal::new(StatusCode::GATEWAY_TIMEOUT, reason)
+            })?;
+            lease.stall.end();
+        }
+        Poll::Pending
+    })
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::header::{CONNECTION, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use pontoon_routes::table::ProxySettings;
 
 use crate::client::Client;
@@ -116,6 +116,15 @@ pub(crate) fn upgrade(head: &Parts) -> Option<HeaderValue> {
         list(&head.headers, &CONNECTION).any(|item| item.eq_ignore_ascii_case("upgrade"));
     (is_asked && !name.contains("h2") && !name.contains("http/") && !name.contains("tls/"))
         .then(|| protocol.clone())
+}
+
+/// Whether a connection with HTTP/1 is sure to close after the response to this request.
+pub(crate) fn is_last_request<B>(request: &Request<B>) -> bool {
+    let closes = match request.headers().get(CONNECTION) {
+        Some(value) => value.as_bytes().eq_ignore_ascii_case(b"close"),
+        None => request.version() == Version::HTTP_10,
+    };
+    closes && !request.headers().contains_key(UPGRADE)
 }
 
 pub(crate) fn is_grpc(head: &Parts) -> bool {

@@ -23,7 +23,7 @@ use crate::body::ClientBody;
 use crate::client::Client;
 use crate::edge::{Edge, Frames};
 use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX};
-use crate::{hop_by_hop, interim, request};
+use crate::{hop_by_hop, request};
 
 /// The most concurrent requests on a connection.
 const STREAMS_MAX: u32 = 128;
@@ -65,12 +65,12 @@ async fn answer(
     respond: SendResponse<Bytes>,
 ) -> Result<(), h2::Error> {
     let left = request.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-    let mut request = request.map(|stream| ClientBody::Http2(Received { stream, left }));
-    let (interim, respond) = (interim::Responses::to(&mut request), RefCell::new(respond));
+    let request = request.map(|stream| ClientBody::Http2(Received { stream, left }));
+    let respond = RefCell::new(respond);
     let send_interim = |response| drop(respond.borrow_mut().send_informational(response));
     let Ok(response) = tokio::select! {
         biased;
-        response = interim.pass_while(request::handle(client, request), send_interim) => response,
+        response = request::handle(client, request, Some(&send_interim)) => response,
         _ = poll_fn(|cx| respond.borrow_mut().poll_reset(cx)) => return Ok(()),
     };
 

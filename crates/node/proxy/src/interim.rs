@@ -1,72 +1,65 @@
 //! Passes a backend's interim responses, such as 103 Early Hints, to the client.
 
 use std::sync::Arc;
-use std::task::Waker;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Context;
 
+use futures::task::AtomicWaker;
 use http::header::CONTENT_LENGTH;
-use http::{Request, Response, StatusCode, Version};
-use parking_lot::{Mutex, MutexGuard};
+use http::{Request, Response, StatusCode};
+use parking_lot::Mutex;
 
 use crate::hop_by_hop::remove_hop_by_hop;
 
 /// The most for one request. Further ones are dropped.
 const RESPONSES_MAX: usize = 16;
 
-/// The interim responses to a request.
+/// Sends an interim response to a client. `None` if no client takes them.
+pub(crate) type Recipient<'r> = Option<&'r dyn Fn(Response<()>)>;
+
+/// The interim responses on a connection to a backend, which has one request at a time.
 #[derive(Clone, Default)]
-pub(crate) struct Responses(Arc<Mutex<Queue>>);
+pub(crate) struct Responses(Arc<Queue>);
 
 #[derive(Default)]
 struct Queue {
-    waiting: Vec<Response<()>>,
-    count: usize,
-    task: Option<Waker>,
+    waiting: Mutex<Vec<Response<()>>>,
+    /// How many the current request has had. A request without any takes no lock.
+    count: AtomicUsize,
+    task: AtomicWaker,
 }
 
 impl Responses {
-    /// Makes a request collect them when it is sent to a backend.
-    pub(crate) fn to<B>(request: &mut Request<B>) -> Self {
-        let responses = Self::default();
-        if request.version() == Version::HTTP_10 {
-            return responses;
+    /// Collects the responses to this request, and forgets those to the previous one.
+    pub(crate) fn collect<B>(&self, request: &mut Request<B>) {
+        let queue = self.0.clone();
+        if queue.count.load(Ordering::Relaxed) > 0 {
+            queue.count.store(0, Ordering::Relaxed);
+            queue.waiting.lock().clear();
         }
 
-        let collected = responses.clone();
         hyper::ext::on_informational(request, move |got| {
-            let mut queue = collected.lock();
             // The proxy itself asks the client to continue.
-            if got.status() == StatusCode::CONTINUE || queue.count >= RESPONSES_MAX {
+            if got.status() == StatusCode::CONTINUE
+                || queue.count.fetch_add(1, Ordering::Relaxed) >= RESPONSES_MAX
+            {
                 return;
             }
+
             let mut response = Response::new(());
             (*response.status_mut(), *response.headers_mut()) =
                 (got.status(), got.headers().clone());
             remove_hop_by_hop(response.headers_mut(), |name| name == CONTENT_LENGTH.as_str());
-            queue.waiting.push(response);
-            queue.count += 1;
-            queue.task.take().into_iter().for_each(Waker::wake);
+            queue.waiting.lock().push(response);
+            queue.task.wake();
         });
-        responses
     }
 
-    /// Gives them to `send` until the final response is there.
-    pub(crate) fn pass_while<T>(
-        self,
-        handling: impl Future<Output = T>,
-        mut send: impl FnMut(Response<()>),
-    ) -> impl Future<Output = T> {
-        // In a box, it is cheap to move, and an idle connection keeps no room for it.
-        let mut handling = Box::pin(handling);
-        std::future::poll_fn(move |cx| {
-            let mut queue = self.lock();
-            queue.waiting.drain(..).for_each(&mut send);
-            queue.task.get_or_insert_with(|| cx.waker().clone());
-            drop(queue);
-            handling.as_mut().poll(cx)
-        })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock()
+    /// Sends the responses that have arrived. The next one wakes the task.
+    pub(crate) fn pass(&self, cx: &Context<'_>, send: &dyn Fn(Response<()>)) {
+        self.0.task.register(cx.waker());
+        if self.0.count.load(Ordering::Relaxed) > 0 {
+            self.0.waiting.lock().drain(..).for_each(send);
+        }
     }
 }

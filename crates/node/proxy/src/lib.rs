@@ -26,11 +26,13 @@ mod interim;
 mod limits;
 mod mirror;
 mod pool;
-mod prefixed;
 mod process;
 mod refusal;
+mod repeat;
 mod request;
 mod served;
+mod socket;
+mod stall;
 mod target;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::body::RequestBody;
 use crate::forward::{self, Attempts, Destination};
+use crate::repeat;
 use crate::worker::Worker;
 
 /// The most copies that a worker has under way. A slow mirror misses the others.
@@ -32,9 +33,7 @@ pub(crate) fn send<'f>(
         {
             continue;
         }
-        let Some(mut copy) = forward::copy(request) else { return };
-        // They would pass its interim responses to the client.
-        copy.extensions_mut().clear();
+        let Some(copy) = repeat::copy(request) else { return };
         let (worker, backend) = (worker.clone(), backend.clone());
         worker.mirrored.update(|count| count + 1);
         tokio::task::spawn_local(async move {

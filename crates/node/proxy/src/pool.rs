@@ -27,9 +27,11 @@ use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
 use crate::edge::{Edge, Exchanges, NextRequest};
+use crate::interim;
 use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
-use crate::prefixed::Prefixed;
 use crate::served::Shared;
+use crate::socket::Socket;
+use crate::stall::Stall;
 use crate::usage::{BackendUsage, OpenRequest, WorkerUsage};
 
 /// The sweeps that an idle connection survives. Node.js closes its own after 5 s, and a request
@@ -77,8 +79,8 @@ pub(crate) struct Endpoint {
     pub text: String,
     /// The value of sticky cookies: the same on all nodes, and without the address.
     pub cookie: String,
-    /// The newest is last. Each has its protocol, and the sweeps since its last use.
-    idle: RefCell<Vec<(Sender, Protocol, u8)>>,
+    /// The newest is last.
+    idle: RefCell<Vec<Idle>>,
     /// Since when connections fail, and until when it is avoided.
     failing: Cell<Option<(Instant, Instant)>>,
     /// Whether the address is one of this node.
@@ -91,9 +93,18 @@ pub(crate) struct Endpoint {
 }
 
 enum Sender {
-    Http1(http1::SendRequest<RequestBody>, NextRequest),
+    Http1(http1::SendRequest<RequestBody>, NextRequest, interim::Responses),
     /// Each request holds a reference, and so does the list of idle connections.
     Http2(Rc<http2::SendRequest<RequestBody>>),
+}
+
+/// A connection that waits for requests.
+struct Idle {
+    sender: Sender,
+    protocol: Protocol,
+    stall: Stall,
+    /// Those since its last use.
+    sweeps: u8,
 }
 
 /// A connection that a request uses. It goes back to its endpoint when this is dropped.
@@ -101,6 +112,8 @@ pub(crate) struct Lease {
     pub endpoint: Rc<Endpoint>,
     protocol: Protocol,
     sender: Option<Sender>,
+    /// Times the waits for the backend. With HTTP/1 it stays with the connection.
+    pub stall: Stall,
 }
 
 type Sent = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
@@ -109,22 +122,36 @@ impl Lease {
     /// Sends a request. The future gives the head of its response.
     pub(crate) fn send(
         &mut self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> Option<impl Future<Output = Sent> + use<>> {
+        self.stall.end();
         Some(match self.sender.as_mut()? {
-            Sender::Http1(sender, next) => {
+            Sender::Http1(sender, next, interim) => {
+                interim.collect(&mut request);
                 next.announce();
                 Either::Left(sender.try_send_request(request))
             }
             Sender::Http2(shared) => Either::Right((**shared).clone().try_send_request(request)),
         })
     }
+
+    /// The interim responses to the request, if the protocol has any.
+    pub(crate) fn interim(&self) -> Option<&interim::Responses> {
+        let Some(Sender::Http1(.., interim)) = &self.sender else { return None };
+        Some(interim)
+    }
+
+    /// The head of the request, if it was written with HTTP/1.
+    pub(crate) fn take_head(&self) -> Option<Vec<u8>> {
+        let Some(Sender::Http1(_, next, _)) = &self.sender else { return None };
+        next.take_head()
+    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         if let Some(sender @ Sender::Http1(..)) = self.sender.take() {
-            self.endpoint.keep(sender, self.protocol);
+            self.endpoint.keep(sender, self.protocol, std::mem::take(&mut self.stall));
         }
     }
 }
@@ -170,7 +197,7 @@ impl Pool {
     pub(crate) fn sweep(&self, shared: &Shared) {
         self.usage.sweep(&shared.usage);
         self.endpoints.borrow_mut().retain(|_, endpoint| {
-            endpoint.idle.borrow_mut().retain_mut(|(sender, _, sweeps)| {
+            endpoint.idle.borrow_mut().retain_mut(|Idle { sender, sweeps, .. }| {
                 let is_used =
                     matches!(sender, Sender::Http2(shared) if Rc::strong_count(shared) > 1);
                 *sweeps = if is_used { 0 } else { *sweeps + 1 };
@@ -313,9 +340,9 @@ impl Endpoint {
     }
 
     /// Keeps a connection for further requests.
-    fn keep(&self, sender: Sender, protocol: Protocol) {
+    fn keep(&self, sender: Sender, protocol: Protocol, stall: Stall) {
         if !self.is_draining.get() {
-            self.idle.borrow_mut().push((sender, protocol, 0));
+            self.idle.borrow_mut().push(Idle { sender, protocol, stall, sweeps: 0 });
         }
     }
 
@@ -353,27 +380,28 @@ impl Endpoint {
         let mut idle = self.idle.borrow_mut();
         // Some servers close each connection after its response.
         while idle
-            .pop_if(|(sender, ..)| matches!(sender, Sender::Http1(one, _) if one.is_closed()))
+            .pop_if(|last| matches!(&last.sender, Sender::Http1(sender, ..) if sender.is_closed()))
             .is_some()
         {}
-        let is_free = |(sender, of, _): &(Sender, Protocol, u8)| {
-            *of == protocol
-                && match sender {
-                    Sender::Http1(sender, _) => sender.is_ready(),
+        let is_free = |connection: &Idle| {
+            connection.protocol == protocol
+                && match &connection.sender {
+                    Sender::Http1(sender, ..) => sender.is_ready(),
                     Sender::Http2(shared) => {
                         !shared.is_closed() && Rc::strong_count(shared) <= STREAMS_MAX
                     }
                 }
         };
         let index = idle.iter().rposition(is_free)?;
-        let sender = match &mut idle[index] {
-            (Sender::Http2(shared), _, sweeps) => {
+        let (sender, stall) =
+            if let Idle { sender: Sender::Http2(shared), sweeps, .. } = &mut idle[index] {
                 *sweeps = 0;
-                Sender::Http2(shared.clone())
-            }
-            _ => idle.remove(index).0,
-        };
-        Some(Lease { endpoint: self.clone(), protocol, sender: Some(sender) })
+                (Sender::Http2(shared.clone()), Stall::default())
+            } else {
+                let Idle { sender, stall, .. } = idle.remove(index);
+                (sender, stall)
+            };
+        Some(Lease { endpoint: self.clone(), protocol, sender: Some(sender), stall })
     }
 
     /// Opens a TCP connection. Whoever writes an Ingress must not reach what only the host can.
@@ -406,7 +434,7 @@ impl Endpoint {
         settings: &ProxySettings,
         shared: &Shared,
     ) -> io::Result<Lease> {
-        let stream = Prefixed::new(self.dial(settings).await?);
+        let stream = Socket::connected(self.dial(settings).await?);
         let is_http2 = matches!(protocol, Protocol::H2c | Protocol::H2);
         let sender = if matches!(protocol, Protocol::Http | Protocol::H2c) {
             self.handshake(stream, is_http2).await?
@@ -418,9 +446,14 @@ impl Endpoint {
             self.handshake(stream, is_http2).await?
         };
         if let Sender::Http2(shared) = &sender {
-            self.keep(Sender::Http2(shared.clone()), protocol);
+            self.keep(Sender::Http2(shared.clone()), protocol, Stall::default());
         }
-        Ok(Lease { endpoint: self.clone(), protocol, sender: Some(sender) })
+        Ok(Lease {
+            endpoint: self.clone(),
+            protocol,
+            sender: Some(sender),
+            stall: Stall::default(),
+        })
     }
 
     async fn handshake(
@@ -451,7 +484,7 @@ impl Endpoint {
         let stream = TokioIo::new(Edge::new(stream, exchanges));
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         executor.execute(connection.with_upgrades());
-        Ok(Sender::Http1(sender, next))
+        Ok(Sender::Http1(sender, next, interim::Responses::default()))
     }
 }
 

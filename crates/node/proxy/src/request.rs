@@ -28,6 +28,7 @@ use crate::filters::{self, Routed};
 use crate::forward::{self, Attempts, Destination};
 use crate::headers::{self, Origin};
 use crate::hop_by_hop::remove_hop_by_hop;
+use crate::interim::Recipient;
 use crate::mirror;
 use crate::refusal::Refusal;
 use crate::served::{OF_INGRESSES, Served};
@@ -54,6 +55,7 @@ struct Choice<'t> {
 pub(crate) async fn handle(
     client: Rc<Client>,
     request: Request<ClientBody>,
+    interim: Recipient<'_>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     let served = client.worker.served();
     let mut exchange = Exchange::begin(client.clone(), served.table.settings.access_log);
@@ -62,7 +64,7 @@ pub(crate) async fn handle(
     let (version, awaits_continue) = (head.version, head.headers.contains_key(EXPECT));
     let is_head = head.method == Method::HEAD;
     let (mut body, mut added) = (Some(body), Additions::default());
-    let result = serve(&served, head, &mut body, &mut added, &mut exchange, &mut counted);
+    let result = serve(&served, head, &mut body, &mut added, &mut exchange, &mut counted, interim);
     let mut response = match result.await {
         Ok(response) => response.map(Content::Proxied),
         Err(mut refusal) => {
@@ -99,6 +101,7 @@ async fn serve<'t>(
     added: &mut Additions<'t>,
     exchange: &mut Exchange,
     counted: &mut CountedRequest,
+    interim: Recipient<'_>,
 ) -> Result<Response<Download>, Refusal> {
     let (client, table) = (exchange.client.clone(), &served.table);
     let origin = Origin::of(&client, &table.settings, &head.headers);
@@ -154,7 +157,7 @@ async fn serve<'t>(
         head.headers.insert(UPGRADE, protocol);
         head.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    let passing = pass_on(&client, &choice, head, body, counted);
+    let passing = pass_on(&client, &choice, head, body, counted, interim);
     let mut response = match route.forwarding.time_limit {
         Some(limit) => Box::pin(within(limit, passing)).await?,
         None => passing.await?,
@@ -259,6 +262,7 @@ async fn pass_on(
     head: Parts,
     body: &mut Option<ClientBody>,
     counted: &mut CountedRequest,
+    interim: Recipient<'_>,
 ) -> Result<Response<Download>, Refusal> {
     let Choice { route, backend, cookie, is_grpc } = choice;
     let is_get = head.method == Method::GET;
@@ -271,7 +275,8 @@ async fn pass_on(
     let destination = Destination::Backend(backend);
     let attempts = Attempts::new(&client.worker, destination, &route.forwarding, cookie.as_deref());
     let protocol = if *is_grpc { Protocol::H2c } else { Protocol::Http };
-    let mut response = forward::send(attempts.holding(), request, protocol).await?;
+    let mut response =
+        forward::send(attempts.holding().informing(interim), request, protocol).await?;
     // Events in response to a POST are a result, which ends, and which no client asks for again.
     if is_get && is_event_stream(&response) {
         response.body_mut().end_at_drain();

@@ -2,6 +2,7 @@
 
 mod abuse;
 mod compression;
+mod connections;
 mod counting;
 mod edges;
 mod filters;

@@ -17,9 +17,9 @@ use crate::client::Client;
 use crate::filters;
 use crate::forward::{Attempts, Destination};
 use crate::pool::Endpoint;
-use crate::prefixed::Prefixed;
 use crate::refusal::Refusal;
 use crate::served::Shared;
+use crate::socket::Socket;
 use crate::usage::OpenRequest;
 
 /// The bytes of a TLS hello up to the end of its random number.
@@ -71,7 +71,7 @@ impl Upgrade {
 /// Passes a TLS connection to the backend of its route.
 pub(crate) async fn pass_through(
     client: &Rc<Client>,
-    stream: Prefixed,
+    stream: Socket,
     route: &Route,
 ) -> io::Result<()> {
     let settings = client.worker.served().table.settings.clone();

@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::net::SocketFlags;
 use rustix::process::{Resource, getrlimit};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::Interest;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, LocalSet, spawn_local};
 
@@ -37,7 +38,7 @@ const BACKLOG_MAX: usize = 4_096;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// A connection on its way to another worker, with its peer and its port.
-pub(crate) type Accepted = (std::net::TcpStream, SocketAddr, u16);
+pub(crate) type Accepted = (TcpStream, SocketAddr, u16);
 
 pub(crate) struct Worker {
     pub shared: Arc<Shared>,
@@ -155,10 +156,7 @@ impl Worker {
                         acceptors.entry(port).or_insert_with(|| (socket.clone(), accept().abort_handle()));
                     }
                 }
-                Some((stream, peer, port)) = inbox.recv() => match TcpStream::from_std(stream) {
-                    Ok(stream) => self.serve(stream, peer, port),
-                    Err(_) => drop(self.slot().connections.fetch_sub(1, Ordering::Relaxed)),
-                },
+                Some((stream, peer, port)) = inbox.recv() => self.serve(stream, peer, port),
                 _ = sweeps.tick() => self.sweep(),
             }
         }
@@ -167,29 +165,31 @@ impl Worker {
     /// Accepts connections. All workers do so on the same socket, and one that has more than its
     /// share passes them on.
     async fn accept(self: Rc<Self>, socket: Arc<OwnedFd>, port: u16) {
+        // tokio's listener would register each connection. Its stream only tells when one waits.
         let listener = loop {
-            match socket.try_clone().and_then(|copy| TcpListener::from_std(copy.into())) {
+            match socket.try_clone().and_then(|copy| tokio::net::TcpStream::from_std(copy.into())) {
                 Ok(listener) => break listener,
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
         };
         let load = |worker: &&WorkerSlot| worker.connections.load(Ordering::Relaxed);
         loop {
-            let (stream, peer) = match listener.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
-                // Files or memory have run out.
-                Err(_) => {
-                    self.shed();
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
+            let (stream, peer) =
+                match listener.async_io(Interest::READABLE, || accept_one(&socket)).await {
+                    Ok(accepted) => accepted,
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+                    // Files or memory have run out.
+                    Err(_) => {
+                        self.shed();
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                        continue;
+                    }
+                };
             let idlest = self.shared.workers.iter().min_by_key(load).unwrap_or(self.slot());
             if load(&self.slot()) <= load(&idlest) + load(&idlest) / 8 + 1 {
                 self.slot().connections.fetch_add(1, Ordering::Relaxed);
                 self.serve(stream, peer, port);
-            } else if let Ok(stream) = stream.into_std() {
+            } else {
                 idlest.connections.fetch_add(1, Ordering::Relaxed);
                 drop(idlest.inbox.send((stream, peer, port)));
             }
@@ -252,6 +252,14 @@ impl Worker {
         self.log.flush();
         self.counts.flush(&self.shared.counts);
     }
+}
+
+/// Accepts a connection without registering it with the runtime.
+fn accept_one(listener: &OwnedFd) -> io::Result<(TcpStream, SocketAddr)> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let (socket, peer) = rustix::net::acceptfrom_with(listener, flags)?;
+    let peer = peer.ok_or(io::ErrorKind::ConnectionAborted)?;
+    Ok((socket.into(), peer.try_into()?))
 }
 
 /// The fewest items without which the sizes of the others are within the limit.

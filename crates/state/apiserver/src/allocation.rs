@@ -8,6 +8,7 @@ pub(crate) mod families;
 pub(crate) mod networks;
 pub(crate) mod ranges;
 pub(crate) mod service;
+mod widening;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_model::managed_fields::SentManagedFields;
-use pontoon_model::object::Object;
-use pontoon_model::resource::Resource;
+use pontoon_model::object::{Object, TypedSlot};
+use pontoon_model::resource::{JOBS, NAMESPACES, Resource};
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
@@ -86,14 +86,23 @@ impl Objects {
             reset_metadata(resource, namespace, &mut body)?;
         }
 
+        let is_generated = meta_text(&body, "name").is_empty();
+        let unnamed = (is_generated && repeats_name(resource)).then(|| body.clone());
+        let prepare = |body: &mut Value| {
+            set_identity(resource, body);
+            chain.kind.prepare_for_create(body);
+        };
+        prepare(&mut body);
         for _ in 0..ATTEMPTS {
-            let unnamed = meta_text(&body, "name").is_empty().then(|| body.clone());
-            set_identity(resource, &mut body);
-            chain.kind.prepare_for_create(&mut body);
-            chain.validate(&mut body, None).await?;
-            match (self.store_new(chain, &body, owners.as_deref(), found.clone()).await?, unnamed) {
+            let typed = chain.validate(&mut body, None).await?;
+            let stored = self.store_new(chain, &body, &typed, owners.as_deref(), found.clone());
+            match (stored.await?, &unnamed) {
                 (Some(created), _) => return Ok(created),
-                (None, Some(unnamed)) => body = unnamed,
+                (None, Some(unnamed)) => {
+                    body.clone_from(unnamed);
+                    prepare(&mut body);
+                }
+                (None, None) if is_generated => generate_name(&mut body),
                 (None, None) => {
                     return Err(Status::already_exists(resource, meta_text(&body, "name")));
                 }
@@ -108,6 +117,7 @@ impl Objects {
         &self,
         chain: &Chain<'_>,
         valid: &Value,
+        typed: &TypedSlot,
         owners: Option<&str>,
         mut namespace: Option<Object>,
     ) -> Result<Option<Object>, Status> {
@@ -135,7 +145,7 @@ impl Objects {
                 Err(_) if read == Read::Local => continue,
                 checked => checked?,
             }
-            let new = writer.allocate_new(resource, valid, owners, read).await?;
+            let new = writer.allocate_new(resource, valid, typed, owners, read).await?;
             // Plugins are asked again only about another address.
             if lock.is_none() && approved != Some(new.object.stored()) {
                 chain.approve(&new.value, None).await?;
@@ -224,16 +234,51 @@ fn reset_metadata(
     Ok(())
 }
 
+/// Whether a new object gets its name in labels too, so that it cannot simply be renamed.
+fn repeats_name(resource: &Resource) -> bool {
+    [JOBS, NAMESPACES].contains(&resource)
+}
+
+/// Gives the object a new name, if it has a `generateName`.
+fn generate_name(body: &mut Value) {
+    let prefix = meta_text(body, "generateName");
+    if !prefix.is_empty() {
+        let name = Value::String(clock::generate_name(prefix));
+        metadata_mut(body).insert("name".to_owned(), name);
+    }
+}
+
 /// Sets the uid, the time, the generation and a generated name.
 fn set_identity(resource: &Resource, body: &mut Value) {
-    let prefix = meta_text(body, "generateName");
-    let is_generated = meta_text(body, "name").is_empty() && !prefix.is_empty();
-    let name = is_generated.then(|| clock::generate_name(prefix));
+    if meta_text(body, "name").is_empty() {
+        generate_name(body);
+    }
     let meta = metadata_mut(body);
-    meta.extend(name.map(|name| ("name".to_owned(), Value::String(name))));
     meta.insert("uid".to_owned(), Value::String(clock::uid(resource)));
     meta.insert("creationTimestamp".to_owned(), Value::String(clock::now()));
     if resource.has_generation {
         meta.insert("generation".to_owned(), json!(1));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::resource::ALL;
+
+    use super::*;
+    use crate::kinds::kind_of;
+    use crate::tests::fixture;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_kinds_that_repeat_their_name_are_known() {
+        let fixture = fixture().await;
+        let objects: &Objects = &fixture;
+        for resource in ALL {
+            let metadata = json!({"name": "the-name", "uid": "u"});
+            let mut object = json!({"metadata": metadata, "spec": {"template": {"spec": {}}}});
+            kind_of(&objects.storage, resource).unwrap().prepare_for_create(&mut object);
+            let is_repeated = object.to_string().matches("the-name").count() > 1;
+            assert_eq!(is_repeated, repeats_name(resource), "{resource}");
+        }
     }
 }

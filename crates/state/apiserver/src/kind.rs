@@ -3,6 +3,7 @@
 
 use pontoon_crd::Findings;
 use pontoon_model::managed_fields::MergeRules;
+use pontoon_model::object::TypedSlot;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::{Status, StatusCause};
 use pontoon_model::validate::{FieldError, WrongType};
@@ -88,6 +89,11 @@ pub(crate) trait Kind: Send + Sync {
         old: Option<&Value>,
     ) -> Result<Option<Findings>, Status> {
         self.validate(sub, new, old).map(Some)
+    }
+
+    /// [`Kind::validate_quickly`] of a new object, with its typed value if that is worth keeping.
+    fn validate_new(&self, new: &Value) -> Result<(Option<Findings>, TypedSlot), Status> {
+        Ok((self.validate_quickly(WrittenPart::None, new, None)?, TypedSlot::default()))
     }
 
     /// What the object's Scale shows.

@@ -18,6 +18,7 @@ mod networks;
 mod policy;
 mod services;
 mod watching;
+mod widening;
 mod writing;
 
 use std::io;

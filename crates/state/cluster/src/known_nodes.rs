@@ -1,6 +1,7 @@
 //! The nodes whose certificates this node accepts, as received from the managers. A certificate
 //! alone does not prove membership: it stays valid for months after a node's removal.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -57,8 +58,8 @@ impl KnownNode {
 pub struct KnownNodes {
     /// The managers. After a start they are those in the membership file.
     managers: Vec<KnownNode>,
-    /// All nodes, also the managers. Empty until a manager has sent them.
-    all: Vec<KnownNode>,
+    /// All nodes by name, also the managers. Empty until a manager has sent them.
+    all: BTreeMap<String, KnownNode>,
 }
 
 impl KnownNodes {
@@ -70,21 +71,31 @@ impl KnownNodes {
 
     /// Replaces the list of all nodes.
     pub fn set_nodes(&mut self, nodes: Vec<KnownNode>) {
-        self.all = nodes;
+        self.all.clear();
+        self.change_nodes(nodes, &[]);
+    }
+
+    /// Adds or replaces some nodes, and removes those with the names in `gone`.
+    pub fn change_nodes(&mut self, put: Vec<KnownNode>, gone: &[String]) {
+        for name in gone {
+            self.all.remove(name);
+        }
+        self.all.extend(put.into_iter().map(|node| (node.name.clone(), node)));
     }
 
     /// The node of this name, and its role.
     pub fn find(&self, name: &str) -> Option<(&KnownNode, NodeRole)> {
         let managers = self.managers.iter().map(|node| (node, NodeRole::Manager));
         // Managers in this list do not become workers, as they are found in the first one.
-        let others = self.all.iter().map(|node| (node, NodeRole::Worker));
+        let others = self.all.get(name).map(|node| (node, NodeRole::Worker));
         managers.chain(others).find(|(node, _)| node.name == name)
     }
 
     /// Whether the certificate is that of a node of the cluster.
     #[must_use]
     pub fn accepts(&self, peer: &CertifiedPeer) -> bool {
-        self.managers.iter().chain(&self.all).any(|node| node.matches_certificate(peer))
+        let mut candidates = self.managers.iter().chain(self.all.get(&peer.name));
+        candidates.any(|node| node.matches_certificate(peer))
     }
 }
 

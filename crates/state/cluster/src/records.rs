@@ -6,6 +6,7 @@ mod addresses;
 mod ca_rotation;
 mod certificates;
 mod follow;
+mod pod_range;
 mod protocol;
 mod proxy_cas;
 mod token_keys;
@@ -37,6 +38,7 @@ use crate::identity::NodeRole;
 use crate::identity::ca::CertificateAuthority;
 use crate::identity::certificate::CertifiedPeer;
 use crate::identity::token::JoinToken;
+use crate::known_nodes::ManagerAddress;
 use crate::ports::{ClusterPorts, Ports};
 use crate::rpc::RpcError;
 
@@ -310,11 +312,29 @@ impl ClusterRecords {
     /// # Errors
     /// When the store cannot be read.
     pub async fn nodes(&self, read: Read) -> Result<Vec<NodeRecord>, RpcError> {
-        let nodes = self.nodes_with_revisions(read).await?;
-        Ok(nodes.into_iter().map(|(node, _)| node).collect())
+        self.select_nodes(read, |node| Some(node.record.clone())).await
+    }
+
+    /// The addresses of the managers, sorted by name.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn managers(&self, read: Read) -> Result<Vec<ManagerAddress>, RpcError> {
+        let manager = |node: &DecodedNode| {
+            (node.record.role == NodeRole::Manager).then(|| node.record.clone())
+        };
+        Ok(manager_addresses(&self.select_nodes(read, manager).await?))
     }
 
     async fn nodes_with_revisions(&self, read: Read) -> Result<Vec<(NodeRecord, u64)>, RpcError> {
+        self.select_nodes(read, |node| Some((node.record.clone(), node.revision))).await
+    }
+
+    async fn select_nodes<T>(
+        &self,
+        read: Read,
+        select: fn(&DecodedNode) -> Option<T>,
+    ) -> Result<Vec<T>, RpcError> {
         let found = self
             .store
             .range(Range::prefix(NODES_PREFIX), read)
@@ -322,17 +342,20 @@ impl ClusterRecords {
             .map_err(|e| RpcError::internal(&e))?;
         let mut decoded = self.decoded_nodes.lock();
         // Both are sorted by key.
-        let mut known = std::mem::take(&mut *decoded).into_iter().peekable();
-        for kv in &found.kvs {
-            let (key, revision) = (kv.key.clone(), kv.mod_revision);
-            while known.next_if(|node| node.key < key).is_some() {}
-            let record = match known.next_if(|node| node.key == key && node.revision == revision) {
-                Some(node) => node.record,
-                None => decode(&kv.value)?,
-            };
-            decoded.push(DecodedNode { key, revision, record });
+        for (index, kv) in found.kvs.iter().enumerate() {
+            let revision = kv.mod_revision;
+            let is_current = |node: &DecodedNode| node.revision == revision && node.key == kv.key;
+            let is_outdated = |node: &&DecodedNode| !is_current(node) && node.key <= kv.key;
+            let outdated = decoded[index..].iter().take_while(is_outdated).count();
+            decoded.drain(index..index + outdated);
+            if !decoded.get(index).is_some_and(is_current) {
+                let (key, record) = (kv.key.clone(), decode(&kv.value)?);
+                decoded.insert(index, DecodedNode { key, revision, record });
+            }
         }
-        Ok(decoded.iter().map(|node| (node.record.clone(), node.revision)).collect())
+        decoded.truncate(found.kvs.len());
+
+        Ok(decoded.iter().filter_map(select).collect())
     }
 
     /// Takes the next step of the gossip key rotation, if the rotation is still at the step of

@@ -69,7 +69,7 @@ mod tests {
             name: "a".to_owned(),
             address: "192.0.2.1:17946".parse().unwrap(),
             status: GossipStatus::Alive,
-            meta: MemberMeta { tags, ..MemberMeta::default() },
+            meta: MemberMeta { tags, ..MemberMeta::default() }.into(),
             incarnation: 1,
             since_ms: 0,
         }

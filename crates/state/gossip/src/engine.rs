@@ -173,7 +173,7 @@ impl GossipEngine {
             has_publish_timer: false,
             has_left: false,
         };
-        engine.broadcast_own_record(config.meta);
+        engine.broadcast_own_record(config.meta.into());
         engine.set_timer(tuning.exchange_ms, EngineTimer::Exchange);
         engine.set_timer(tuning.reconnect_ms, EngineTimer::Reconnect);
         engine.set_timer(REAP_INTERVAL_MS, EngineTimer::Reap);
@@ -247,7 +247,7 @@ impl GossipEngine {
 
     pub(crate) fn set_meta(&mut self, now: Duration, meta: MemberMeta) {
         self.advance_to(now);
-        self.broadcast_own_record(meta);
+        self.broadcast_own_record(meta.into());
         self.process_effects();
     }
 
@@ -283,7 +283,7 @@ impl GossipEngine {
         }
         // Of two records with the same generation, the one that says `left` wins.
         let existing = self.records.lock().get(name).cloned();
-        let (version, meta) = existing.map_or((0, MemberMeta::default()), |r| (r.version, r.meta));
+        let (version, meta) = existing.map_or((0, Arc::default()), |r| (r.version, r.meta));
         let record = GossipRecord {
             name: name.to_owned(),
             generation: id.generation,
@@ -358,7 +358,8 @@ impl GossipEngine {
         if self.has_left {
             return;
         }
-        let wait = self.tuning.exchange_ms + self.rng.random_range(0..=self.tuning.exchange_ms);
+        let interval = self.tuning.exchange_interval(self.foca.num_members());
+        let wait = interval + self.rng.random_range(0..=interval);
         self.set_timer(wait, EngineTimer::Exchange);
         for id in self.choose_members(1, |member| member.state() != foca::State::Down) {
             self.actions.push_back(EngineAction::Exchange { with: id.address });
@@ -432,13 +433,13 @@ impl GossipEngine {
         chosen
     }
 
-    fn own_meta(&self) -> MemberMeta {
+    fn own_meta(&self) -> Arc<MemberMeta> {
         let name = &self.foca.identity().name;
         self.records.lock().get(name).map(|record| record.meta.clone()).unwrap_or_default()
     }
 
     /// Broadcasts a new version of this node's record.
-    fn broadcast_own_record(&mut self, meta: MemberMeta) {
+    fn broadcast_own_record(&mut self, meta: Arc<MemberMeta>) {
         let id = self.foca.identity();
         let previous_version = self.records.lock().get(&id.name).map_or(0, |record| record.version);
         let version = previous_version + 1;

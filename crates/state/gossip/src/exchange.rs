@@ -27,7 +27,7 @@ pub(crate) struct PeerState {
     /// SWIM's incarnation, which rises when the member refutes a suspicion.
     pub(crate) incarnation: u16,
     pub(crate) state: SwimState,
-    /// How long it has been in this state, in milliseconds.
+    /// How long it has been down, in milliseconds. Ignored in the other states.
     pub(crate) age_ms: u64,
 }
 

@@ -20,4 +20,4 @@ mod tuning;
 pub use config::GossipConfig;
 pub use coordinate::Coordinate;
 pub use gossip::{Gossip, GossipError};
-pub use member::{GossipMember, GossipStatus, MemberMeta};
+pub use member::{GossipMember, GossipStatus, MemberMeta, find_member};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -68,10 +69,21 @@ pub struct GossipMember {
     /// Its status, as seen by this node.
     pub status: GossipStatus,
     /// Its metadata.
-    pub meta: MemberMeta,
+    pub meta: Arc<MemberMeta>,
     /// The generation of the member's identity, which rises with every start and rejoin. It is not
     /// the incarnation of SWIM, which rises when a member refutes a suspicion.
     pub incarnation: u64,
     /// Since when this node has seen this status, in milliseconds since the Unix epoch.
     pub since_ms: u64,
+}
+
+/// Finds a member in a list that is sorted by name, as that of [`crate::Gossip::members`] is.
+#[must_use]
+pub fn find_member<'m>(members: &'m [GossipMember], name: &str) -> Option<&'m GossipMember> {
+    members.get(position(members, name).ok()?)
+}
+
+/// The index of a member in a sorted list, or the index at which to insert the member.
+pub(crate) fn position(members: &[GossipMember], name: &str) -> Result<usize, usize> {
+    members.binary_search_by(|member| member.name.as_str().cmp(name))
 }

@@ -1,7 +1,7 @@
 //! Our own broadcasts, which the SWIM library `foca` piggybacks on its datagrams: records with
 //! metadata, requests to rejoin, and network coordinates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -29,7 +29,7 @@ pub(crate) struct GossipRecord {
     pub(crate) version: u64,
     /// Whether the node has left the cluster.
     pub(crate) left: bool,
-    pub(crate) meta: MemberMeta,
+    pub(crate) meta: Arc<MemberMeta>,
 }
 
 impl GossipRecord {
@@ -80,8 +80,8 @@ pub(crate) struct GossipRecords {
     /// Set if this node must rejoin with a generation higher than this: other members have declared
     /// its identity dead, or know a newer identity or record with its name.
     own_rejoin: Option<u64>,
-    /// The number of changes to records.
-    changes: u64,
+    /// The names whose records have changed since the members were last published.
+    changed: BTreeSet<String>,
 }
 
 impl GossipRecords {
@@ -93,9 +93,18 @@ impl GossipRecords {
         self.by_name.values()
     }
 
-    /// The number of changes so far.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// The names whose records have changed since the last call.
+    pub(crate) fn take_changes(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Whether the record is newer than what is known of its node.
+    pub(crate) fn is_new(&self, record: &GossipRecord) -> bool {
+        self.get(&record.name).is_none_or(|existing| record.rank() > existing.rank())
     }
 
     /// Whether the node has left with this identity.
@@ -108,7 +117,6 @@ impl GossipRecords {
     /// Removes everything about a node.
     pub(crate) fn remove(&mut self, name: &str) {
         self.by_name.remove(name);
-        self.changes += 1;
         self.rejoins.remove(name);
         self.coordinates.remove(name);
     }
@@ -171,11 +179,11 @@ impl GossipRecords {
         }
     }
 
-    fn accept_record(&mut self, record: GossipRecord) -> bool {
-        let existing = self.by_name.get(&record.name);
-        let is_newer = existing.is_none_or(|existing| record.rank() > existing.rank());
-        let has_room = existing.is_some() || self.by_name.len() < MAX_RECORDS;
-        if !is_newer || !has_room || !record.is_valid() || !self.is_plausible(record.generation) {
+    /// Stores a record if it is new and valid, and returns whether it was.
+    pub(crate) fn accept_record(&mut self, record: GossipRecord) -> bool {
+        let has_room = self.by_name.len() < MAX_RECORDS || self.by_name.contains_key(&record.name);
+        let is_valid = record.is_valid() && self.is_plausible(record.generation);
+        if !self.is_new(&record) || !has_room || !is_valid {
             return false;
         }
         let is_from_this_node = self.own_record.take_if(|own| *own == record).is_some();
@@ -183,8 +191,8 @@ impl GossipRecords {
             self.request_rejoin(record.generation);
             return false;
         }
+        self.changed.insert(record.name.clone());
         self.by_name.insert(record.name.clone(), record);
-        self.changes += 1;
         true
     }
 
@@ -257,7 +265,7 @@ mod tests {
 
     /// A record of the node `a`, which has not left.
     fn record(generation: u64, version: u64) -> GossipRecord {
-        let meta = MemberMeta::default();
+        let meta = Arc::default();
         GossipRecord { name: "a".into(), generation, version, left: false, meta }
     }
 
@@ -312,7 +320,7 @@ mod tests {
         records.set_own_record(own_record.clone());
         records.accept_record(own_record.clone());
         let meta = MemberMeta { role: "manager".into(), ..MemberMeta::default() };
-        let forged = GossipRecord { version: u64::MAX, meta, ..own_record.clone() };
+        let forged = GossipRecord { version: u64::MAX, meta: meta.into(), ..own_record.clone() };
         assert!(!records.accept_record(forged));
         assert_eq!(records.get("a"), Some(&own_record));
         assert_eq!(
@@ -327,9 +335,15 @@ mod tests {
         let shared = SharedRecords::new("me");
         let meta =
             MemberMeta { role: "x".repeat(MemberMeta::MAX_BYTES + 1), ..MemberMeta::default() };
-        let huge = GossipRecord { name: "a".into(), generation: 1, version: 1, left: false, meta };
+        let huge = GossipRecord {
+            name: "a".into(),
+            generation: 1,
+            version: 1,
+            left: false,
+            meta: meta.into(),
+        };
         assert!(!shared.lock().accept_record(huge.clone()));
-        let nameless = GossipRecord { name: String::new(), meta: MemberMeta::default(), ..huge };
+        let nameless = GossipRecord { name: String::new(), meta: Arc::default(), ..huge };
         assert!(!shared.lock().accept_record(nameless));
     }
 }

@@ -34,7 +34,7 @@ const MAX_OUTGOING: usize = 16;
 /// The maximum number of simultaneous connections from other nodes.
 const MAX_INCOMING: usize = 32;
 /// Slightly higher priority than ordinary threads.
-const NICENESS: i32 = -5;
+pub(crate) const NICENESS: i32 = -5;
 
 /// Commands for the engine, from the API ([`crate::Gossip`]) and from connections. Some have a
 /// channel for the result.

@@ -14,6 +14,8 @@ pub(crate) const REAP_INTERVAL_MS: u64 = 600_000;
 pub(crate) const MAX_AHEAD_MS: u64 = 100 * 365 * 24 * 3_600_000;
 /// How often a suspicion is extended at most, while the suspect's kernel accepts connections.
 pub(crate) const MAX_EXTENSIONS: u8 = 4;
+/// The interval of state exchanges grows by its minimum for each this many members.
+const MEMBERS_PER_EXCHANGE_INTERVAL: u64 = 1_000;
 
 /// The parameters.
 #[derive(Debug, Clone, Copy)]
@@ -54,9 +56,15 @@ impl GossipTuning {
 
     /// The suspicion timeout grows with the logarithm of the cluster's size, as gossip takes
     /// longer.
-    fn suspicion_timeout(&self, members: usize) -> u64 {
+    pub(crate) fn suspicion_timeout(&self, members: usize) -> u64 {
         let digits = (members.max(1) as f64).log10().max(1.0);
         (self.suspicion_ms as f64 * digits) as u64
+    }
+
+    /// The minimum interval of exchanges. A state grows with the cluster, so in a large cluster the
+    /// interval does, too.
+    pub(crate) fn exchange_interval(&self, members: usize) -> u64 {
+        self.exchange_ms * (members as u64 / MEMBERS_PER_EXCHANGE_INTERVAL).max(1)
     }
 
     /// The configuration of the SWIM protocol for a cluster of this size.

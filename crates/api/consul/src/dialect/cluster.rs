@@ -103,6 +103,10 @@ impl ClusterBackend for ConsulCluster {
             write.user.clone().map_or(("consul", user), |user| (pontoon_audit::PAGE, user));
         let address = write.address;
         let client = AuditedClient { api, user, groups: Vec::new(), certificate: None, address };
+        let route = write.key_route.filter(|_| write.status == Some(200));
+        if route.is_some_and(|route| client.count_write(write.method.as_str(), route)) {
+            return;
+        }
         client.log(&FinishedRequest {
             worker: write.worker.as_deref(),
             method: write.method.as_str(),
@@ -185,7 +189,7 @@ mod tests {
             name: name.to_owned(),
             address: ([192, 0, 2, 9], 7946).into(),
             status,
-            meta: MemberMeta { role: role.to_owned(), ..MemberMeta::default() },
+            meta: MemberMeta { role: role.to_owned(), ..MemberMeta::default() }.into(),
             incarnation: 1,
             since_ms: 0,
         }

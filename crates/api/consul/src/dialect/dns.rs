@@ -31,7 +31,7 @@ pub(super) struct ConsulDns {
     /// The same rows for the rest of the node, see [`DnsDomain::records`].
     shared: watch::Sender<LatestDnsRecords>,
     responder: Arc<DnsResponder>,
-    /// On a worker: the rows with all received changes, also those of an incomplete batch.
+    /// The cached rows with all changes since, also those of an incomplete batch.
     pending: Mutex<DnsRows>,
 }
 
@@ -48,9 +48,9 @@ impl ConsulDns {
                 "Use --consul-dns-port for another port (0 disables it) or --client-addr for another address",
                 listen,
             ),
+            pending: Mutex::new(cached_rows.as_deref().cloned().unwrap_or_default()),
             rows: watch::Sender::new(cached_rows),
             responder: DnsResponder::new(DOMAIN, DATACENTER).expect("both are labels"),
-            pending: Mutex::default(),
         }
     }
 

@@ -24,8 +24,8 @@ use crate::server::ConsulServer;
 
 /// The back-off after a failure doubles from the first to the maximum.
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::from_secs(5));
-/// All rows are recomputed after this time in any case, since tokens expire. Consul caches policies
-/// for as long.
+/// All rows are recomputed after this time if permissions were unavailable, or the token of a
+/// prepared query may have expired. Consul caches policies for as long.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Grants nothing.
@@ -109,6 +109,9 @@ impl ConsulServer {
             // Limits the load to half a CPU, however often something changes.
             tokio::time::sleep(began.elapsed()).await;
             let mut permissions_changed = false;
+            let may_expire = !current.has_permissions || !current.queries.by_id.is_empty();
+            // No watch reports the managers' liveness, so the rows are checked in any case.
+            let since = if may_expire { current.all_computed_at } else { began };
             let still_open = tokio::select! {
                 // Permissions first: other changes reuse those that were resolved before.
                 biased;
@@ -116,8 +119,8 @@ impl ConsulServer {
                     permissions_changed = true;
                     still_open
                 }
-                () = tokio::time::sleep_until(current.all_computed_at + REFRESH_INTERVAL) => {
-                    permissions_changed = true;
+                () = tokio::time::sleep_until(since + REFRESH_INTERVAL) => {
+                    permissions_changed = may_expire;
                     Ok(true)
                 }
                 still_open = changed_after(&mut catalog, current.revision) => still_open,

@@ -165,7 +165,7 @@ pub(crate) async fn health(call: ConsulCall) -> Result<ApiResponse, ApiError> {
 pub(crate) fn servers_health(server: &ConsulServer) -> AutopilotHealth {
     let (inner, now) = (&server.inner, Timestamp::now());
     let status = inner.store.status();
-    let members = inner.cluster.members();
+    let members = inner.cluster.servers();
     let gossip_state = |name: &str| {
         let member = members.iter().find(|member| member.name == name);
         member.map_or(MemberState::Failed, |member| member.state)

@@ -65,6 +65,21 @@ async fn writes_are_audited_and_reads_are_not() {
 }
 
 #[tokio::test]
+async fn only_writes_of_single_keys_may_be_counted() {
+    let fixture = fixture().await;
+    let op = |verb: &str| json!({ "KV": { "Verb": verb, "Key": "a" } });
+    fixture.put("/v1/kv/a", "1").await;
+    fixture.request("PUT", "/v1/txn", json!([op("set"), op("delete")]).to_string()).await;
+    fixture.request("PUT", "/v1/txn", json!([op("set"), op("delete-tree")]).to_string()).await;
+    fixture.delete("/v1/kv/a?recurse").await;
+    fixture.create_session("").await;
+
+    let routes: Vec<_> =
+        fixture.cluster.writes.lock().iter().map(|write| write.key_route).collect();
+    assert_eq!(routes, [Some("/v1/kv/"), Some("/v1/txn"), None, None, None]);
+}
+
+#[tokio::test]
 async fn audit_entries_name_the_accessor() {
     let fixture = fixture_with_acls(DefaultPolicy::Allow).await;
     let token = fixture.request("PUT", "/v1/acl/bootstrap", "").await.json();

@@ -1,9 +1,11 @@
 //! The orders that read a project.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use pontoon_compose::{has_compose_file, kept_name, load_kept};
-use pontoon_model::stack::{AppSettings, StackName, StackSpec, StackVersion};
+use pontoon_compose::{has_compose_file, kept_name, load_kept, private_files};
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{AppSettings, Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_order::{
     BuiltVersion, CommitOrder, DockerfileOrder, GeneratedDockerfile, NameOrder, ONLY_FOR_APPS,
     UnusedVariablesOrder, VersionOrder,
@@ -26,7 +28,20 @@ pub(super) async fn of_project(
     session: Session,
     order: VersionOrder,
 ) -> Result<BuiltVersion, String> {
-    let (stack, earlier) = (session.caller.stack.clone(), parse(order.earlier)?);
+    let stack = session.caller.stack.clone();
+    let mut earlier: StackVersion = parse(order.earlier)?;
+    if let Some(preview) = &mut earlier.preview {
+        // Whoever can push the branch would get the variables of the directory and of the shell.
+        if preview.is_of_branch {
+            return Err(format!(
+                "{} follows a branch; push a commit, or use --preview",
+                stack.name
+            ));
+        }
+        let parent = StackName::new(&stack.namespace, &preview.parent);
+        preview.parent_files = files_of_parent(&session, parent).await?;
+    }
+
     let (tree, mut options) = session.open(order.project).await?;
     options.name = Some(stack.name.clone());
     let source = Source {
@@ -36,10 +51,6 @@ pub(super) async fn of_project(
         earlier: &earlier,
         commit: &order.commit,
     };
-    // Whoever can push the branch would get the variables of the directory and of the shell.
-    if source.earlier.preview.as_ref().is_some_and(|preview| preview.is_of_branch) {
-        return Err(format!("{} follows a branch; push a commit, or use --preview", stack.name));
-    }
     if !source.earlier.app.as_ref().is_some_and(AppSettings::names_source) {
         check_kind(&source, order.has_app_options).await?;
     }
@@ -52,6 +63,23 @@ pub(super) async fn of_project(
         Ok(BuiltVersion { version: json!(version), pulled_images: loaded.pulled_images() })
     })
     .await
+}
+
+/// The files with the variables and secrets of a preview's parent. Those of a repository are known
+/// to whoever can push.
+async fn files_of_parent(session: &Session, name: StackName) -> Result<Vec<PathBuf>, String> {
+    if !session.caller.may("update", STACKS, &name.namespace, &name.name) {
+        return Err(format!("a preview needs the right to update its parent {}", name.name));
+    }
+
+    let parent = session.caller.host.objects.get_as::<Stack>(Some(&name.namespace), &name.name);
+    let StackSpec { git, version, .. } = parent.await.map_err(|status| status.to_string())?.spec;
+    if git.is_some() || !version.has_source() {
+        return Ok(Vec::new());
+    }
+
+    let failed = |why| format!("read the files of the preview's parent: {why}");
+    off_runtime(move || private_files(&name, &version).map_err(failed)).await
 }
 
 /// Refuses a command that does not fit what the directory has.

@@ -5,6 +5,7 @@ use pontoon_store::DeleteRange;
 
 use super::waiter::LockWaiter;
 use super::{LockQueue, to_unknown_code};
+use crate::audit::EtcdAuditEntry;
 use crate::keyspace::is_internal_key;
 use crate::kv::copy_bytes;
 use crate::proto::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
@@ -12,15 +13,25 @@ use crate::server::{EtcdServer, method_name, unknown_method};
 use crate::status::{EMPTY_KEY, IntoStatus, PERMISSION_DENIED};
 
 impl EtcdServer {
-    pub(crate) async fn lock_service(self, call: GrpcCall) -> HttpResponse {
+    pub(crate) async fn lock_service(
+        self,
+        call: GrpcCall,
+        entry: &mut EtcdAuditEntry,
+    ) -> HttpResponse {
         match method_name(&call) {
             "Lock" => {
-                unary(call, |request| async { self.lock(request).await.map_err(to_unknown_code) })
-                    .await
+                let serve = |request: LockRequest| {
+                    entry.note_write(&request.name);
+                    async { self.lock(request).await.map_err(to_unknown_code) }
+                };
+                unary(call, serve).await
             }
             "Unlock" => {
-                unary(call, |request| async { self.unlock(request).await.map_err(to_unknown_code) })
-                    .await
+                let serve = |request: UnlockRequest| {
+                    entry.note_write(&request.key);
+                    async { self.unlock(request).await.map_err(to_unknown_code) }
+                };
+                unary(call, serve).await
             }
             _ => unknown_method(call.uri().path()),
         }

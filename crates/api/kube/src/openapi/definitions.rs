@@ -38,6 +38,13 @@ pub(super) fn built_in_schemas() -> serde_json::Result<BTreeMap<String, Value>> 
     Ok(schemas)
 }
 
+/// The name in `{"$ref": "#/definitions/NAME"}`, or in `{"allOf": [{"$ref": …}]}`.
+pub(crate) fn referenced_schema(schema: &Value) -> Option<&str> {
+    let direct = schema.get("$ref");
+    let wrapped = || schema.get("allOf")?.get(0)?.get("$ref");
+    direct.or_else(wrapped)?.as_str()?.strip_prefix(SOURCE_PREFIX)
+}
+
 /// The built-in schemas by name, in the form of one version of OpenAPI.
 pub(super) struct Definitions {
     schemas: BTreeMap<String, Value>,

@@ -20,6 +20,7 @@ use crate::content::{self, APPLY, BodyFormat, DecodedBody, JSON_PATCH, STRATEGIC
 use crate::options::{self, CREATE_OPTIONS, PATCH_OPTIONS, UPDATE_OPTIONS};
 use crate::path::RequestInfo;
 use crate::respond::{self, with_warnings};
+use crate::shape::fits_schema;
 
 /// The maximum number of operations in a JSON patch.
 const MAX_OPERATIONS: usize = 10_000;
@@ -313,6 +314,9 @@ fn check_fields(
     if validation == FieldValidation::Ignore {
         return Ok(Vec::new());
     }
+    if fits_schema(resource, &decoded.value) {
+        return reject_or_warn(resource, validation, decoded.strict_errors(&[]));
+    }
     // Quantities may be numbers, which their type does not allow.
     quantity::canonicalize(resource, &mut decoded.value, None);
     let unknown = validate::unknown_fields(resource, &decoded.value)
@@ -340,6 +344,9 @@ fn check_patch(
         && (validation != FieldValidation::Ignore || sent_patch.is_apply)
     {
         options.field_validation = FieldValidation::Ignore;
+        if fits_schema(resource, &sent_patch.decoded.value) {
+            return reject_or_warn(resource, validation, sent_patch.decoded.strict_errors(&[]));
+        }
         let mut object = sent_patch.decoded.value.clone();
         quantity::canonicalize(resource, &mut object, None);
         // A partial object may lack the field that determines a value's type: then the whole object

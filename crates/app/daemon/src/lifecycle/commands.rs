@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::Ipv4Net;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::identity::NodeRole;
+use pontoon_cluster::membership::Membership;
+use pontoon_cluster::rpc::{RpcError, error_chain};
 use tokio::sync::mpsc;
 
 use super::Lifecycle;
@@ -56,10 +59,38 @@ pub(super) async fn run(lifecycle: Arc<Lifecycle>, mut inbox: mpsc::Receiver<Mem
                     tracing::error!(error = error.message, "this node has stopped");
                 }
             }
+            Some(MemberCommand::WidenPodRange(node_id, range)) => {
+                let change = widen_pod_range(lifecycle.clone(), node_id, range);
+                if let Err(error) = lifecycle.run_to_completion(change).await {
+                    tracing::error!(error = error.message, "failed to restart the member");
+                }
+            }
             Some(MemberCommand::Leave) => leave_for_client(&lifecycle).await,
             None => return,
         }
     }
+}
+
+/// Restarts the member with a wider range of pods.
+async fn widen_pod_range(
+    lifecycle: Arc<Lifecycle>,
+    node_id: u64,
+    range: Ipv4Net,
+) -> Result<(), RpcError> {
+    let mut slot = lifecycle.member.write().await;
+    let Some(member) = slot.take_if(|member| member.membership().node_id == node_id) else {
+        return Ok(());
+    };
+
+    tracing::info!(%range, "restarting with a wider range of pods");
+    member.stop().await;
+    let membership = Membership { cluster_cidr: range, ..member.membership() };
+
+    // Without the file, the next daemon finds the range in the setting again.
+    if let Err(error) = membership.save(&lifecycle.config.membership_file()) {
+        tracing::warn!(error = error_chain(&error), "failed to save the membership");
+    }
+    lifecycle.restart_or_retry(&mut slot, membership).await
 }
 
 /// Leaves the cluster on behalf of a client of the node's APIs, or tells it why not.

@@ -1,13 +1,12 @@
 //! Advertises this node's address and ports to the cluster, and follows address changes of the
 //! machine and of the managers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{Method, StatusCode};
-use k8s_openapi::api::core::v1::Node;
+use pontoon_agent_state::NodeMap;
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cluster::address::{check_node_ports, claim_endpoint};
 use pontoon_cluster::identity::NodeRole;
@@ -253,11 +252,7 @@ pub(super) async fn join_gossip(member: ClusterMember) {
 
 /// Where the other nodes probably listen for gossip: at the addresses that they have last reported,
 /// and at the same port as this one.
-fn other_gossip_addresses(
-    nodes: &BTreeMap<String, Arc<Node>>,
-    this_node: &str,
-    port: u16,
-) -> Vec<SocketAddr> {
+fn other_gossip_addresses(nodes: &NodeMap, this_node: &str, port: u16) -> Vec<SocketAddr> {
     let others = nodes.iter().filter(|(name, _)| *name != this_node);
     let addresses = others.filter_map(|(_, node)| NodeAddresses::reported(node));
     addresses.take(GOSSIP_SEEDS_MAX).map(|node| SocketAddr::new(node.public, port)).collect()
@@ -308,6 +303,9 @@ impl ClusterMember {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use k8s_openapi::api::core::v1::Node;
     use serde_json::json;
 
     use super::*;
@@ -319,10 +317,8 @@ mod tests {
             let node = json!({"metadata": {}, "status": {"addresses": [address]}});
             Arc::new(serde_json::from_value::<Node>(node).unwrap())
         };
-        let mut nodes: BTreeMap<String, Arc<Node>> =
-            [("a", node(1)), ("b", node(2)), ("c", node(3))]
-                .map(|(name, node)| (name.to_owned(), node))
-                .into();
+        let mut nodes: NodeMap =
+            [("a", node(1)), ("b", node(2)), ("c", node(3))].into_iter().collect();
         nodes.insert("new".to_owned(), Arc::default());
         let expected = ["192.0.2.1:7946", "192.0.2.3:7946"].map(|text| text.parse().unwrap());
         assert_eq!(other_gossip_addresses(&nodes, "b", 7946), expected);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use http::Method;
 use pontoon_agent_state::Assignments;
-use pontoon_assignments::AssignmentEvent;
 use pontoon_assignments::compressed::decompress;
 use pontoon_assignments::dispatch::StreamReader;
 use pontoon_assignments::follow::{AssignmentReceiver, NodeUpdate};
 use pontoon_assignments::leaderless::FailureDetector;
+use pontoon_assignments::{AssignmentEvent, digests};
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
@@ -145,7 +145,7 @@ impl AssignmentStream {
         let node = self.member.membership().record();
         let stop = self.member.inner.stop.child_token();
         let _ends_stream = stop.clone().drop_guard();
-        let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, stop);
+        let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, None, stop);
         let mut count = 0;
         while let Some(event) = events.recv().await {
             count += 1;
@@ -171,6 +171,7 @@ impl AssignmentStream {
 
     async fn receive_from_other(&mut self) -> Result<usize, RpcError> {
         let client = self.member.inner.client.accepting(ACCEPT_COMPRESSED);
+        let client = client.with_header(digests::HEADER, self.receiver.digests().to_header());
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
         self.set_ahead(self.member.inner.manager.is_some());
@@ -198,7 +199,12 @@ impl AssignmentStream {
                     self.member.trust(&ca_bundle);
                 }
             }
-            Some(NodeUpdate::Nodes(nodes)) => self.member.set_nodes(nodes),
+            Some(NodeUpdate::Nodes(nodes)) => {
+                self.member.update_known_nodes(|known| known.set_nodes(nodes));
+            }
+            Some(NodeUpdate::NodesChanged { put, gone }) => {
+                self.member.update_known_nodes(|known| known.change_nodes(put, &gone));
+            }
             Some(NodeUpdate::Role(role)) if role != self.member.membership().role => {
                 // A full queue already holds this command.
                 self.member.inner.commands.try_send(MemberCommand::ChangeRole(role)).ok();

@@ -2,6 +2,7 @@
 //! the other nodes do not trust each other's certificates, so both sides find only that the other
 //! does not respond.
 
+use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -82,12 +83,9 @@ impl ClusterMember {
         let gossip_members = gossip_members.borrow();
         let cache = manager.view.read();
         let is_lost = |name: &str| cache.node(name).is_some_and(|node| node.is_recorded_lost());
-        let is_dead = |record: &&NodeRecord| {
-            is_lost(&record.name)
-                || !gossip_members
-                    .iter()
-                    .any(|member| member.name == record.name && is_alive(member))
-        };
+        let alive = gossip_members.iter().filter(|member| is_alive(member));
+        let alive: HashSet<&String> = alive.map(|member| &member.name).collect();
+        let is_dead = |record: &&NodeRecord| is_lost(&record.name) || !alive.contains(&record.name);
         let records = manager.assignment_source.node_records.borrow();
         let dead = records.iter().filter(is_dead);
         dead.map(|record| record.name.clone()).collect()

@@ -12,12 +12,13 @@ use http::{Method, Request, Response, Uri};
 use http_body_util::Limited;
 use hyper::body::Incoming;
 use pontoon_api_kube::KubeApi;
+use pontoon_assignments::digests::{self, BucketDigests};
 use pontoon_assignments::dispatch::{AssignmentSource, StreamReader};
 use pontoon_assignments::encode::put_json;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::quorum::LeaderContact;
-use pontoon_cluster::records::{ClusterRecords, NodeEndpoint, NodeRecord, manager_addresses};
+use pontoon_cluster::records::{ClusterRecords, NodeEndpoint, NodeRecord};
 use pontoon_cluster::rpc::{RpcError, decode_json, error_chain, json, lines, read_body, read_json};
 use pontoon_cluster::signing::{RenewRequest, RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
@@ -152,9 +153,7 @@ impl ManagerService {
         }
         let node = self.authorize(peer).await?;
         match (&parts.method, parts.uri.path()) {
-            (&Method::GET, "/v1/managers") => {
-                Ok(json(&manager_addresses(&self.records.nodes(Read::Local).await?)))
-            }
+            (&Method::GET, "/v1/managers") => Ok(json(&self.records.managers(Read::Local).await?)),
             (&Method::GET, "/v1/assignments") => self.assignments(&node, &parts),
             (&Method::POST, POD_TOKEN_PATH) => {
                 Ok(json(&self.kube.pod_token(&node.name, read_json(body).await?).await?))
@@ -405,7 +404,8 @@ impl ManagerService {
             request.headers.get(ACCEPT).is_some_and(|accept| accept == lines::ACCEPT_COMPRESSED);
         let reader =
             StreamReader::OtherNode { protocol: supported_protocol(&request.uri), decompresses };
-        let events = self.assignment_source.events(node, reader, self.stop.child_token());
+        let digests = request.headers.get(digests::HEADER).and_then(BucketDigests::from_header);
+        let events = self.assignment_source.events(node, reader, digests, self.stop.child_token());
         Ok(lines::stream_encoded(events, put_json, self.leader_contact.wait_until_lost()))
     }
 

@@ -13,6 +13,9 @@ pub(crate) struct AuditLogOptions {
     /// Requests that are logged
     #[arg(long, env = "PONTOON_AUDIT_LEVEL", hide_env_values = true, value_enum, default_value_t = AuditLevelName::Writes, value_name = "LEVEL")]
     pub audit_level: AuditLevelName,
+    /// How writes of your own keys in etcd and Consul are logged
+    #[arg(long, env = "PONTOON_AUDIT_KEYS", hide_env_values = true, value_enum, default_value_t = AuditKeys::Count, value_name = "HOW")]
+    pub audit_keys: AuditKeys,
     /// File of the audit log; - writes to standard error, where the daemon's log is [default:
     /// audit.log in the data directory]
     #[arg(long, env = "PONTOON_AUDIT_LOG_PATH", hide_env_values = true, value_name = "FILE")]
@@ -37,6 +40,15 @@ pub(crate) enum AuditLevelName {
     /// As metadata, with the objects that clients send to the Kubernetes API, except Secrets and
     /// ConfigMaps
     Request,
+}
+
+/// How writes of users' keys are logged.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AuditKeys {
+    /// Frequent writes share one line a minute for each user and verb
+    Count,
+    /// Each write has a line
+    Each,
 }
 
 /// Options of `audit`.

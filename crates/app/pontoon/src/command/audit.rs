@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use jiff::{SignedDuration, Timestamp};
 use pontoon_config::audit_log_in;
-use pontoon_model::names::ANNOTATION_AUDIT_API;
+use pontoon_model::names::{ANNOTATION_AUDIT_API, ANNOTATION_AUDIT_COUNT};
 use serde_json::Value;
 
 use crate::cli::{AuditQuery, Global, OutputFormat};
@@ -165,6 +165,10 @@ fn row(event: &Value) -> String {
         Some("keys") => text(&event["objectRef"]["name"]),
         _ => text(&event["requestURI"]),
     };
+    let object = match event["annotations"][ANNOTATION_AUDIT_COUNT].as_str() {
+        Some(count) => format!("{object} ({count} counted)"),
+        None => object,
+    };
     let [api, address, verb, code] = [
         &event["annotations"][ANNOTATION_AUDIT_API],
         &event["sourceIPs"][0],
@@ -180,6 +184,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_count_is_shown() {
+        let event = json!({"requestURI": "/v1/kv/", "annotations": {"pontoon.io/count": "7"}});
+        assert!(row(&event).ends_with("/v1/kv/ (7 counted)"));
+    }
 
     #[test]
     fn events_are_selected_by_user_verb_and_time() {

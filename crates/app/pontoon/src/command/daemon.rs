@@ -156,7 +156,8 @@ fn audit_options(options: cli::AuditLogOptions, data_dir: &Path) -> AuditOptions
         AuditLevelName::Request => AuditLevel::Request,
     };
     let (max_size, max_backup) = (options.audit_log_maxsize, options.audit_log_maxbackup);
-    AuditOptions { level, path, max_size: u64::from(max_size) << 20, max_backup }
+    let counts_keys = options.audit_keys == cli::AuditKeys::Count;
+    AuditOptions { level, counts_keys, path, max_size: u64::from(max_size) << 20, max_backup }
 }
 
 /// `pontoon up`: runs the daemon, and then `init` or `join` unless this node is a member already.
@@ -175,7 +176,7 @@ pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Resu
             None => {
                 let status = client.get("/pontoon/v1/status").await?;
                 if status["cluster"].is_string() {
-                    check_range("--cluster-cidr", cluster_cidr.as_deref(), &status["clusterCidr"])?;
+                    check_pod_range(cluster_cidr.as_deref(), &status["clusterCidr"])?;
                     return check_range(
                         "--service-cidr",
                         service_cidr.as_deref(),
@@ -194,6 +195,24 @@ pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Resu
         }
     };
     run_with(global, options.daemon, Some(Box::pin(join_or_init))).await
+}
+
+/// [`check_range`] for the range of pods, which may have been widened since a script or a unit
+/// was written.
+///
+/// # Errors
+/// When the cluster's range does not contain the requested one.
+pub(super) fn check_pod_range(requested: Option<&str>, actual: &Value) -> anyhow::Result<()> {
+    let [wanted, present] =
+        [requested, actual.as_str()].map(|range| pontoon_config::parse_network(range?).ok());
+    match wanted.zip(present) {
+        Some((wanted, present)) if present.contains(&wanted) => Ok(()),
+        Some((wanted, present)) if wanted.contains(&present) => bail!(
+            "--cluster-cidr {wanted}: this node's cluster has {present}; omit --cluster-cidr, and \
+             widen the range with `pontoon settings set cluster-cidr={wanted}`"
+        ),
+        _ => check_range("--cluster-cidr", requested, actual),
+    }
 }
 
 /// Checks that the requested range is that of the cluster, since it cannot be changed later.

@@ -18,7 +18,7 @@ use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use serde_json::{Value, json};
 
 use super::cluster;
-use super::daemon::check_range;
+use super::daemon::{check_pod_range, check_range};
 use crate::cli::{self, Cli, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::output::{self, note, text};
@@ -146,7 +146,7 @@ async fn join_or_create_cluster(
     let status = client.get("/pontoon/v1/status").await?;
     let (cluster_cidr, service_cidr) = (options.cluster_cidr, options.service_cidr);
     if status["cluster"].is_string() {
-        check_range("--cluster-cidr", cluster_cidr.as_deref(), &status["clusterCidr"])?;
+        check_pod_range(cluster_cidr.as_deref(), &status["clusterCidr"])?;
         check_range("--service-cidr", service_cidr.as_deref(), &status["serviceCidr"])?;
         let (node, role) = (text(&status["node"]), text(&status["role"]));
         let message =

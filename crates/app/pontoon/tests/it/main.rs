@@ -11,6 +11,7 @@ mod harness;
 mod machines;
 mod packages;
 mod releases;
+mod scripts;
 mod ssh_machines;
 mod terminal;
 mod world;

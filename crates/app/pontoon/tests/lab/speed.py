@@ -1,4 +1,7 @@
-"""The benchmark of replicated volumes, beside DRBD set up by hand on a disk of its own."""
+"""The benchmark of replicated volumes, beside DRBD set up by hand on a disk of its own.
+
+`bench/parts/replication.py` reads what it prints.
+"""
 
 import random
 import re
@@ -14,10 +17,10 @@ from servers import Lab, say
 from workloads import CORE, DATABASE_PORT, create, database_container, expose, sql
 
 REPEATS = 3
-LOAD_SECONDS = 10
-POWER_CUTS = 5
+LOAD_SECONDS = 5
+POWER_CUTS = 3
 MORE_VOLUMES = 10
-REST_SECONDS = 60
+REST_SECONDS = 20
 BY_HAND_PORT = DATABASE_PORT + 1
 BY_HAND_MOUNT = "/mnt/by-hand"
 BY_HAND_RESOURCE = """
@@ -141,7 +144,7 @@ def measure_failover(cluster: Cluster) -> None:
             cluster.heal()
             client.wait_for_rows()
     median, worst = statistics.median(seconds), max(seconds)
-    say(f"from a power cut to the next commit: {median:.1f} s, at worst {worst:.1f} s")
+    say(f"from {POWER_CUTS} power cuts to the next commit: {median:.1f} s, at worst {worst:.1f} s")
 
 
 def speed(lab: Lab) -> None:

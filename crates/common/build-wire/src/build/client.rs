@@ -34,6 +34,8 @@ pub struct LocalBuild {
     pub directories: BTreeMap<String, PathBuf>,
     /// What replaces the `.dockerignore` of the main context.
     pub ignored: Option<String>,
+    /// Patterns that follow those of a context's own list, by the name of the context.
+    pub hidden: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, Vec<u8>>,
     pub logins: DockerLogins,
     /// Set for a builder on another computer, which gets neither Git's configuration nor logins
@@ -151,8 +153,9 @@ impl<'a> Client<'a> {
             Some(text) => text,
             None => read_ignore_file(&directory.join(".dockerignore"))?,
         };
-        let ignored =
-            Patterns::of_ignore_file(&ignored).map_err(|why| format!(".dockerignore: {why}"))?;
+        let hidden = self.build.hidden.get(name).map_or("", String::as_str);
+        let ignored = Patterns::of_ignore_file(&format!("{ignored}\n{hidden}"))
+            .map_err(|why| format!(".dockerignore: {why}"))?;
 
         let mut entries = list(directory, paths, &ignored)?;
         if self.build.confinement.is_some() {

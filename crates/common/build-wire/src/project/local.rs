@@ -203,7 +203,7 @@ impl LocalProject {
     }
 
     pub(super) fn build(&mut self, files: BuildFiles) -> io::Result<LocalBuild> {
-        let BuildFiles { directories: paths, ignored, repository } = files;
+        let BuildFiles { directories: paths, ignored, hidden, repository } = files;
         let failed = |path: &str, error: io::Error| {
             io::Error::new(error.kind(), format!("open {path}: {error}"))
         };
@@ -223,6 +223,7 @@ impl LocalProject {
             order: BuildOrder { repository, ..BuildOrder::default() },
             directories,
             ignored,
+            hidden,
             logins: self.logins.clone(),
             confinement: (!self.scope.is_unconfined).then(|| self.mentions.clone()),
             ..LocalBuild::default()

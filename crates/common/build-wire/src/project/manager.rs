@@ -220,6 +220,7 @@ impl ProjectClient {
         let question = Question::Build(BuildFiles {
             directories: directories.map(|(name, path)| (name.clone(), wire_path(path))).collect(),
             ignored: build.ignored.clone(),
+            hidden: build.hidden.clone(),
             repository: build.order.repository.clone(),
         });
 

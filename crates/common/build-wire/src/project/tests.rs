@@ -139,7 +139,8 @@ async fn builds_share_the_stream_and_its_confinement() {
         let build = |directory: &str, file: &'static str| {
             let build = LocalBuild {
                 directories: [(String::new(), root.join(directory))].into(),
-                ignored: Some("*.yaml".into()),
+                ignored: Some("!compose.yaml".into()),
+                hidden: [(String::new(), "*.yaml".into())].into(),
                 secrets: [("id".into(), b"value".into())].into(),
                 ..LocalBuild::default()
             };

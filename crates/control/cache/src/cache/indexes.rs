@@ -62,15 +62,20 @@ impl CacheIndexes {
             self.add(key, new);
             return;
         }
+        self.replace_dependent(key, new);
+        if placement(old) != placement(new) {
+            self.update_placement(key, old, IndexUpdate::Remove);
+            self.update_placement(key, new, IndexUpdate::Add);
+        }
+    }
+
+    /// Replaces the entry of an object whose owners are the same.
+    pub(super) fn replace_dependent(&mut self, key: &Key, new: &Arc<CachedObject>) {
         for owner in &new.meta().owner_references {
             let dependents = self.dependents.get_mut(&owner.uid);
             if let Some(dependent) = dependents.and_then(|dependents| dependents.get_mut(key)) {
                 *dependent = Arc::clone(new);
             }
-        }
-        if placement(old) != placement(new) {
-            self.update_placement(key, old, IndexUpdate::Remove);
-            self.update_placement(key, new, IndexUpdate::Add);
         }
     }
 

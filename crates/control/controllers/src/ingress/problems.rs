@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Secret, Service};
+use k8s_openapi::api::core::v1::{Node, Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, Key};
@@ -19,7 +19,7 @@ use pontoon_routes::ingress::{HostTls, Site, age_on, assemble};
 use pontoon_routes::table::ANY_HOST;
 
 use super::certificates::{is_left_to_cert_manager, names_secret};
-use super::served::{expected_nodes, proxy_problem, secret, served, site};
+use super::served::{expected_nodes, is_up, may_serve, proxy_problem, secret, served, site};
 use crate::gateway_routes::oldest_claim;
 use crate::plan::Plan;
 
@@ -203,8 +203,10 @@ pub(super) fn of_nodes(cache: &Cache) -> Vec<Problem> {
             "no node serves Ingresses; see the nodes' versions, and their label {LABEL_INGRESS}"
         ))];
     }
-    let problems = expected_nodes(cache).filter_map(|node| {
-        let text = format!("node {}: {}", node.metadata.name.as_deref()?, proxy_problem(node)?);
+    let problems = cache.related::<Node>(&Relation::WithoutProxy).filter_map(|node| {
+        let name =
+            node.metadata.name.as_ref().filter(|name| is_up(node) && may_serve(cache, name))?;
+        let text = format!("node {name}: {}", proxy_problem(node)?);
         Some(ProblemKind::NodeUnavailable.with(line(&text)))
     });
     problems.take(NODES_MAX).collect()

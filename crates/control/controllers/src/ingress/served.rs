@@ -109,9 +109,10 @@ pub fn is_port_served(cache: &Cache, port: u16) -> bool {
 
 /// The nodes that should serve now.
 pub fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
-    let is_chosen =
-        |node: &Node| may_serve(cache, node.metadata.name.as_deref().unwrap_or_default());
-    cache.list::<Node>(None).filter(move |node| is_up(node) && is_chosen(node))
+    let mut chosen = cache.related::<Node>(&Relation::ChosenForIngress).peekable();
+    let others = chosen.peek().is_none().then(|| cache.entries(resource::NODES, None));
+    let unlabelled = others.into_iter().flatten().filter(|(_, node)| ingress_label(node).is_none());
+    chosen.chain(unlabelled.filter_map(|(_, node)| node.get::<Node>())).filter(|node| is_up(node))
 }
 
 /// Those of them that do.

@@ -1,7 +1,7 @@
 //! Chooses the pods to delete when a ReplicaSet is scaled down.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -34,34 +34,41 @@ struct LastCriteria {
     name: String,
 }
 
+/// The pods of one node, each with its index among all pods.
+type NodePods = BinaryHeap<Reverse<(FirstCriteria, LastCriteria, usize)>>;
+/// The same for one pod, with the number of pods on its node. The greatest is deleted first.
+type Rank = Reverse<(FirstCriteria, Reverse<usize>, LastCriteria, usize)>;
+
 /// Chooses `count` pods to delete by Kubernetes' criteria. Unlike Kubernetes, it counts the pods on
 /// each node again after each choice, so that the remaining pods are spread evenly.
 pub(crate) fn pods_to_delete(now: Timestamp, pods: &[Arc<Pod>], count: usize) -> Vec<&Arc<Pod>> {
     if count == 0 || count >= pods.len() {
         return pods.iter().take(count).collect();
     }
-    let mut pods_by_node: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in pods.iter().filter_map(|p| p.node_name()) {
-        *pods_by_node.entry(node).or_default() += 1;
+
+    let mut by_node: BTreeMap<Option<&str>, NodePods> = BTreeMap::new();
+    for (index, pod) in pods.iter().enumerate() {
+        let candidate = Reverse((first_criteria(pod), last_criteria(now, pod), index));
+        by_node.entry(pod.node_name()).or_default().push(candidate);
     }
-    let mut candidates: Vec<(FirstCriteria, LastCriteria, &Arc<Pod>)> =
-        pods.iter().map(|p| (first_criteria(p), last_criteria(now, p), p)).collect();
+
+    // Only the first pod of each node competes, because a choice changes only its node's count.
+    let mut competing: BinaryHeap<_> = by_node.values_mut().filter_map(take_first).collect();
     let mut chosen = Vec::with_capacity(count);
-    for _ in 0..count {
-        let pods_on_same_node =
-            |pod: &Pod| pod.node_name().and_then(|n| pods_by_node.get(n)).copied();
-        let rank = |index: &usize| {
-            let (first_criteria, last_criteria, pod) = &candidates[*index];
-            (first_criteria, Reverse(pods_on_same_node(pod).unwrap_or(0)), last_criteria)
-        };
-        let Some(index) = (0..candidates.len()).min_by(|a, b| rank(a).cmp(&rank(b))) else { break };
-        let (_, _, pod) = candidates.swap_remove(index);
-        if let Some(node) = pod.node_name() {
-            pods_by_node.entry(node).and_modify(|n| *n -= 1);
-        }
+    while chosen.len() < count
+        && let Some(Reverse((.., index))) = competing.pop()
+    {
+        let pod = &pods[index];
+        competing.extend(by_node.get_mut(&pod.node_name()).and_then(take_first));
         chosen.push(pod);
     }
     chosen
+}
+
+fn take_first(pods: &mut NodePods) -> Option<Rank> {
+    let count = pods.len();
+    let Reverse((first, last, index)) = pods.pop()?;
+    Some(Reverse((first, Reverse(count), last, index)))
 }
 
 fn first_criteria(pod: &Pod) -> FirstCriteria {

@@ -1,5 +1,6 @@
 //! Passes each change of the watch cache to the controllers that it concerns, which name the keys
-//! to reconcile. A resync passes them all objects, as if they had just been added.
+//! to reconcile. A resync passes them all objects, as if they had just been added. A sweep does
+//! the same at a fixed pace, in case a controller has overlooked a change.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -10,20 +11,24 @@ use pontoon_controllers::Controller;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{Notify, broadcast};
 use tokio::task::yield_now;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::controllers::Runner;
+use super::walk::Walk;
 use crate::view::View;
 
-/// How often all keys are reconciled, even without a change.
-const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
+/// The pause between two sweeps, that between two steps of a sweep, and the objects in a step.
+const SWEEP_PAUSE: Duration = Duration::from_secs(300);
+const SWEEP_STEP_PAUSE: Duration = Duration::from_secs(1);
+const SWEEP_STEP: usize = 100;
 /// Most changes processed in one batch.
 const CHANGES_PER_BATCH: usize = 256;
 
 /// The runners of all controllers.
 pub(super) struct Runners {
     pub all: Vec<Runner>,
-    /// Requests a resync. Requests during one are served together by the next.
+    /// Requests a resync.
     pub resync: Notify,
 }
 
@@ -37,10 +42,9 @@ impl Runners {
     /// for all controllers, and wakes only the tasks of those that have a key for it.
     pub(super) async fn enqueue_changes(&self, view: &View, stop: CancellationToken) {
         let mut changes = view.subscribe();
-        // The first tick comes at once.
-        let mut interval = tokio::time::interval(RESYNC_INTERVAL);
-        // The rest of the current resync. With many pods it takes too long for one step.
-        let mut unsynced = Vec::new().into_iter();
+        let (mut resync, mut sweep) = (Walk::default(), Walk::default());
+        resync.request();
+        let mut sweep_due = Box::pin(sleep(SWEEP_PAUSE));
         let mut clock_jumped = Box::pin(pontoon_clock::jumped());
         loop {
             tokio::select! {
@@ -48,22 +52,34 @@ impl Runners {
                 // Controllers have planned their next turns by the former time.
                 () = &mut clock_jumped => {
                     clock_jumped.set(pontoon_clock::jumped());
-                    self.resync.notify_one();
+                    resync.request();
                 }
-                _ = interval.tick() => self.resync.notify_one(),
-                () = self.resync.notified(), if unsynced.len() == 0 => {
-                    unsynced = view.read().changes().into_iter();
+                () = &mut sweep_due => {
+                    let pause = self.continue_sweep(view, &mut sweep);
+                    sweep_due.as_mut().reset(Instant::now() + pause);
                 }
+                () = self.resync.notified() => resync.request(),
                 next = next_changes(&mut changes) => match next {
                     Ok(batch) => self.enqueue(view, &batch),
                     // Changes were lost.
-                    Err(RecvError::Lagged(_)) => self.resync.notify_one(),
+                    Err(RecvError::Lagged(_)) => resync.request(),
                     Err(RecvError::Closed) => return,
                 },
-                () = yield_now(), if unsynced.len() > 0 => {}
+                () = yield_now(), if resync.is_under_way() => {}
             }
-            self.enqueue(view, &unsynced.by_ref().take(CHANGES_PER_BATCH).collect::<Vec<_>>());
+            let objects = resync.step(&view.read(), CHANGES_PER_BATCH);
+            self.enqueue(view, &objects);
         }
+    }
+
+    /// Takes one step, and returns the pause before the next.
+    fn continue_sweep(&self, view: &View, sweep: &mut Walk) -> Duration {
+        if !sweep.is_under_way() {
+            sweep.request();
+        }
+        let objects = sweep.step(&view.read(), SWEEP_STEP);
+        self.enqueue(view, &objects);
+        if sweep.is_under_way() { SWEEP_STEP_PAUSE } else { SWEEP_PAUSE }
     }
 
     /// Enqueues the keys that these changes affect. The cache is locked for each change, so that
@@ -168,10 +184,17 @@ mod tests {
                 let step = take_nodes();
                 assert!(step.len() < count);
                 enqueued.extend(step);
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(enqueued.len(), count);
             runners.resync.notify_one();
         }
+
+        let mut sweep = Walk::default();
+        for _ in 0..count / SWEEP_STEP {
+            assert_eq!(runners.continue_sweep(&view, &mut sweep), SWEEP_STEP_PAUSE);
+            assert_eq!(take_nodes().len(), SWEEP_STEP);
+        }
+        assert_eq!(runners.continue_sweep(&view, &mut sweep), SWEEP_PAUSE);
     }
 }

@@ -1,17 +1,18 @@
-//! Node leases, for Kubernetes clients that read them; Pontoon itself does not. The leader renews
-//! the leases of all live nodes at once, so that the writes share one raft entry and one fsync.
-//! Each Lease is owned by its Node, so garbage collection removes both.
+//! Node leases, for Kubernetes clients that read them; Pontoon itself does not. The leader renews a
+//! limited number in each round, so in a large cluster they take turns, and last longer. Each Lease
+//! is owned by its Node, so garbage collection removes both.
 
 use std::time::Duration;
 
 use futures::StreamExt;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
-use pontoon_cache::{Cache, Key, Liveness};
+use pontoon_cache::{Cache, Liveness};
 use pontoon_model::names::NAMESPACE_NODE_LEASE;
 use pontoon_model::resource;
+use pontoon_model::settings::NODE_LEASE_RATE;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
@@ -19,19 +20,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
 
-/// The duration of a lease, as in kubelet.
+/// The duration of a lease that is renewed in each round, as in kubelet.
 const DURATION_SECONDS: i64 = 40;
-/// How often leases are renewed, as in kubelet.
-const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+/// The time between two rounds, as in kubelet.
+const ROUND_SECONDS: i64 = 10;
 /// Leases that were renewed less than this ago are skipped: after an election, the previous leader
 /// has just renewed them.
-const RECENTLY: SignedDuration = SignedDuration::from_secs(5);
+const RECENT_SECONDS: i64 = 5;
 /// Leases written concurrently.
 const CONCURRENT_WRITES: usize = 256;
 
 /// Renews leases until `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(RENEW_INTERVAL);
+    let mut tick = tokio::time::interval(Duration::from_secs(ROUND_SECONDS.unsigned_abs()));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let renewing = async {
         loop {
@@ -57,25 +58,49 @@ struct Renewal {
     body: Value,
 }
 
-/// The leases to renew: those of live nodes, without recently renewed ones.
-fn due_renewals(cache: &Cache, now: Timestamp) -> Vec<Renewal> {
-    let alive = |node: &&std::sync::Arc<Node>| {
-        let name = node.metadata.name.as_deref().unwrap_or_default();
-        cache.liveness(name) == Some(Liveness::Alive) && node.metadata.deletion_timestamp.is_none()
-    };
-    cache.list::<Node>(None).filter(alive).filter_map(|node| renewal(cache, node, now)).collect()
+/// The age and the duration of a Lease in seconds. One without them has expired.
+fn age_and_duration(lease: Option<&Lease>, now: Timestamp) -> (i64, i64) {
+    let spec = lease.and_then(|lease| lease.spec.as_ref());
+    let renewed = spec.and_then(|spec| spec.renew_time.as_ref());
+    let age = renewed.map_or(i64::MAX, |time| now.duration_since(time.0).as_secs().abs());
+    (age, spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0).into())
 }
 
-/// The Lease of a node with the current time, or `None` if it was renewed recently.
-fn renewal(cache: &Cache, node: &Node, now: Timestamp) -> Option<Renewal> {
-    let (name, uid) = (node.metadata.name.clone()?, node.metadata.uid.clone()?);
-    let key = Key::new(resource::LEASES, Some(NAMESPACE_NODE_LEASE), &name);
-    let existing = cache.entry(&key);
-    let renewed_at =
-        existing.and_then(|entry| entry.object.typed::<Lease>().ok()?.spec?.renew_time);
-    if renewed_at.is_some_and(|at| now.duration_since(at.0).abs() < RECENTLY) {
-        return None;
+/// The writes of one round. The rate limits only routine renewals: the Lease of a live node never
+/// expires, and that of any other node expires as soon as in a small cluster.
+fn due_renewals(cache: &Cache, now: Timestamp) -> Vec<Renewal> {
+    let (mut renewals, mut alive) = (Vec::new(), Vec::new());
+    for node in cache.list::<Node>(None).filter(|node| node.metadata.deletion_timestamp.is_none()) {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let lease = cache.get::<Lease>(Some(NAMESPACE_NODE_LEASE), name).map(AsRef::as_ref);
+        let (age, duration) = age_and_duration(lease, now);
+        match cache.liveness(name) {
+            Some(Liveness::Alive) => alive.push((age, duration, node, lease.is_none())),
+            Some(_) if duration > DURATION_SECONDS => {
+                let body = json!({"spec": {"leaseDurationSeconds": DURATION_SECONDS}});
+                renewals.push(Renewal { node: name.to_owned(), is_new: false, body });
+            }
+            _ => {}
+        }
     }
+
+    let per_round = usize::try_from(cache.setting(NODE_LEASE_RATE) * ROUND_SECONDS).ok();
+    let per_round = per_round.filter(|count| *count > 0).unwrap_or(usize::MAX);
+    let rounds = i64::try_from(alive.len().div_ceil(per_round)).unwrap_or(1);
+
+    alive.sort_by_key(|(age, ..)| std::cmp::Reverse(*age));
+    for (place, (age, duration, node, is_new)) in alive.into_iter().enumerate() {
+        let expires_soon = age >= duration - 2 * ROUND_SECONDS;
+        if expires_soon || (place < per_round && age >= RECENT_SECONDS) {
+            renewals.extend(renewal(node, is_new, DURATION_SECONDS * rounds, now));
+        }
+    }
+    renewals
+}
+
+/// The Lease of a node with the current time.
+fn renewal(node: &Node, is_new: bool, duration: i64, now: Timestamp) -> Option<Renewal> {
+    let (name, uid) = (node.metadata.name.clone()?, node.metadata.uid.clone()?);
     let body = json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
@@ -86,11 +111,11 @@ fn renewal(cache: &Cache, node: &Node, now: Timestamp) -> Option<Renewal> {
         },
         "spec": {
             "holderIdentity": name,
-            "leaseDurationSeconds": DURATION_SECONDS,
+            "leaseDurationSeconds": duration,
             "renewTime": format!("{now:.6}"),
         },
     });
-    Some(Renewal { node: name, is_new: existing.is_none(), body })
+    Some(Renewal { node: name, is_new, body })
 }
 
 /// Writes a Lease. A failed write is retried in the next round.
@@ -112,7 +137,7 @@ async fn write(leader: &Leader, renewal: Renewal) {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_cache::{CachedObject, ClusterSettings};
+    use pontoon_cache::{ClusterSettings, Key};
     use pontoon_model::object::Object;
 
     use super::*;
@@ -122,9 +147,9 @@ mod tests {
     }
 
     fn put(cache: &mut Cache, resource: &'static resource::Resource, value: Value) {
-        let revision = 1;
-        let object = Object::from_value(resource, value, revision).unwrap();
-        cache.apply_written(CachedObject::read(&Key::of(&object), object).unwrap());
+        let object = Object::from_value(resource, value, cache.delivered(resource) + 1).unwrap();
+        let key = Key::of(&object);
+        cache.apply(resource, key.namespace.as_deref(), &key.name, Some(object)).unwrap();
     }
 
     /// A watch cache with these nodes. The leader has not checked those without a liveness yet.
@@ -169,5 +194,34 @@ mod tests {
         put(&mut cache, resource::LEASES, body);
         assert_eq!(due_nodes(&cache, 4), [], "it was renewed recently");
         assert_eq!(due_nodes(&cache, 10), [("a".to_owned(), false)]);
+    }
+
+    #[test]
+    fn the_leases_of_many_nodes_take_turns_and_expire_only_with_their_node() {
+        let names = Vec::from_iter((0..550).map(|number| format!("n{number}")));
+        let nodes = names.iter().map(|name| (name.as_str(), Some(Liveness::Alive)));
+        let mut cache = cache(&Vec::from_iter(nodes));
+        for second in (0..300).step_by(10) {
+            for lease in cache.list::<Lease>(None) {
+                let (age, duration) = age_and_duration(Some(lease), at(second));
+                assert!(age <= 60 && duration == 240, "{lease:?}");
+            }
+            let renewals = due_renewals(&cache, at(second));
+            assert_eq!(renewals.len(), if second == 0 { 550 } else { 100 });
+            for renewal in renewals {
+                put(&mut cache, resource::LEASES, renewal.body);
+            }
+        }
+
+        cache.set_liveness("n7", Liveness::Lost);
+        let Renewal { node, body, .. } = due_renewals(&cache, at(300)).remove(0);
+        assert_eq!((node.as_str(), body), ("n7", json!({"spec": {"leaseDurationSeconds": 40}})));
+
+        let settings = json!({NODE_LEASE_RATE.annotation(): "0"});
+        let system = json!({"metadata": {"name": "kube-system", "annotations": settings}});
+        put(&mut cache, resource::NAMESPACES, system);
+        let unlimited = due_renewals(&cache, at(300));
+        assert_eq!(unlimited.len(), 550);
+        assert!(unlimited.iter().all(|renewal| renewal.body["spec"]["leaseDurationSeconds"] == 40));
     }
 }

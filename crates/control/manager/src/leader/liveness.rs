@@ -2,25 +2,31 @@
 //! it. If gossip sees a node alive, but its agent sends no heartbeats, it counts as silent. A node
 //! that was locked out by a rotation of the certificate authority (CA) counts as lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod gossip_news;
+mod node_state;
+mod verified;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::Liveness;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer, PROBE_TIMEOUT, Reachability};
-use pontoon_gossip::{GossipMember, GossipStatus};
-use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
-use pontoon_model::node_state::NodeExt;
+use pontoon_gossip::GossipStatus;
+use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
 use super::pod_leases::PodLeases;
 use crate::view::View;
+use gossip_news::GossipNews;
+use node_state::Heartbeats;
+pub(super) use node_state::NodeState;
+use verified::VerifiedNodes;
 
 /// How often all nodes are checked, even without a change in gossip.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,14 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const LONG_PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// After a start, nodes that gossip has not mentioned yet count as alive for this long.
 pub const UNKNOWN_GRACE: Duration = Duration::from_secs(10);
-/// A lost node that gossip sees alive again may still be starting. If it does not show its
-/// certificate in this number of checks, gossip is believed: its API may be blocked by a firewall.
-const UNANSWERED_MAX: u32 = 10;
-/// Most certificates that one check verifies. A new leader has to verify those of all nodes, and
-/// thousands of TLS handshakes at once would all time out.
-const VERIFICATIONS_MAX: usize = 128;
-/// An agent counts as silent after this long without a new heartbeat. One is stored every minute.
-const SILENT_AFTER: Duration = Duration::from_secs(90);
+/// Most nodes that one check probes although they are lost already. Gossip reports their return.
+const LOST_PROBES_MAX: usize = 16;
 
 /// Checks the nodes until `stop` is cancelled.
 pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
@@ -50,16 +50,29 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
     let reports = AddressSource::Reports(Arc::new(move |name| view.read().node(name).cloned()));
     let prober = leader.dialer.or(reports);
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut gossip = GossipNews::default();
     loop {
-        tokio::select! {
-            _ = tick.tick() => {}
-            changed = leader.gossip_members.changed() => if changed.is_err() { return },
+        let checks_all = tokio::select! {
+            biased;
             () = stop.cancelled() => return,
+            _ = tick.tick() => true,
+            () = gossip.next_deadline() => false,
+            changed = leader.gossip_members.changed() => match changed {
+                Ok(()) => false,
+                Err(_) => return,
+            },
+        };
+
+        let members = leader.gossip_members.borrow_and_update().clone();
+        let changed = gossip.update(&members, leader.slowdown, Instant::now());
+        let nodes = nodes(&leader.view, (!checks_all).then_some(&changed));
+        if checks_all {
+            heartbeats.update(&nodes, Instant::now());
+            pod_leases.update(&nodes, &leader.view, Instant::now());
+            verified.forget_removed(&nodes);
         }
-        let gossip_members = leader.gossip_members.borrow_and_update().clone();
-        let nodes = nodes(&leader);
-        heartbeats.update(&nodes, Instant::now());
-        pod_leases.update(&nodes, &leader.view, Instant::now());
+
         let check = LivenessCheck {
             cluster: &leader.cluster,
             view: &leader.view,
@@ -70,7 +83,7 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
             probe_timeout: PROBE_TIMEOUT * leader.slowdown,
         };
         tokio::select! {
-            () = check.update_liveness(&nodes, &gossip_members, &mut verified) => {}
+            () = check.update_liveness(&nodes, &gossip, &mut verified) => {}
             () = stop.cancelled() => return,
         }
     }
@@ -91,121 +104,39 @@ struct LivenessCheck<'a> {
     probe_timeout: Duration,
 }
 
-/// A node's state before the check.
-#[derive(Default)]
-pub(super) struct NodeState {
-    pub(super) name: String,
-    /// The result of the last check; `None` before the first one.
-    pub(super) liveness: Option<Liveness>,
-    /// Whether the Node object says that the node is lost. An earlier leader may have found that.
-    pub(super) is_recorded_lost: bool,
-    /// The last heartbeat, by the node's clock.
-    pub(super) heartbeat: Option<Timestamp>,
-    /// Whether the node has a lease on pods that must not run on two nodes. Versions without
-    /// volumes do not support that.
-    pub(super) has_lease: bool,
-}
-
-impl NodeState {
-    /// Whether the node was lost at the last check, by this leader or an earlier one.
-    fn was_lost(&self) -> bool {
-        self.liveness == Some(Liveness::Lost) || self.is_recorded_lost
+/// The state of the nodes with these names in the watch cache; `None`: of all.
+fn nodes(view: &View, names: Option<&BTreeSet<String>>) -> Vec<NodeState> {
+    let cache = view.read();
+    let state = |node: &Arc<Node>| NodeState::of(node, |name| cache.liveness(name));
+    match names {
+        Some(names) => names.iter().filter_map(|name| state(cache.node(name)?)).collect(),
+        None => cache.list::<Node>(None).filter_map(state).collect(),
     }
-}
-
-/// The nodes whose certificates were checked after the last change of the trusted CAs. Gossip uses
-/// another key, so a node that was locked out still seems to be alive for a while.
-#[derive(Default)]
-struct VerifiedNodes {
-    /// The [`NodeDialer::trust_generation`] of the checks.
-    trust_generation: u64,
-    names: BTreeSet<String>,
-    /// How often each of the other nodes has not answered.
-    unanswered: BTreeMap<String, u32>,
-    /// How often each of them was asked.
-    attempts: BTreeMap<String, u32>,
-}
-
-impl VerifiedNodes {
-    /// Forgets removed nodes, and all of them if the trusted CAs have changed.
-    fn update(&mut self, trust_generation: u64, nodes: &[NodeState]) {
-        if self.trust_generation != trust_generation {
-            *self = Self { trust_generation, ..Self::default() };
-        }
-        let existing: BTreeSet<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-        self.names.retain(|name| existing.contains(name.as_str()));
-        self.unanswered.retain(|name, _| existing.contains(name.as_str()));
-        self.attempts.retain(|name, _| existing.contains(name.as_str()));
-    }
-
-    fn add(&mut self, node: String) {
-        self.forget(&node);
-        self.names.insert(node);
-    }
-
-    fn forget(&mut self, node: &str) {
-        self.unanswered.remove(node);
-        self.attempts.remove(node);
-        self.names.remove(node);
-    }
-
-    /// Chooses the nodes to verify in one check: those that were asked least often, and of these
-    /// first the ones that count as lost until then.
-    fn take_turns<'n>(&mut self, mut nodes: Vec<&'n NodeState>) -> Vec<&'n NodeState> {
-        nodes.sort_by_cached_key(|node| (self.attempts.get(&node.name).copied(), !node.was_lost()));
-        nodes.truncate(VERIFICATIONS_MAX);
-        for node in &nodes {
-            let attempts = self.attempts.entry(node.name.clone()).or_default();
-            *attempts = attempts.saturating_add(1);
-        }
-        nodes
-    }
-
-    /// Counts a check without an answer. Returns whether there were enough of them.
-    fn give_up(&mut self, node: &str) -> bool {
-        let count = self.unanswered.entry(node.to_owned()).or_default();
-        *count = count.saturating_add(1);
-        *count > UNANSWERED_MAX
-    }
-}
-
-/// The state of all nodes in the watch cache.
-fn nodes(leader: &Leader) -> Vec<NodeState> {
-    let cache = leader.view.read();
-    let state = |node: &Arc<Node>| {
-        let name = node.metadata.name.clone()?;
-        let conditions = node.conditions().iter();
-        let annotations = node.metadata.annotations.as_ref();
-        Some(NodeState {
-            liveness: cache.liveness(&name),
-            is_recorded_lost: node.is_recorded_lost(),
-            has_lease: annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY)),
-            heartbeat: conditions.filter_map(|c| Some(c.last_heartbeat_time.as_ref()?.0)).max(),
-            name,
-        })
-    };
-    cache.list::<Node>(None).filter_map(state).collect()
 }
 
 impl LivenessCheck<'_> {
-    /// Updates the liveness of all nodes. Probes those that gossip does not see alive, and the
+    /// Updates the liveness of these nodes. Probes those that gossip does not see alive, and the
     /// others once after each change of the trusted CAs.
     async fn update_liveness(
         &self,
         nodes: &[NodeState],
-        gossip_members: &[GossipMember],
+        gossip: &GossipNews,
         verified: &mut VerifiedNodes,
     ) {
-        verified.update(self.dialer.trust_generation(), nodes);
-        let gossip_statuses: BTreeMap<&str, GossipStatus> =
-            gossip_members.iter().map(|member| (member.name.as_str(), member.status)).collect();
-        let (mut probes, mut unverified) = (JoinSet::new(), Vec::new());
+        verified.follow_trust(self.dialer.trust_generation());
+        let (mut probes, mut unverified, mut lost) = (JoinSet::new(), Vec::new(), Vec::new());
         for node in nodes {
+            let is_lost = node.liveness == Some(Liveness::Lost);
+            let is_verified = verified.names.contains(&node.name);
             // Any node can spread false gossip about another, so gossip alone only triggers a
             // probe.
-            match gossip_statuses.get(node.name.as_str()) {
+            match gossip.status(&node.name) {
+                _ if is_lost && gossip.is_overdue(&node.name) => lost.push(node),
+                // A node that has never answered may be behind a firewall.
+                _ if is_verified && gossip.is_overdue(&node.name) => {
+                    probes.spawn(self.probe_suspect(node).boxed());
+                }
                 Some(GossipStatus::Alive | GossipStatus::Suspect) => {
-                    let is_verified = verified.names.contains(&node.name);
                     if is_verified || !node.was_lost() {
                         self.set_responding(&node.name);
                     }
@@ -220,13 +151,30 @@ impl LivenessCheck<'_> {
                 // Node object. If that still exists, the node did not leave, whatever gossip says.
                 _ => {
                     verified.forget(&node.name);
-                    probes.spawn(self.probe_node(node).boxed());
+                    if is_lost {
+                        lost.push(node);
+                    } else {
+                        probes.spawn(self.probe_node(node).boxed());
+                    }
                 }
             }
+        }
+
+        lost.shuffle(&mut rand::rng());
+        for node in lost.into_iter().take(LOST_PROBES_MAX) {
+            probes.spawn(self.probe_node(node).boxed());
         }
         for node in verified.take_turns(unverified) {
             probes.spawn(self.verify_node(&node.name).boxed());
         }
+        self.record_results(probes, verified).await;
+    }
+
+    async fn record_results(
+        &self,
+        mut probes: JoinSet<(String, Option<Liveness>)>,
+        verified: &mut VerifiedNodes,
+    ) {
         while let Some(result) = probes.join_next().await {
             match result {
                 // A daemon can answer and yet be missing in gossip, for example after
@@ -235,7 +183,10 @@ impl LivenessCheck<'_> {
                     self.set_responding(&node);
                     verified.add(node);
                 }
-                Ok((node, Some(liveness))) => set_liveness(self.view, &node, liveness),
+                Ok((node, Some(liveness))) => {
+                    verified.names.remove(&node);
+                    set_liveness(self.view, &node, liveness);
+                }
                 Ok((node, None)) => {
                     if verified.give_up(&node) {
                         self.set_responding(&node);
@@ -270,6 +221,15 @@ impl LivenessCheck<'_> {
             });
             (name, liveness)
         }
+    }
+
+    /// Probes a node that gossip only suspects. Whether a slow daemon is down, gossip decides.
+    fn probe_suspect(
+        &self,
+        node: &NodeState,
+    ) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
+        self.probe_node(node)
+            .map(|(name, found)| (name, found.filter(|found| *found != Liveness::DaemonDown)))
     }
 
     /// Probes a node. Returns its name and what the probe has found.
@@ -315,35 +275,6 @@ fn set_liveness(view: &View, node: &str, liveness: Liveness) {
         }
         cache.set_liveness(node, liveness)
     });
-}
-
-/// The last heartbeat of each node, and when this manager first saw it. The heartbeat itself has
-/// the time of the node's clock, which may be wrong.
-#[derive(Default)]
-struct Heartbeats(BTreeMap<String, (Option<Timestamp>, Instant)>);
-
-impl Heartbeats {
-    fn update(&mut self, nodes: &[NodeState], now: Instant) {
-        let mut updated = BTreeMap::new();
-        for node in nodes {
-            // After an outage of its daemon, a node has the full time again to send a heartbeat.
-            let is_down = matches!(node.liveness, Some(Liveness::DaemonDown | Liveness::Lost));
-            let first_seen = match self.0.get(&node.name) {
-                Some((heartbeat, first_seen)) if *heartbeat == node.heartbeat && !is_down => {
-                    *first_seen
-                }
-                _ => now,
-            };
-            updated.insert(node.name.clone(), (node.heartbeat, first_seen));
-        }
-        self.0 = updated;
-    }
-
-    fn is_silent(&self, node: &str, now: Instant) -> bool {
-        self.0
-            .get(node)
-            .is_some_and(|(_, first_seen)| now.duration_since(*first_seen) > SILENT_AFTER)
-    }
 }
 
 #[cfg(test)]

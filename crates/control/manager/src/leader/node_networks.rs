@@ -30,18 +30,19 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
     }
 }
 
-/// The networks that are on one node.
+/// The networks that are on one node, whose Node object is gone.
 fn networks_of_nodes(view: &View) -> Vec<Object> {
     let cache = view.read();
     let objects = cache.entries(NETWORKS, None).map(|(_, entry)| &entry.object);
     let is_on_node = |object: &&Object| {
-        !object.meta.is_terminating() && !object.field("spec.nodeName").is_empty()
+        let node = object.field("spec.nodeName");
+        !object.meta.is_terminating() && !node.is_empty() && cache.node(&node).is_none()
     };
     objects.filter(is_on_node).cloned().collect()
 }
 
-/// Deletes those of these networks whose node has no record. The Node object does not count: it is
-/// created after the node has joined, and again if a user deletes it.
+/// Deletes those of these networks whose node has no record. A missing Node object is no proof: it
+/// is created after the node has joined, and again if a user deletes it.
 async fn delete_orphans(networks: Vec<Object>, records: &ClusterRecords, objects: &Objects) {
     if networks.is_empty() {
         return;

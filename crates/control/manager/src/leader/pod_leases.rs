@@ -2,7 +2,7 @@
 //! same time (decision 25): computes when a node that sends no heartbeats has certainly stopped
 //! them, so that they can be replaced.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -19,7 +19,7 @@ const MARGIN: Duration = Duration::from_secs(30 + 2 * HEARTBEAT_SECONDS.unsigned
 
 /// The last heartbeat of each node, and when this manager first saw it.
 #[derive(Default)]
-pub(super) struct PodLeases(BTreeMap<String, (Option<Timestamp>, Instant)>);
+pub(super) struct PodLeases(HashMap<String, (Option<Timestamp>, Instant)>);
 
 impl PodLeases {
     /// Records in the watch cache which leases have ended.
@@ -38,7 +38,7 @@ impl PodLeases {
 
     /// All nodes, and whether they had a lease that has certainly ended.
     fn check(&mut self, nodes: &[NodeState], now: Instant) -> Vec<(String, bool)> {
-        let mut updated = BTreeMap::new();
+        let mut updated = HashMap::with_capacity(nodes.len());
         for node in nodes {
             let first_seen = match self.0.get(&node.name) {
                 Some((heartbeat, first_seen)) if *heartbeat == node.heartbeat => *first_seen,

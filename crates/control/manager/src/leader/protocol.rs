@@ -7,7 +7,7 @@ use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::tags;
 use pontoon_gossip::GossipMember;
-use pontoon_store::Read;
+use pontoon_store::{PROTOCOL, Read};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +26,9 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
     let check = async {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            if store.protocol() >= PROTOCOL {
+                continue;
+            }
             let Ok(nodes) = leader.records.nodes(Read::Local).await else { continue };
             let find_common_version =
                 |nodes: &[NodeRecord]| common_version(nodes, &leader.gossip_members.borrow());
@@ -81,7 +84,7 @@ mod tests {
             name: name.to_owned(),
             address: "192.0.2.1:7946".parse().unwrap(),
             status,
-            meta: MemberMeta { tags, ..MemberMeta::default() },
+            meta: MemberMeta { tags, ..MemberMeta::default() }.into(),
             incarnation: 1,
             since_ms: 0,
         }

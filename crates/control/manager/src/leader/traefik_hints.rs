@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_controllers::EventType;
 use pontoon_controllers::label_routes::{TRAEFIK_HINT, with_unread_traefik_labels};
+use pontoon_model::resource::{DAEMON_SETS, DEPLOYMENTS, NAMESPACES, SERVICES, STATEFUL_SETS};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
@@ -16,8 +17,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
-    let mut hinted = HashSet::new();
+    let (mut hinted, mut checked) = (HashSet::new(), None);
     while stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
+        let sources = [DAEMON_SETS, DEPLOYMENTS, NAMESPACES, SERVICES, STATEFUL_SETS];
+        let revisions = sources.map(|resource| leader.view.read().delivered(resource));
+        if checked.replace(revisions) == Some(revisions) {
+            continue;
+        }
+
         let workloads = with_unread_traefik_labels(&leader.view.read());
         for workload in workloads.iter().filter(|workload| !hinted.contains(&workload.uid)) {
             let details = EventDetails {

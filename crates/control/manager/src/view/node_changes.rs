@@ -1,34 +1,52 @@
-//! The changes of the watch cache that a node may need. Each node gets those of its own pods and of
-//! its Node object, so that a change of a pod costs the same however many nodes there are.
+//! The changes of the watch cache that a node may need. Each node gets those of its own pods, of
+//! its Node object and of what it uses, so that they cost the same however many nodes there are.
+//! The changes that all nodes need come in batches.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use parking_lot::Mutex;
-use pontoon_cache::{Cache, CacheChange, CachedObject};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::node_paths::current_offer;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
+use pontoon_model::volumes::nodes_with_data;
+use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, mpsc};
+use tokio::time::{Instant, sleep_until};
+
+use super::node_interests::InterestIndex;
 
 /// Changes buffered for a slow node, of its own objects and of shared ones. One that falls further
 /// behind must list everything again.
 const OWN_BUFFERED: usize = 1024;
 const SHARED_BUFFERED: usize = 4096;
+/// How many changes of [`LISTED_FOR_ALL`] are remembered by their keys.
+const KEYS_KEPT: usize = 1024;
 
-/// The resources whose objects several nodes may need. A change of any other must not wake the
+/// After a batch, a stream pauses for a millisecond per this many streams. So a manager sends about
+/// 10,000 batches a second at most, however many nodes join or endpoints change.
+const STREAMS_PER_MILLISECOND: usize = 10;
+/// Agents allow for this before they stop a pod that has left its Services.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The resources whose objects all nodes may need. A change of any other must not wake the
 /// streams of all nodes.
-pub const SHARED_RESOURCES: [&Resource; 9] = [
+pub const SHARED_RESOURCES: [&Resource; 5] = [
     resource::CSI_DRIVERS,
     resource::INGRESSES,
     resource::INGRESS_CLASSES,
     resource::SERVICES,
     resource::ENDPOINT_SLICES,
+];
+
+/// The resources of which a node gets the objects that it uses.
+pub const USED_RESOURCES: [&Resource; 4] = [
     resource::CONFIG_MAPS,
     resource::SECRETS,
     resource::PERSISTENT_VOLUME_CLAIMS,
@@ -44,17 +62,23 @@ pub(super) struct NodeSenders {
     /// By the node's name. A node that connects again may have two for a while.
     own: Mutex<HashMap<String, Vec<mpsc::Sender<Arc<CacheChange>>>>>,
     shared: broadcast::Sender<Arc<CacheChange>>,
-    /// How many changes of [`LISTED_FOR_ALL`] were sent to `shared`.
-    shared_count: AtomicU64,
+    /// How many changes of [`LISTED_FOR_ALL`] were sent to `shared`, and the keys of the last ones.
+    listed_changes: Mutex<(u64, VecDeque<Key>)>,
+    pub(super) interests: InterestIndex,
 }
 
 /// The changes that one node may need.
 pub struct NodeChanges {
     node: String,
-    /// Changes of the node's pods, its VolumeAttachments and its Node object.
+    /// Changes of the node's pods, its Node object, and what it uses.
     own: mpsc::Receiver<Arc<CacheChange>>,
-    /// Changes of objects that several nodes may need.
+    /// Changes of objects that all nodes may need.
     shared: broadcast::Receiver<Arc<CacheChange>>,
+    /// Counts the streams.
+    shared_sender: broadcast::Sender<Arc<CacheChange>>,
+    /// The rest of the present batch, with the next change last.
+    batch: Vec<Arc<CacheChange>>,
+    next_batch: Instant,
 }
 
 /// The receiver was too slow, and changes were lost.
@@ -68,23 +92,71 @@ impl NodeChanges {
     /// When changes were lost. Subscribe again, and then read the whole cache.
     pub async fn next(&mut self) -> Result<Arc<CacheChange>, Lagged> {
         loop {
-            let change = tokio::select! {
-                own = self.own.recv() => return own.ok_or(Lagged),
-                shared = self.shared.recv() => shared.map_err(|_| Lagged)?,
-            };
-            // It comes with the node's own changes. In two channels, an older state could be last.
-            let is_own = change.key.is(resource::NODES) && change.key.name == self.node;
-            if !is_own {
+            if let Some(change) = self.batch.pop() {
                 return Ok(change);
             }
+
+            let shared = async {
+                if Instant::now() < self.next_batch {
+                    sleep_until(self.next_batch).await;
+                }
+                self.shared.recv().await
+            };
+            tokio::select! {
+                // A pod does not wait, and must not overtake the Services in its environment.
+                own = self.own.recv() => {
+                    self.batch.push(own.ok_or(Lagged)?);
+                    self.prepend_shared(Vec::new())?;
+                }
+                first = shared => {
+                    self.prepend_shared(vec![first.map_err(|_| Lagged)?])?;
+                    self.next_batch = Instant::now() + self.pause();
+                }
+            }
         }
+    }
+
+    /// How long a stream collects what all nodes need, after it has sent some of that.
+    #[must_use]
+    pub fn pause(&self) -> Duration {
+        let milliseconds = self.shared_sender.receiver_count() / STREAMS_PER_MILLISECOND;
+        Duration::from_millis(milliseconds as u64).min(PAUSE_MAX)
+    }
+
+    /// Begins the batch with these shared changes and those that wait. Of consecutive states of an
+    /// EndpointSlice it gets only the last. Skipping others would reorder a Service's slices.
+    fn prepend_shared(&mut self, mut changes: Vec<Arc<CacheChange>>) -> Result<(), Lagged> {
+        while changes.len() < SHARED_BUFFERED {
+            match self.shared.try_recv() {
+                Ok(change) => changes.push(change),
+                Err(TryRecvError::Empty) => break,
+                Err(_) => return Err(Lagged),
+            }
+        }
+
+        for change in changes.into_iter().rev() {
+            let key = &change.key;
+            // It comes with the node's own changes. In two channels, an older state could be last.
+            let is_own = key.is(resource::NODES) && key.name == self.node;
+            let is_outdated = key.is(resource::ENDPOINT_SLICES)
+                && self.batch.last().is_some_and(|next| next.key == *key);
+            if !is_own && !is_outdated {
+                self.batch.push(change);
+            }
+        }
+        Ok(())
     }
 }
 
 impl Default for NodeSenders {
     fn default() -> Self {
         let shared = broadcast::Sender::new(SHARED_BUFFERED);
-        Self { own: Mutex::default(), shared, shared_count: AtomicU64::new(0) }
+        Self {
+            own: Mutex::default(),
+            shared,
+            listed_changes: Mutex::default(),
+            interests: InterestIndex::default(),
+        }
     }
 }
 
@@ -96,11 +168,21 @@ impl NodeSenders {
         let senders = senders.entry(node.to_owned()).or_default();
         senders.retain(|sender| !sender.is_closed());
         senders.push(sender);
-        NodeChanges { node: node.to_owned(), own, shared }
+        NodeChanges {
+            node: node.to_owned(),
+            own,
+            shared,
+            shared_sender: self.shared.clone(),
+            batch: Vec::new(),
+            next_batch: Instant::now(),
+        }
     }
 
-    pub(super) fn shared_count(&self) -> u64 {
-        self.shared_count.load(Ordering::SeqCst)
+    pub(super) fn changed_since(&self, earlier: Option<u64>) -> (u64, Option<BTreeSet<Key>>) {
+        let (generation, keys) = &*self.listed_changes.lock();
+        let missed = earlier.and_then(|earlier| usize::try_from(generation - earlier).ok());
+        let first = missed.and_then(|missed| keys.len().checked_sub(missed));
+        (*generation, first.map(|first| keys.range(first..).cloned().collect()))
     }
 
     /// Passes a change to the nodes that may need it.
@@ -117,6 +199,14 @@ impl NodeSenders {
             nodes.dedup();
             nodes.into_iter().for_each(|node| self.send_to(node, change));
             false
+        } else if USED_RESOURCES.contains(&key.resource) {
+            let mut nodes = BTreeSet::from_iter(self.interests.nodes(key));
+            // A node cannot know of a volume that it has yet to create.
+            let volume = change.new.as_ref().and_then(|entry| entry.get::<PersistentVolume>());
+            let keepers = volume.into_iter().flat_map(|volume| nodes_with_data(volume));
+            nodes.extend(keepers.map(Arc::from));
+            nodes.iter().for_each(|node| self.send_to(node, change));
+            key.is(resource::SECRETS) && ingress::is_secret_used(cache, key)
         } else if key.is(resource::NODES) {
             self.send_to(&key.name, change);
             concerns_other_nodes(change) || ingress::changes_node_labels(change)
@@ -128,7 +218,12 @@ impl NodeSenders {
         };
         if is_shared || gateway_routes::concerns_nodes(change, cache) {
             if LISTED_FOR_ALL.contains(&key.resource) {
-                self.shared_count.fetch_add(1, Ordering::SeqCst);
+                let (generation, keys) = &mut *self.listed_changes.lock();
+                *generation += 1;
+                if keys.len() == KEYS_KEPT {
+                    keys.pop_front();
+                }
+                keys.push_back(key.clone());
             }
             // Fails without subscribers, which is not an error.
             drop(self.shared.send(Arc::clone(change)));
@@ -170,102 +265,4 @@ fn concerns_other_nodes(change: &CacheChange) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use pontoon_cache::ClusterSettings;
-    use pontoon_model::object::Object;
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    /// A watch cache whose changes are sent to nodes.
-    struct NodeChangesFixture {
-        cache: Cache,
-        senders: NodeSenders,
-        revision: u64,
-    }
-
-    impl NodeChangesFixture {
-        fn put(&mut self, resource: &'static Resource, name: &str, mut body: Value) {
-            self.revision += 1;
-            body["metadata"] = json!({"name": name, "namespace": "n", "uid": name});
-            let object = Object::from_value(resource, body, self.revision).unwrap();
-            let change = self.cache.apply(resource, Some("n"), name, Some(object)).unwrap();
-            self.senders.send(&Arc::new(change.unwrap()), &self.cache);
-        }
-
-        fn bind(&mut self, pod: &str, node: &str) {
-            self.put(resource::PODS, pod, json!({"spec": {"containers": [], "nodeName": node}}));
-        }
-    }
-
-    fn fixture() -> NodeChangesFixture {
-        let cache = Cache::new(ClusterSettings::default());
-        NodeChangesFixture { cache, senders: NodeSenders::default(), revision: 0 }
-    }
-
-    /// The names of the changed objects since the last call.
-    async fn received(changes: &mut NodeChanges) -> Vec<String> {
-        let mut names = Vec::new();
-        while !changes.own.is_empty() || !changes.shared.is_empty() {
-            // Nothing comes after a change that is skipped.
-            let next = tokio::time::timeout(std::time::Duration::from_millis(1), changes.next());
-            names.extend(next.await.map(|change| change.unwrap().key.name.clone()));
-        }
-        names.sort();
-        names
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nodes_get_their_own_pods_and_shared_objects() {
-        let mut fixture = fixture();
-        let [mut a, mut b] = ["a", "b"].map(|node| fixture.senders.subscribe(node));
-        fixture.bind("p1", "a");
-        fixture.bind("p2", "b");
-        fixture.bind("pending", "");
-        fixture.put(resource::SERVICES, "s", json!({}));
-        fixture.put(resource::DEPLOYMENTS, "d", json!({}));
-        assert_eq!(received(&mut a).await, ["p1", "s"]);
-        assert_eq!(received(&mut b).await, ["p2", "s"]);
-        // Another pod with the name of a deleted one: both nodes must know.
-        fixture.bind("p1", "b");
-        for changes in [&mut a, &mut b] {
-            assert_eq!(received(changes).await, ["p1"]);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn heartbeats_go_only_to_their_node() {
-        let mut fixture = fixture();
-        let [mut a, mut b] = ["a", "b"].map(|node| fixture.senders.subscribe(node));
-        let node = |range: &str, heartbeat: &str| {
-            let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": heartbeat});
-            json!({"spec": {"podCIDR": range}, "status": {"conditions": [ready]}})
-        };
-        for (range, second, is_heartbeat) in
-            [("10.0.1.0/24", 1, false), ("10.0.1.0/24", 2, true), ("10.0.2.0/24", 2, false)]
-        {
-            fixture.put(resource::NODES, "a", node(range, &format!("2026-01-01T00:00:0{second}Z")));
-            assert_eq!(received(&mut a).await, ["a"], "once");
-            assert_eq!(received(&mut b).await.is_empty(), is_heartbeat);
-        }
-        let lost = json!({"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown"});
-        let lost = json!({"spec": {"podCIDR": "10.0.2.0/24"}, "status": {"conditions": [lost]}});
-        fixture.put(resource::NODES, "a", lost);
-        assert_eq!(received(&mut b).await, ["a"], "all nodes must know that it is lost");
-    }
-
-    #[tokio::test]
-    async fn a_node_that_is_too_slow_must_list_again() {
-        let mut fixture = fixture();
-        let mut slow = fixture.senders.subscribe("a");
-        let count = OWN_BUFFERED + 1;
-        (0..count).for_each(|number| fixture.bind(&number.to_string(), "a"));
-        for _ in 0..OWN_BUFFERED {
-            slow.next().await.unwrap();
-        }
-        assert!(slow.next().await.is_err());
-        let mut again = fixture.senders.subscribe("a");
-        fixture.bind("last", "a");
-        assert_eq!(again.next().await.unwrap().key.name, "last");
-    }
-}
+mod tests;

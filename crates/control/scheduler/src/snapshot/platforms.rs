@@ -33,6 +33,10 @@ fn images(pod: &Pod) -> impl Iterator<Item = &str> {
 impl ClusterSnapshot {
     /// The nodes that list foreign images, if the cluster has several architectures.
     pub fn nodes_with_foreign_images(&self) -> Vec<&str> {
+        if self.with_foreign_images.is_empty() {
+            return Vec::new();
+        }
+
         let listing = self.with_foreign_images.iter().map(|index| &self.nodes[*index]);
         let mut nodes = self.present_nodes.iter().map(|index| &self.nodes[*index]);
         let first = nodes.next().map(|node| node.docker.architecture());

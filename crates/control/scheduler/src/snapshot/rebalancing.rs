@@ -88,6 +88,9 @@ pub fn rebalance(snapshot: &ClusterSnapshot, pods: &[Arc<Pod>], seed: u64) -> Ve
         }
     }
     let loads = snapshot.loads();
+    let mut by_load: Vec<usize> = loads.keys().copied().collect();
+    by_load.sort_by_cached_key(|node| loads[node]);
+
     let mut candidates: Vec<(u64, &Arc<Pod>)> = workloads
         .iter()
         .filter_map(|(key, pods)| {
@@ -95,7 +98,8 @@ pub fn rebalance(snapshot: &ClusterSnapshot, pods: &[Arc<Pod>], seed: u64) -> Ve
             let first = (key.0.to_owned(), pods.first()?.metadata.name.clone()?);
             let workload = snapshot.workload(&snapshot.pods.get(&first)?.info)?;
             let is_complete = pods.len() >= 2 && pods.len() == workload.total;
-            let pod = snapshot.worst_placed(workload, pods, &loads).filter(|_| is_complete)?;
+            let pod =
+                snapshot.worst_placed(workload, pods, &loads, &by_load).filter(|_| is_complete)?;
             Some((hash_of(&(seed, key)), pod))
         })
         .collect();
@@ -153,22 +157,22 @@ impl ClusterSnapshot {
     }
 
     /// A pod of the workload on the node that has the most of them, and of these nodes the highest
-    /// load; `None` if no other node can be better.
+    /// load; `None` if no other node can be better. `by_load` has the least loaded node first.
     fn worst_placed<'p>(
         &self,
         workload: &Workload,
         pods: &[&'p Arc<Pod>],
         loads: &BTreeMap<usize, i64>,
+        by_load: &[usize],
     ) -> Option<&'p Arc<Pod>> {
         let load = |node: &usize| loads.get(node).copied().unwrap_or(0);
         let count = |node: &usize| workload.pods_by_node.get(node).copied().unwrap_or(0);
         let worst =
             workload.pods_by_node.keys().max_by_key(|node| (count(node), load(node), **node))?;
-        let others = || loads.keys().filter(move |node| *node != worst);
-        let could_spread = others().any(|node| count(node) + 2 <= count(worst));
-        let could_relieve = others().any(|node| {
-            count(node) < count(worst) && load(worst).saturating_sub(load(node)) >= MIN_DIFFERENCE
-        });
+        let most = count(worst);
+        let could_spread = most >= 2 && by_load.iter().any(|node| count(node) + 2 <= most);
+        let is_lighter = |node: &&usize| load(worst).saturating_sub(load(node)) >= MIN_DIFFERENCE;
+        let could_relieve = by_load.iter().take_while(is_lighter).any(|node| count(node) < most);
         let name = &self.nodes[*worst].name;
         let is_there = |pod: &&&Arc<Pod>| {
             pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()) == Some(name)

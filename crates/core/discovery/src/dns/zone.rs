@@ -33,7 +33,7 @@ pub struct ClusterZone {
     by_address: OrdSet<(IpAddr, ServiceName)>,
     /// Address and namespace of the known pods.
     pods: Arc<HashSet<(IpAddr, Box<str>)>>,
-    pod_ranges: Arc<[IpNet]>,
+    pod_ranges: OrdSet<IpNet>,
 }
 
 /// The result of a lookup.
@@ -66,7 +66,7 @@ impl ClusterZone {
             services: OrdMap::new(),
             by_address: OrdSet::new(),
             pods: Arc::default(),
-            pod_ranges: Arc::default(),
+            pod_ranges: OrdSet::new(),
         }
     }
 
@@ -93,15 +93,18 @@ impl ClusterZone {
         }
     }
 
-    /// Replaces the pods that this node knows, and all nodes. Other pods are recognized by their
-    /// node's pod range.
-    pub fn set_pods<'a>(
-        &mut self,
-        pods: impl IntoIterator<Item = &'a Pod>,
-        nodes: impl IntoIterator<Item = &'a Node>,
-    ) {
+    /// Replaces the pods that this node knows, and the [ranges](Self::pod_ranges) of all nodes, by
+    /// which other pods are recognized.
+    pub fn set_pods<'a>(&mut self, pods: impl IntoIterator<Item = &'a Pod>, ranges: OrdSet<IpNet>) {
         self.pods = Arc::new(pods.into_iter().flat_map(pod_addresses).collect());
-        self.pod_ranges = nodes.into_iter().flat_map(pod_ranges).collect();
+        self.pod_ranges = ranges;
+    }
+
+    /// The pod ranges of a node, without host bits.
+    pub fn pod_ranges(node: &Node) -> BTreeSet<IpNet> {
+        let specs = node.spec.iter();
+        let ranges = specs.flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
+        ranges.filter_map(|range| Some(range.parse::<IpNet>().ok()?.trunc())).collect()
     }
 
     /// The cluster's domain in lower case, without a final dot.
@@ -171,7 +174,9 @@ impl ClusterZone {
     }
 
     fn is_in_range(&self, address: IpAddr) -> bool {
-        self.ranges.iter().chain(&*self.pod_ranges).any(|range| range.contains(&address))
+        let mut around = std::iter::successors(Some(IpNet::from(address)), IpNet::supernet);
+        self.ranges.iter().any(|range| range.contains(&address))
+            || around.any(|range| self.pod_ranges.contains(&range))
     }
 }
 
@@ -186,14 +191,6 @@ fn pod_addresses(pod: &Pod) -> Vec<(IpAddr, Box<str>)> {
         .chain(status.pod_ip.as_deref())
         .filter_map(|ip| Some((ip.parse().ok()?, namespace.into())))
         .collect()
-}
-
-fn pod_ranges(node: &Node) -> Vec<IpNet> {
-    let Some(spec) = &node.spec else { return Vec::new() };
-    let all = spec.pod_cidrs.iter().flatten().map(String::as_str).chain(spec.pod_cidr.as_deref());
-    let mut ranges: Vec<IpNet> = all.filter_map(|range| range.parse().ok()).collect();
-    ranges.dedup();
-    ranges
 }
 
 #[cfg(test)]

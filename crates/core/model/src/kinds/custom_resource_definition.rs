@@ -7,6 +7,7 @@
 use serde_json::Value;
 
 use crate::defaults::with;
+use crate::object::TypedSlot;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::resource::{Admission, Resource, Strategy, Untyped, resource, status};
 use crate::validate::definition_shape::DEFINITION;
@@ -58,7 +59,7 @@ impl Strategy for DefinitionStrategy {
         resource: &Resource,
         object: &Value,
         errors: &mut ErrorList,
-    ) -> Result<(), BadValue> {
+    ) -> Result<TypedSlot, BadValue> {
         DEFINITION.check(&FieldPath::WHOLE, object, &mut |_| {})?;
         Untyped.validate(resource, object, errors)
     }

@@ -135,11 +135,11 @@ impl FieldChanges {
 /// Compares the items that have the same keys in two versions of a list. Usually these are one in
 /// each; several have one owner.
 fn compare_item(schema: Schema<'_>, old: &[&Value], new: &[&Value]) -> ValueChanges {
-    if old.len() <= 1 && new.len() <= 1 {
-        return compare(schema, old.first().copied(), new.first().copied());
-    }
     if old == new {
         return ValueChanges::default();
+    }
+    if old.len() <= 1 && new.len() <= 1 {
+        return compare(schema, old.first().copied(), new.first().copied());
     }
     let mut below = FieldChanges::default();
     if let [only] = old {

@@ -100,6 +100,10 @@ impl<'t> ManagerEntry<'t> {
 
     /// Adds fields.
     pub(super) fn add(&mut self, fields: FieldSet) {
+        if let EntryFields::Decoded(own) = &mut self.fields_v1 {
+            own.add(fields);
+            return;
+        }
         let mut own = self.fields().into_owned();
         if own.add(fields) {
             self.fields_v1 = EntryFields::Decoded(own);

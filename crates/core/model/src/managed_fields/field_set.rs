@@ -55,6 +55,10 @@ impl FieldSet {
 
     /// Adds all fields of another set. Returns whether any is new.
     pub(super) fn add(&mut self, other: FieldSet) -> bool {
+        if self.is_empty() {
+            *self = other;
+            return !self.is_empty();
+        }
         let mut has_new = false;
         for (element, theirs) in other.0 {
             match self.0.entry(element) {

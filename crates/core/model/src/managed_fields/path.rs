@@ -43,6 +43,15 @@ pub(super) fn keyed_item<K: AsRef<str>>(
     if !item.is_object() {
         return Err(format!("{item} must be an object"));
     }
+    // Most lists have one key, such as `name`, and nothing to escape.
+    let is_plain = |text: &str| text.bytes().all(|byte| !matches!(byte, ..b' ' | b'"' | b'\\'));
+    if let [key] = keys
+        && let Some(value) = item[key.as_ref()].as_str()
+        && is_plain(key.as_ref())
+        && is_plain(value)
+    {
+        return Ok(["k:{\"", key.as_ref(), "\":\"", value, "\"}"].concat());
+    }
     let mut values = Map::new();
     for key in keys.iter().map(K::as_ref) {
         let given = item.get(key).filter(|value| !value.is_null()).cloned();
@@ -104,6 +113,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_key_of_an_item_is_escaped_as_json() {
+        for character in ('\0'..='\u{ff}').chain(['\u{2028}']) {
+            let item = serde_json::json!({"name": format!("a{character}")});
+            assert_eq!(keyed_item(&["name"], &item, |_| None), Ok(format!("k:{item}")));
+        }
+    }
 
     #[test]
     fn items_are_identified_by_their_keys() {

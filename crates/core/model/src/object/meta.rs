@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
@@ -46,6 +47,11 @@ impl Meta {
     /// Decodes the JSON object at the beginning of `text` and ignores the rest.
     pub(super) fn read(text: &[u8]) -> Result<Self, serde_json::Error> {
         Self::deserialize(&mut serde_json::Deserializer::from_slice(text))
+    }
+
+    /// Decodes the `metadata` of a value; `None` if it is missing or invalid.
+    pub(super) fn of_value(metadata: &Value) -> Option<Self> {
+        metadata.is_object().then(|| Self::deserialize(metadata).ok())?
     }
 
     /// The owner reference of the controller.

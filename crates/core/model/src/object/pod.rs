@@ -2,9 +2,10 @@
 //! cluster's writes, and they leave nearly all of a pod as it is. A clone of that takes a third of
 //! the time to decode it, and less memory, since its lists have no spare capacity.
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
 use pontoon_codec::from_bytes;
 
+use super::kept::fit;
 use super::scan::{MemberPosition, position};
 use super::{BadObject, Object};
 
@@ -20,10 +21,10 @@ struct PodText<'o> {
 }
 
 impl Object {
-    /// The same as [`Object::typed`] for a pod. `old` is another version of it, and `old_pod` that
-    /// version decoded.
+    /// The same as [`Object::typed_to_keep`] for a pod. `old` is another version of it, and
+    /// `old_pod` that version decoded.
     pub fn typed_pod(&self, old: &Object, old_pod: &Pod) -> Result<Pod, BadObject> {
-        self.updated_pod(old, old_pod).map_or_else(|| self.typed(), Ok)
+        self.updated_pod(old, old_pod).map_or_else(|| self.typed_to_keep(), Ok)
     }
 
     /// `None` if more has changed than the node, the status and `managedFields`.
@@ -38,10 +39,13 @@ impl Object {
         } else {
             PodSpec { node_name: Some(added_node_name(old.spec, new.spec)?), ..old_spec.clone() }
         };
-        let status = Some(from_bytes(new.status).ok()?);
+        let mut status: PodStatus = from_bytes(new.status).ok()?;
+        status.conditions.iter_mut().for_each(fit);
+        status.container_statuses.iter_mut().for_each(fit);
+        status.init_container_statuses.iter_mut().for_each(fit);
         let mut metadata = old_pod.metadata.clone();
         metadata.resource_version = self.resource_version();
-        Some(Pod { metadata, spec: Some(spec), status })
+        Some(Pod { metadata, spec: Some(spec), status: Some(status) })
     }
 }
 

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Resource, Typed};
+use crate::object::TypedSlot;
 use crate::validate::{BadValue, ErrorList, FieldPath, meta, read, read_with, unknown_members};
 
 /// The behaviour of a kind. Kinds with a Rust type implement [`Typed`] instead.
@@ -39,13 +40,13 @@ pub trait Strategy: Sync {
         0
     }
 
-    /// Validates a new object after defaulting.
+    /// Validates a new object after defaulting. Returns the typed value of a pod or a workload.
     fn validate(
         &self,
         resource: &Resource,
         object: &Value,
         errors: &mut ErrorList,
-    ) -> Result<(), BadValue>;
+    ) -> Result<TypedSlot, BadValue>;
 
     /// Validates the updated object, and that the update changes nothing immutable.
     fn validate_update(
@@ -92,9 +93,9 @@ impl Strategy for Untyped {
         resource: &Resource,
         object: &Value,
         errors: &mut ErrorList,
-    ) -> Result<(), BadValue> {
+    ) -> Result<TypedSlot, BadValue> {
         meta::check(resource, &Self::metadata(object)?, errors);
-        Ok(())
+        Ok(TypedSlot::default())
     }
 
     fn validate_update(
@@ -174,12 +175,17 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
         resource: &Resource,
         object: &Value,
         errors: &mut ErrorList,
-    ) -> Result<(), BadValue> {
+    ) -> Result<TypedSlot, BadValue> {
         let object: K = read(object)?;
         meta::check(resource, object.metadata(), errors);
         object.validate(errors);
         object.validate_new(errors);
-        Ok(())
+        // Caches decode little or nothing of most other kinds.
+        Ok(if K::RESOURCE.pod_spec.is_some() {
+            TypedSlot::new(object)
+        } else {
+            TypedSlot::default()
+        })
     }
 
     fn validate_update(
@@ -204,9 +210,9 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
         old: &Value,
         errors: &mut ErrorList,
     ) -> Result<(), BadValue> {
-        let (new, old): (K, K) = (read(new)?, read(old)?);
+        let new: K = read(new)?;
         meta::check(resource, new.metadata(), errors);
-        meta::check_update(new.metadata(), old.metadata(), errors);
+        meta::check_update(new.metadata(), &Untyped::metadata(old)?, errors);
         Ok(())
     }
 

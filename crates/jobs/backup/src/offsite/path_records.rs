@@ -25,18 +25,28 @@ use super::paths::{Reports, limit};
 
 /// How often the leader asks.
 pub(super) const RECORD_INTERVAL: Duration = Duration::from_secs(30);
+/// The most nodes that are asked at once, and in one turn of the schedule.
+const NODES_AT_ONCE: usize = 256;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl BackupCoordinator {
     /// Asks one node, or all of them.
     pub(super) async fn ask_for_paths(&self, only: Option<&str>) -> Reports {
-        let mut requests = Vec::new();
-        for node in self.live_nodes() {
-            if only.is_none_or(|only| only == node) {
-                requests.push(tokio::time::timeout(ANSWER_TIMEOUT, self.paths_on(node)));
+        let mut nodes = self.live_nodes();
+        nodes.retain(|node| only.is_none_or(|only| only == node));
+        self.ask_nodes(nodes).await
+    }
+
+    async fn ask_nodes(&self, nodes: Vec<String>) -> Reports {
+        let mut reports = Reports::new();
+        for group in nodes.chunks(NODES_AT_ONCE) {
+            let mut requests = Vec::new();
+            for node in group {
+                requests.push(tokio::time::timeout(ANSWER_TIMEOUT, self.paths_on(node.clone())));
             }
+            reports.extend(join_all(requests).await.into_iter().flatten().flatten());
         }
-        join_all(requests).await.into_iter().flatten().flatten().collect()
+        reports
     }
 
     async fn paths_on(&self, node: String) -> Option<(String, Vec<MountedPath>)> {
@@ -50,7 +60,16 @@ impl BackupCoordinator {
     /// Records the paths of all nodes, and gives claims to the binds that are to be saved in
     /// `target`. What fails is done the next time.
     pub(super) async fn record_paths(&self, target: &str) -> Reports {
-        let mut reports = self.ask_for_paths(None).await;
+        self.record_paths_of(self.live_nodes(), target).await
+    }
+
+    /// The same for the nodes after `last`, which becomes the last node of this turn.
+    pub(super) async fn record_next_paths(&self, last: &mut String, target: &str) {
+        self.record_paths_of(next_turn(self.live_nodes(), last), target).await;
+    }
+
+    async fn record_paths_of(&self, nodes: Vec<String>, target: &str) -> Reports {
+        let mut reports = self.ask_nodes(nodes).await;
         let mut result = self.volumes.forget_released_binds().await;
         for (node, mounts) in &mut reports {
             refuse_target(mounts, target);
@@ -110,6 +129,15 @@ impl BackupCoordinator {
     }
 }
 
+fn next_turn(mut nodes: Vec<String>, last: &mut String) -> Vec<String> {
+    nodes.sort();
+    let asked = nodes.partition_point(|node| *node <= *last);
+    nodes.rotate_left(asked);
+    nodes.truncate(NODES_AT_ONCE);
+    *last = nodes.last().cloned().unwrap_or_default();
+    nodes
+}
+
 /// A saved bind draws its users to its node. So a pod's own object has to ask for it, and a pod
 /// that has ended gets no second record for a bind that has gone to another node.
 fn keep_confirmed(cache: &Cache, node: &str, mounts: &mut Vec<MountedPath>) {
@@ -148,5 +176,19 @@ pub(super) fn refuse_target(mounts: &mut [MountedPath], target: &str) {
         if mount.resolved.take_if(|resolved| Path::new(target).starts_with(&*resolved)).is_some() {
             mount.mistake = Some(format!("{} contains the target of the backups", mount.source));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_nodes_take_turns() {
+        let nodes = Vec::from_iter((0..300).map(|number| format!("n{number:03}")));
+        let mut last = String::new();
+        assert_eq!(next_turn(nodes.clone(), &mut last), nodes[..256]);
+        assert_eq!(next_turn(nodes.clone(), &mut last), [&nodes[256..], &nodes[..212]].concat());
+        assert_eq!(next_turn(nodes[..3].to_vec(), &mut last), nodes[..3]);
     }
 }

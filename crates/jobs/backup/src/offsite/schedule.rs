@@ -72,11 +72,11 @@ impl<'a> Schedule<'a> {
     }
 
     async fn run(mut self) {
-        let mut next_record = Instant::now();
+        let (mut next_record, mut last_asked) = (Instant::now(), String::new());
         loop {
             if Instant::now() >= next_record && !is_restoring(&self.coordinator.volumes.view.read())
             {
-                self.coordinator.record_paths(&self.settings.target).await;
+                self.coordinator.record_next_paths(&mut last_asked, &self.settings.target).await;
                 next_record = Instant::now() + RECORD_INTERVAL;
             }
             self.start_due().await;

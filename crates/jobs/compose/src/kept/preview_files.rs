@@ -31,10 +31,23 @@ pub(super) fn check_shell(version: &StackVersion) -> ComposeResult<()> {
     )))
 }
 
+/// The paths that a preview must not get, besides those with the usual names. `None` if the version
+/// may read all files.
+#[must_use]
+pub fn hidden_from_preview(
+    options: &ProjectOptions,
+    version: &StackVersion,
+) -> Option<Vec<PathBuf>> {
+    let preview = version.preview.as_ref().filter(|_| is_preview_of_directory(version))?;
+    Some(preview.parent_files.iter().map(|path| normal(&options.directory.join(path))).collect())
+}
+
 pub(super) struct PreviewFiles<'p> {
     files: &'p dyn ProjectFiles,
-    /// The only files of variables that can be read; `None` for all.
-    allowed: Option<Vec<PathBuf>>,
+    /// See [`hidden_from_preview`].
+    hidden: Option<Vec<PathBuf>>,
+    /// The files that the user has named for the preview.
+    allowed: Vec<PathBuf>,
 }
 
 impl<'p> PreviewFiles<'p> {
@@ -44,22 +57,28 @@ impl<'p> PreviewFiles<'p> {
         version: &StackVersion,
     ) -> Self {
         let named = options.env_files.iter().map(|path| normal(&options.directory.join(path)));
-        Self { files, allowed: is_preview_of_directory(version).then(|| named.collect()) }
+        Self { files, hidden: hidden_from_preview(options, version), allowed: named.collect() }
     }
 
     fn is_hidden(&self, path: &Path) -> bool {
+        let Some(hidden) = &self.hidden else { return false };
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_in_env_directory = path.iter().any(|part| part == ".envs");
-        (is_in_env_directory || name.starts_with(ENV_FILE) || name.ends_with(ENV_FILE))
+        let has_usual_name = path.iter().any(|part| part == ".envs")
+            || name.starts_with(ENV_FILE)
+            || name.ends_with(ENV_FILE);
+
+        (has_usual_name || hidden.contains(&normal(path)))
             && !SAMPLE_ENDINGS.iter().any(|ending| name.ends_with(ending))
-            && self.allowed.as_ref().is_some_and(|allowed| !allowed.contains(&normal(path)))
+            && !self.allowed.contains(&normal(path))
     }
 }
 
 impl ProjectFiles for PreviewFiles<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         if self.is_hidden(path) {
-            return Err(io::Error::new(ErrorKind::NotFound, "a preview needs --env-file for it"));
+            let why = "a preview does not get its parent's variables and secrets; use another \
+                       file, or name a file of variables with --env-file";
+            return Err(io::Error::new(ErrorKind::NotFound, why));
         }
         self.files.read(path)
     }
@@ -85,6 +104,30 @@ mod tests {
     use pontoon_model::stack_previews::Preview;
 
     use super::*;
+
+    #[test]
+    fn the_private_files_of_the_parent_are_hidden_whatever_their_names() {
+        let file = "services: {web: {image: a, env_file: ../live.cfg, secrets: [key]}}\n\
+                    secrets: {key: {file: key.txt}}";
+        let files =
+            ["live.cfg", "app/key.txt", "app/vars", "app/.envs/a"].map(|path| (path, "A=1"));
+        let files = files.into_iter().chain([("app/compose.yaml", file)]);
+        let parent = StackVersion {
+            files: files.map(|(path, text)| (path.to_owned(), text.to_owned())).collect(),
+            directory: "app".into(),
+            env_files: vec!["vars".into()],
+            ..StackVersion::default()
+        };
+
+        let parent_files = crate::private_files(&StackName::new("default", "a"), &parent).unwrap();
+        let preview = Some(Preview { parent_files, ..Preview::default() });
+        let version = StackVersion { preview, ..StackVersion::default() };
+        let options = ProjectOptions { directory: "/app".into(), ..ProjectOptions::default() };
+        let seen = PreviewFiles::of(&parent, &options, &version);
+
+        let is_readable = |path: &&String| seen.read(&Path::new("/").join(path)).is_ok();
+        assert_eq!(Vec::from_iter(parent.files.keys().filter(is_readable)), ["app/compose.yaml"]);
+    }
 
     #[test]
     fn a_preview_gets_only_the_files_and_variables_that_are_named() {

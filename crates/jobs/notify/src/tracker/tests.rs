@@ -372,3 +372,17 @@ proptest! {
         prop_assert_eq!(&messages, &["+web", "-web"].repeat(world.tracker.incidents.len()));
     }
 }
+
+#[test]
+fn lasting_problems_cost_nothing_until_an_incident_makes_room() {
+    let names = (0..NAMESPACE_OPEN_MAX + 5).map(|number| format!("shop/app-{number:03}"));
+    let problems = Vec::from_iter(names.map(|name| problem(&name)));
+    let mut world = World::new(None);
+
+    for (present, waiting) in [(&problems[..], 5), (&problems[2..], 3)] {
+        world.run(30, present);
+        let Tracker { open, crowded_out, pending, unsettled, .. } = &world.tracker;
+        assert_eq!((open.len(), crowded_out.len()), (NAMESPACE_OPEN_MAX, waiting));
+        assert!(pending.is_empty() && unsettled.is_empty());
+    }
+}

@@ -104,7 +104,7 @@ impl NewPreview<'_> {
             domain: settings.domain.clone(),
             copy_volumes: settings.copy_volumes,
             password: if settings.copy_volumes { self.password.clone() } else { String::new() },
-            variables: BTreeMap::new(),
+            ..Preview::default()
         }
     }
 

@@ -10,9 +10,10 @@ use pontoon_model::node_state::internal_address;
 use pontoon_model::paths::PathOffer;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::DIRECT_ROUTES;
-use pontoon_network::{DirectBorder, DirectPeer, PeerMac};
+use pontoon_network::{DIRECT_PEERS_MAX, DirectBorder, DirectPeer, PeerMac};
 use pontoon_paths::Choice;
 
+use crate::node_set::NodeSet;
 use crate::topology::{own_range, pod_range};
 
 /// What the assignments say about direct routes.
@@ -25,7 +26,7 @@ pub(super) enum Wanted {
     On(Arc<Offers>),
 }
 
-/// The other nodes that answer probes.
+/// The other nodes in the subnet of this node's link that answer probes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Offers {
     /// This node's pod range.
@@ -36,7 +37,7 @@ pub(super) struct Offers {
     is_confirmed: bool,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OfferingNode {
     pub(super) name: String,
     pub(super) subnet: Ipv4Net,
@@ -44,8 +45,17 @@ pub(super) struct OfferingNode {
     probe: Ipv4Addr,
 }
 
+/// All such nodes, in the order of their addresses. `None` serves as a bound for searches.
+pub(super) type OfferingNodes = NodeSet<(Ipv4Addr, Option<OfferingNode>)>;
+
 impl Wanted {
-    pub(super) fn of(assignments: &Assignments, own_name: &str) -> Self {
+    /// `link` is the subnet of the node's address, if that is known.
+    pub(super) fn of(
+        known: &mut OfferingNodes,
+        assignments: &Assignments,
+        own_name: &str,
+        link: Option<Ipv4Net>,
+    ) -> Self {
         let Some(range) = own_range(assignments, own_name).filter(|_| assignments.is_known())
         else {
             return Self::Unknown;
@@ -59,12 +69,22 @@ impl Wanted {
             return Self::Off;
         }
 
-        let others = assignments.nodes.iter().filter(|(name, _)| name.as_str() != own_name);
-        let nodes = others.filter_map(|(name, node)| {
-            let subnet = pod_range(node).filter(|subnet| subnet.netmask() == range.netmask())?;
+        let all = known.update(&assignments.nodes, |name, node| {
+            let subnet = pod_range(node).filter(|_| name != own_name)?;
             let (address, probe) = (internal_address(node)?, PathOffer::of(node)?.probe);
-            Some((address, OfferingNode { name: name.clone(), subnet, address, probe }))
+            Some((address, Some(OfferingNode { name: name.to_owned(), subnet, address, probe })))
         });
+
+        // One node beyond the limit is enough to rule direct routes out.
+        let limit = if link.is_some() { DIRECT_PEERS_MAX + 1 } else { usize::MAX };
+        let link = link.unwrap_or_default();
+        let first: (_, Option<OfferingNode>) = (link.network(), None);
+        let nodes = all
+            .range(first..)
+            .take_while(|(address, _)| link.contains(address))
+            .filter_map(|(address, node)| Some((*address, node.clone()?)))
+            .filter(|(_, node)| node.subnet.netmask() == range.netmask())
+            .take(limit);
         let is_confirmed = assignments.complete;
         Self::On(Arc::new(Offers { range, nodes: nodes.collect(), is_confirmed }))
     }
@@ -110,6 +130,10 @@ mod tests {
 
     /// The decision of the first of three nodes. The third is too old for an offer.
     fn wanted(settings: &Value, complete: bool) -> Wanted {
+        wanted_on("192.0.2.0/24", settings, complete)
+    }
+
+    fn wanted_on(link: &str, settings: &Value, complete: bool) -> Wanted {
         let system =
             Some(Arc::new(from_value(json!({"metadata": {"annotations": settings}})).unwrap()));
         let mut assignments =
@@ -125,7 +149,17 @@ mod tests {
             });
             assignments.nodes.insert(format!("n{number}"), Arc::new(from_value(node).unwrap()));
         }
-        Wanted::of(&assignments, "n1")
+        Wanted::of(&mut NodeSet::default(), &assignments, "n1", link.parse().ok())
+    }
+
+    #[test]
+    fn nodes_in_other_subnets_do_not_count() {
+        for (link, expected) in
+            [("192.0.2.0/31", 0), ("192.0.2.2/31", 1), ("192.0.2.4/31", 0), ("unknown", 1)]
+        {
+            let Wanted::On(offers) = wanted_on(link, &json!({}), true) else { panic!("not on") };
+            assert_eq!(offers.nodes.len(), expected, "{link}");
+        }
     }
 
     #[test]

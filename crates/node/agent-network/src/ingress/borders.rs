@@ -7,16 +7,21 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_agent_state::{Assignments, ObjectMap};
+use pontoon_agent_state::{Assignments, ObjectKey, ObjectMap, old_and_new};
 use pontoon_model::load_balancer::{Grant, status_addresses};
 use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_routes::ingress::own::names::FORWARD_AUTH;
 use pontoon_routes::ingress::own::service_in;
 use pontoon_routes::table::{Backend, Borders, Tenant};
 
+use crate::node_set::any_node_differs;
+use crate::topology::node_addresses;
+
+type Backends = OrdMap<String, Arc<Backend>>;
+
 /// The borders for these backends. They are empty unless one is an ExternalName, or forward auth
 /// looks its server up in DNS.
-pub(super) fn of(assignments: &Assignments, backends: &OrdMap<String, Arc<Backend>>) -> Borders {
+pub(super) fn of(assignments: &Assignments, backends: &Backends) -> Borders {
     let are_open = INGRESS_CROSS_NAMESPACE.is_on(assignments.settings());
     let external = backends.iter().filter(|(_, backend)| backend.external.is_some());
     let mut namespaces =
@@ -34,6 +39,36 @@ pub(super) fn of(assignments: &Assignments, backends: &OrdMap<String, Arc<Backen
     let tenant = |namespace: &str| (namespace.to_owned(), tenant(assignments, namespace, &nodes));
     let tenants = namespaces.into_iter().map(tenant).collect();
     Borders { are_open, nodes, published, tenants }
+}
+
+/// Whether the same namespaces need borders. It reads only what has changed.
+pub(super) fn have_same_tenants(
+    (old, old_backends): (&Assignments, &Backends),
+    (new, new_backends): (&Assignments, &Backends),
+) -> bool {
+    let is_external = |backend: &Arc<Backend>| backend.external.is_some();
+    let asks = |ingress: &Arc<Ingress>| looks_up_auth_server(ingress);
+
+    let mut backends = old_backends.diff(new_backends).map(old_and_new);
+    let mut ingresses = old.ingresses.diff(&new.ingresses).map(old_and_new);
+    backends.all(|(_, old, new)| old.is_some_and(is_external) == new.is_some_and(is_external))
+        && ingresses.all(|(_, old, new)| old.is_some_and(asks) == new.is_some_and(asks))
+}
+
+/// Whether the addresses in the borders of the `old` assignments still hold, at the same cost.
+pub(super) fn have_same_addresses(borders: &Borders, old: &Assignments, new: &Assignments) -> bool {
+    if borders.tenants.is_empty() {
+        return true;
+    }
+
+    let is_of_tenant = |(namespace, _): &ObjectKey| borders.tenants.contains_key(namespace);
+    let addresses = |service: Option<&Arc<Service>>| {
+        Vec::from_iter(service.into_iter().flat_map(|service| published(service)))
+    };
+    let mut services = old.services.diff(&new.services).map(old_and_new);
+    services.all(|(key, old, new)| !is_of_tenant(key) && addresses(old) == addresses(new))
+        && !old.slices.diff(&new.slices).any(|item| is_of_tenant(old_and_new(item).0))
+        && !any_node_differs(&old.nodes, &new.nodes, node_addresses)
 }
 
 fn looks_up_auth_server(ingress: &Ingress) -> bool {
@@ -146,6 +181,34 @@ mod tests {
             all.ingresses.insert((namespace.to_owned(), "web".to_owned()), object(ingress));
         }
         assert_eq!(Vec::from_iter(of(&all, &OrdMap::new()).tenants.into_keys()), ["ann"]);
+    }
+
+    #[test]
+    fn borders_are_kept_only_while_they_hold() {
+        let key = |namespace: &str| (namespace.to_owned(), "web".to_owned());
+        let ingress = json!({"metadata": {"annotations": {FORWARD_AUTH: "http://login.sso.svc/"}}});
+        let (mut old, none) = (Assignments::default(), Backends::new());
+        old.ingresses.insert(key("ann"), object(ingress.clone()));
+        let borders = of(&old, &none);
+
+        let plain = json!({"spec": {"clusterIP": "10.96.0.1"}});
+        let external = json!({"spec": {"externalIPs": ["198.51.100.1"]}});
+        let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.244.0.1"]}]});
+        let node = json!({"status": {"addresses": [{"type": "", "address": "192.0.2.1"}]}});
+        let mut cases = vec![old.clone(); 7];
+        cases[0].services.insert(key("bob"), object(plain.clone()));
+        cases[1].slices.insert(key("bob"), object(slice.clone()));
+        cases[2].services.insert(key("ann"), object(plain));
+        cases[3].slices.insert(key("ann"), object(slice));
+        cases[4].services.insert(key("bob"), object(external));
+        cases[5].nodes.insert("a".to_owned(), object(node));
+        cases[6].ingresses.insert(key("bob"), object(ingress));
+
+        for (index, new) in cases.iter().enumerate() {
+            let are_kept = have_same_tenants((&old, &none), (new, &none))
+                && have_same_addresses(&borders, &old, new);
+            assert_eq!([are_kept, of(new, &none) == borders], [index < 2; 2], "{index}");
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use imbl::OrdSet;
+use ipnet::Ipv4Net;
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::services::{PortProtocol, ServiceIndex, UnreachableNodes};
 use pontoon_ip_family::{IpFamily, Stack};
@@ -17,7 +19,8 @@ use pontoon_routes::table::{Backend, Borders, Protocol, ProxySettings, RouteTabl
 
 use super::borders;
 use crate::config::NetworkConfig;
-use crate::services::{lost_ranges, same_nodes};
+use crate::node_set::NodeSet;
+use crate::services::lost_ranges;
 use crate::topology::own_range;
 
 /// The table, and what it was made of.
@@ -25,6 +28,9 @@ use crate::topology::own_range;
 pub(super) struct TableSource {
     compiler: Compiler,
     services: ServiceIndex,
+    known_lost: NodeSet<Ipv4Net>,
+    /// The ranges of lost nodes that the settings have.
+    lost: OrdSet<Ipv4Net>,
     /// The assignments that the settings are from.
     settings_from: Option<Arc<Assignments>>,
 }
@@ -47,6 +53,8 @@ impl TableSource {
         {
             return &self.compiler.table;
         }
+
+        let old_backends = self.compiler.table.backends.clone();
         let changed = self.services.update(&assignments.services, &assignments.slices);
         let resolve = |port: &ServicePort| backend(&self.services, port).unwrap_or_default();
         self.compiler.update(
@@ -56,22 +64,37 @@ impl TableSource {
             &changed,
             resolve,
         );
+
+        let (table, node) = (&mut self.compiler.table, &config.node_name);
+        let lost = lost_ranges(&mut self.known_lost, assignments, node);
         let is_current = self.settings_from.as_ref().is_some_and(|old| {
-            same_nodes(old, assignments) && old.settings() == assignments.settings()
+            old.settings() == assignments.settings()
+                && own_range(old, node) == own_range(assignments, node)
+                && self.lost == lost
+                && borders::have_same_tenants((old, &old_backends), (assignments, &table.backends))
+                && borders::have_same_addresses(&table.settings.borders, old, assignments)
         });
-        let table = &mut self.compiler.table;
-        let borders = borders::of(assignments, &table.backends);
-        if !is_current || borders != table.settings.borders {
-            table.settings = Arc::new(settings(assignments, config, borders));
+        if !is_current {
+            let borders = borders::of(assignments, &table.backends);
+            let settings = settings(assignments, config, &lost, borders);
+            if *table.settings != settings {
+                table.settings = Arc::new(settings);
+            }
         }
+        self.lost = lost;
         self.settings_from = Some(assignments.clone());
         &self.compiler.table
     }
 }
 
-fn settings(assignments: &Assignments, config: &NetworkConfig, borders: Borders) -> ProxySettings {
+fn settings(
+    assignments: &Assignments,
+    config: &NetworkConfig,
+    lost: &OrdSet<Ipv4Net>,
+    borders: Borders,
+) -> ProxySettings {
     let (all, node) = (assignments.settings(), &config.node_name);
-    let (ipv6_prefix, lost) = (assignments.ipv6_prefix(), lost_ranges(assignments, node));
+    let ipv6_prefix = assignments.ipv6_prefix();
     let stacks = IpFamily::BOTH.into_iter().filter_map(|family| Stack::of(family, ipv6_prefix));
     ProxySettings {
         trusted_proxies: INGRESS_TRUSTED_PROXIES.ranges(all),

@@ -20,8 +20,10 @@ use tokio_util::sync::CancellationToken;
 use super::segment::{NetworkSegment, SegmentSettings};
 use super::{NetworkPods, NodeNetworks, SegmentStates};
 use crate::cures::{same_paths, unreachable_nodes};
+use crate::node_set::any_node_differs;
 use crate::pod_network::PodNetwork;
-use crate::services::same_nodes;
+use crate::services::{same_nodes, same_tunnel};
+use crate::topology::node_addresses;
 
 /// Changes of the assignments within this interval are applied together. Pods do not wait for it.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -128,6 +130,8 @@ impl NetworkKeeper {
     ) -> Option<String> {
         let mut problems = Vec::new();
         let nodes_changed = !same_nodes(&state.assignments, assignments);
+        let has_moved = !same_tunnel(&state.assignments, assignments)
+            || any_node_differs(&state.assignments.nodes, &assignments.nodes, node_addresses);
         let choices = self.choices.borrow().clone();
         let paths_changed =
             !Arc::ptr_eq(&state.choices, &choices) && !same_paths(&state.choices, &choices);
@@ -142,7 +146,7 @@ impl NetworkKeeper {
         // Until the assignments are known, keep the segments of an earlier daemon as they are.
         if assignments.is_known() {
             let mut changed = self.update_names(state, &used, assignments);
-            if nodes_changed || paths_changed {
+            if has_moved || paths_changed {
                 changed.extend(used.values().map(|one| key_of(one)));
             }
             problems.extend(self.write_segments(state, &used, &changed, checks).await);

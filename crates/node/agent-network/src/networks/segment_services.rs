@@ -39,6 +39,7 @@ impl SegmentServices {
             cluster_cidr: subnet.into(),
             // The virtual IPs are among the addresses of pods.
             service_cidr: None,
+            round_robin_max: usize::MAX,
             services: self.by_key.clone(),
             host_ports: BTreeSet::new(),
             kept_ports: BTreeSet::new(),

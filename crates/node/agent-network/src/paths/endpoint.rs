@@ -55,8 +55,8 @@ impl Endpoint {
         Ok(())
     }
 
-    pub(super) fn listen_to(&self, prober: &Prober) {
-        if let Err(error) = self.sockets.listen_to(prober.endpoints()) {
+    pub(super) fn listen_to(&self, sources: impl Iterator<Item = Ipv4Addr>) {
+        if let Err(error) = self.sockets.listen_to(sources) {
             warn!(%error, "cannot filter the packets of the probe endpoint");
         }
     }

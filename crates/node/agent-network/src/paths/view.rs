@@ -1,10 +1,10 @@
 //! A prober that follows the assignments, and what its measurements mean together with the tunnel's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Instant;
 
+use pontoon_agent_state::old_and_new;
 use pontoon_model::paths::{
     BadPath, FirewallFinding, PathFault, PathReport, PathRoute, PathState, PathStatus,
     PathStatuses, REPORTED_PATHS_MAX,
@@ -19,6 +19,8 @@ pub(super) struct PathView {
     name: String,
     endpoint: Ipv4Addr,
     pub prober: Prober,
+    /// One of the peers' endpoints for each last byte, which is all that their filter looks at.
+    pub sources: BTreeMap<u8, Ipv4Addr>,
     /// What the prober's peers were derived from.
     known: Surroundings,
 }
@@ -31,11 +33,12 @@ impl PathView {
             name: name.to_owned(),
             endpoint,
             prober: Prober::new(Instant::now(), endpoint, mtu),
+            sources: BTreeMap::new(),
             known: Surroundings { mtu, is_encrypted, ..Surroundings::default() },
         }
     }
 
-    /// Brings the peers up to date, and returns whether any may have changed. New paths go on from
+    /// Brings the peers up to date, and returns whether there are new sources. New paths go on from
     /// the `earlier` choices.
     pub(super) fn follow(&mut self, new: Surroundings, earlier: &Choices) -> bool {
         let has_same_port = new.is_encrypted == self.known.is_encrypted;
@@ -44,30 +47,20 @@ impl PathView {
         }
 
         let old = std::mem::replace(&mut self.known, new);
-        let has_same_host = (&old.host, &old.direct) == (&self.known.host, &self.known.direct);
-        if has_same_host && Arc::ptr_eq(&old.assignments, &self.known.assignments) {
-            return false;
-        }
-
-        let (old_nodes, nodes) = (&old.assignments.nodes, &self.known.assignments.nodes);
-        for name in old_nodes.keys().filter(|name| !nodes.contains_key(*name)) {
-            self.prober.remove_peer(name);
-        }
-
-        let mut has_changed = false;
-        for (name, node) in nodes.iter().filter(|(name, _)| **name != self.name) {
-            if has_same_host && old_nodes.get(name).is_some_and(|old| Arc::ptr_eq(old, node)) {
-                continue;
-            }
-
-            has_changed = true;
+        let known_sources = self.sources.len();
+        for name in changed_peers(&old, &self.known).into_iter().filter(|name| **name != self.name)
+        {
             let choice = earlier.get(name).copied().filter(|_| has_same_port).unwrap_or_default();
-            match self.known.peer(name, node, choice.is_direct) {
-                Some(peer) => self.prober.set_peer(Instant::now(), name, peer, choice),
+            let node = self.known.assignments.nodes.get(name);
+            match node.and_then(|node| self.known.peer(name, node, choice.is_direct)) {
+                Some(peer) => {
+                    self.sources.insert(peer.probe.octets()[3], peer.probe);
+                    self.prober.set_peer(Instant::now(), name, peer, choice);
+                }
                 None => self.prober.remove_peer(name),
             }
         }
-        has_changed
+        self.sources.len() > known_sources
     }
 
     pub(super) fn statuses(&self, tunnel: Option<&TunnelStatus>) -> PathStatuses {
@@ -176,6 +169,17 @@ impl PathView {
             true => assignments.tunnel.get(name)?.endpoint.as_ref().map(SocketAddr::ip),
             false => assignments.underlay(name, false).map(IpAddr::V4),
         }
+    }
+}
+
+/// The names of the nodes whose peers may differ.
+fn changed_peers<'a>(old: &'a Surroundings, new: &'a Surroundings) -> BTreeSet<&'a String> {
+    let nodes = &new.assignments.nodes;
+    let changed = old.assignments.nodes.diff(nodes).map(|item| old_and_new(item).0);
+    match (old.host == new.host, &old.direct, &new.direct) {
+        (true, None, None) => changed.collect(),
+        (true, Some(old), Some(new)) => changed.chain(old.symmetric_difference(new)).collect(),
+        _ => changed.chain(nodes.keys()).collect(),
     }
 }
 

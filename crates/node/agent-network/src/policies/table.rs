@@ -8,13 +8,13 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::{Assignments, same_objects};
 use pontoon_discovery::policy::{
-    Labels, Members, Peers, PodRules, Ports, ProxyBackends, Rule, Surroundings, gateway_set,
+    Labels, Peers, PodRules, Ports, ProxyBackends, Rule, Surroundings, gateway_set,
 };
 use pontoon_discovery::services::PortProtocol;
 use pontoon_network::{PolicyDirection, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 
+use crate::node_set::NodeSet;
 use crate::services::dns::{DNS_PORT, SPARE_DNS_PORT};
-use crate::services::same_nodes;
 use crate::topology::pod_range;
 
 /// Keeps the rules of each pod, so that only those are compiled whose inputs have changed.
@@ -24,7 +24,7 @@ pub(super) struct TableCompiler {
     last: Arc<Assignments>,
     /// By the pod's uid.
     pods: BTreeMap<String, CompiledPod>,
-    gateways: Members,
+    gateways: NodeSet<SocketAddrV4>,
     /// The pods that have exceeded the limit of rules, until they are reported.
     over_limit: Vec<Arc<Pod>>,
 }
@@ -51,10 +51,6 @@ impl TableCompiler {
         addresses: Vec<(String, Ipv4Addr)>,
     ) -> PolicyTable {
         let last = std::mem::replace(&mut self.last, all.clone());
-        if !same_nodes(&last, all) {
-            let gateways = all.nodes.values().filter_map(|node| pod_range(node)?.hosts().next());
-            self.gateways = gateways.map(|address| SocketAddrV4::new(address, 0)).collect();
-        }
         let mut before = std::mem::take(&mut self.pods);
         if !addresses.is_empty() {
             self.compile(&last, &mut before, subnet, addresses);
@@ -66,7 +62,10 @@ impl TableCompiler {
             table.pods.extend(keyed);
         }
         if !table.pods.is_empty() {
-            table.sets = all.policies.sets().update(gateway_set(), self.gateways.clone());
+            let gateways = self.gateways.update(&all.nodes, |_, node| {
+                Some(SocketAddrV4::new(pod_range(node)?.hosts().next()?, 0))
+            });
+            table.sets = all.policies.sets().update(gateway_set(), gateways);
         }
         table
     }
@@ -241,7 +240,7 @@ mod tests {
         let table = table(&mut compiler, &all);
         let (peers, ports) = (PolicyPeers::Set(gateway_set()), PolicyPorts::Range(6, 8080, 8080));
         assert_eq!(*table.pods[&(Ingress, ADDRESS)], [PolicyRule { peers, ports }]);
-        assert_eq!(table.sets[&gateway_set()], Members::unit("10.244.2.1:0".parse().unwrap()));
+        assert_eq!(table.sets[&gateway_set()], imbl::OrdSet::unit("10.244.2.1:0".parse().unwrap()));
     }
 
     #[test]

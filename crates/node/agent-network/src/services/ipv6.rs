@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
-use super::{AppliedState, ServiceUpdater, lost_ranges};
+use super::{AppliedState, ServiceUpdater};
 use crate::host_ports::{PodPort, PodPorts};
 use crate::relay::{ClientFilter, Relay, RelayedPort};
 use crate::service_ports::{ServicePorts, ports_on_node};
@@ -67,7 +67,7 @@ impl ServiceUpdater {
 
         if let Some(node) = self.network.ipv6.ready() {
             let table = Arc::new(self.ipv6_table(node.prefix, pod_ports, applied));
-            let lost = lost_ranges(assignments, &self.config.node_name).into_iter();
+            let lost = applied.unreachable.iter().copied();
             let lost = lost.map(|range| Stack::Ipv6(node.prefix).range(range)).collect();
             self.network.ipv6.note(self.write_ipv6(table, lost, &mut applied.ipv6, resync).await);
         }
@@ -91,6 +91,7 @@ impl ServiceUpdater {
         ServiceTable {
             cluster_cidr: stack.range(self.config.cluster_cidr),
             service_cidr: Some(stack.range(self.config.service_cidr)),
+            round_robin_max: applied.round_robin_max(),
             services: applied.published_ports.served(&applied.ipv6.ports.by_key),
             host_ports: host_ports.map(forward).collect(),
             kept_ports: BTreeSet::new(),
@@ -125,7 +126,10 @@ impl ServiceUpdater {
 /// may have such policies is not relayed.
 fn relayed_ports(assignments: &Assignments, applied: &AppliedState) -> Vec<(RelayedPort, Clients)> {
     let is_on = IPV6_RELAY.is_on(assignments.settings());
-    let served = applied.table.iter().filter(|_| is_on).flat_map(|table| &table.services);
+    let tables = applied.table.iter().filter(|_| is_on);
+    let served = tables.flat_map(|table| {
+        applied.published_ports.keys().filter_map(|key| table.services.get_key_value(key))
+    });
 
     let mut relayed = Vec::new();
     for (key, service) in served.filter(|(key, _)| !applied.ipv6.ports.by_key.contains_key(*key)) {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::firewall::FirewallKeeper;
 use crate::networks::tests::FakeKernel;
+use pontoon_model::names::ANNOTATION_CLIENT_ADDRESS;
 use pontoon_network::{Netns, Network};
 use pontoon_test_support::{find_program, is_root};
 use serde_json::json;
@@ -45,11 +46,12 @@ fn only_changed_addresses_of_pods_and_nodes_update_their_names() {
 #[test]
 fn connections_are_reset_to_other_nodes_that_are_lost() {
     let mut assignments = two_nodes();
+    let mut known = NodeSet::default();
     let mut lost_after = |name: &str, ready: &str| {
         let conditions = json!([{"type": "Ready", "status": ready}]);
         let node = Arc::make_mut(assignments.nodes.get_mut(name).unwrap());
         node.status.as_mut().unwrap().conditions = serde_json::from_value(conditions).unwrap();
-        let ranges = lost_ranges(&assignments, "n1").into_iter();
+        let ranges = lost_ranges(&mut known, &assignments, "n1").into_iter();
         ranges.map(|range| range.to_string()).collect::<Vec<_>>()
     };
     let none: [&str; 0] = [];
@@ -258,6 +260,39 @@ fn devices_addresses_routes_and_tables_are_restored_after_removal() {
         }
         // The other tables were restored, too, after the first command.
         run("nft list table ip pontoon-overlay && nft list table ip pontoon-forward");
+    });
+}
+
+#[test]
+fn a_join_extends_the_overlay_and_the_return_paths() {
+    if !can_run() {
+        return;
+    }
+    with_node(async |host| {
+        let service = json!({"metadata": {"annotations": {ANNOTATION_CLIENT_ADDRESS: "true"}},
+            "spec": {"clusterIP": "10.96.0.9", "ports": [{"port": 80, "nodePort": 30_080}]}});
+        let node = json!({"metadata": {}, "spec": {"podCIDR": "10.244.3.0/24"},
+            "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.3"}]}});
+        let mut all = two_nodes();
+        all.services.insert(("d".into(), "s".into()), serde_json::from_value(service).unwrap());
+        host.assignments.send_replace(Arc::new(all.clone()));
+        wait_until("n2 has a return path", async || run("ip rule").contains("0xf4022377")).await;
+        let table_handle = || run("nft --handle list table ip test-return | sed -n 1p");
+        let before = table_handle();
+
+        all.nodes.insert("n3".to_owned(), serde_json::from_value(node).unwrap());
+        host.assignments.send_replace(Arc::new(all));
+        wait_until("n3 has a return path", async || run("ip rule").contains("0xf4032377")).await;
+        for (command, expected) in [
+            ("ip route", "10.244.3.0/24 via 10.244.3.0"),
+            ("ip neighbour show dev pontoon-vx", "10.244.3.0 lladdr"),
+            ("bridge fdb show dev pontoon-vx", "dst 192.0.2.3"),
+            ("nft list set ip pontoon-overlay nodes", "192.0.2.2, 192.0.2.3"),
+            ("nft list set ip test-return nodes", "192.0.2.2, 192.0.2.3"),
+        ] {
+            assert!(run(command).contains(expected), "{command}: {}", run(command));
+        }
+        assert_eq!(table_handle(), before);
     });
 }
 

@@ -30,7 +30,8 @@ fn peers_are_the_other_nodes_with_a_range_and_an_address() {
     assert_eq!(peers(&assignments, "n1"), [expected]);
     assert_eq!(own_range(&assignments, "n1"), "10.244.1.0/24".parse().ok());
     assert_eq!(own_range(&assignments, "n3"), None);
-    let (nodes, dns_server) = guarded_addresses(&assignments, "n1").unwrap();
+    let (nodes, dns_server) =
+        guarded_addresses(&mut NodeSet::default(), &assignments, "n1").unwrap();
     assert_eq!(dns_server, Ipv4Addr::new(10, 244, 1, 1));
     for address in ["192.0.2.9", "10.244.3.1", "10.244.1.2"] {
         assert!(!nodes.contains(&address.parse::<Ipv4Addr>().unwrap()), "{address}");
@@ -38,5 +39,5 @@ fn peers_are_the_other_nodes_with_a_range_and_an_address() {
     for address in ["192.168.0.1", "192.168.0.2", "10.244.2.0", "10.244.2.1", "10.244.4.0"] {
         assert!(nodes.contains(&address.parse::<Ipv4Addr>().unwrap()), "{address}");
     }
-    assert_eq!(guarded_addresses(&assignments, "n3"), None);
+    assert_eq!(guarded_addresses(&mut NodeSet::default(), &assignments, "n3"), None);
 }

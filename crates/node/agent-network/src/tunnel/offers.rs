@@ -1,11 +1,10 @@
-//! What the tunnel needs to know from the Nodes, read again only when one of them changes.
+//! What the tunnel needs to know from the Nodes, read only from those that change.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use k8s_openapi::api::core::v1::Node;
-use pontoon_agent_state::Assignments;
+use pontoon_agent_state::{Assignments, NodeMap, old_and_new};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::paths::PathOffer;
 use pontoon_model::tunnel::is_tunnel_address;
@@ -13,26 +12,35 @@ use pontoon_tunnel::PathHints;
 
 #[derive(Default)]
 pub(super) struct Offers {
-    nodes: Vec<Arc<Node>>,
+    nodes: NodeMap,
     hints: PathHints,
 }
 
 impl Offers {
     /// Hints with the nodes' other addresses, and with the lost nodes.
     pub(super) fn hints(&mut self, assignments: &Assignments, pods: Ipv4Net) -> PathHints {
-        let nodes = &assignments.nodes;
-        if !nodes.values().map(Arc::as_ptr).eq(self.nodes.iter().map(Arc::as_ptr)) {
-            let offers = nodes.iter().filter_map(|(name, node)| {
-                let mut addresses = PathOffer::of(node)?.addresses;
-                addresses.retain(|address| can_be_endpoint(*address, pods));
-                Some((name.clone(), addresses))
+        let PathHints { addresses, lost, .. } = &mut self.hints;
+        for (name, _, node) in self.nodes.diff(&assignments.nodes).map(old_and_new) {
+            let offered = node.and_then(|node| PathOffer::of(node)).map(|mut offer| {
+                offer.addresses.retain(|address| can_be_endpoint(*address, pods));
+                offer.addresses
             });
-            let lost = nodes.iter().filter(|(_, node)| node.is_recorded_lost());
+            if addresses.get(name) != offered.as_ref() {
+                match offered {
+                    Some(offered) => Arc::make_mut(addresses).insert(name.clone(), offered),
+                    None => Arc::make_mut(addresses).remove(name),
+                };
+            }
 
-            self.hints.addresses = Arc::new(offers.collect());
-            self.hints.lost = Arc::new(lost.map(|(name, _)| name.clone()).collect());
-            self.nodes = nodes.values().cloned().collect();
+            let is_lost = node.is_some_and(|node| node.is_recorded_lost());
+            if lost.contains(name) != is_lost {
+                match is_lost {
+                    true => Arc::make_mut(lost).insert(name.clone()),
+                    false => Arc::make_mut(lost).remove(name),
+                };
+            }
         }
+        self.nodes = assignments.nodes.clone();
         self.hints.clone()
     }
 }

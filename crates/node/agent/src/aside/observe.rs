@@ -54,20 +54,24 @@ fn missing_routes(counters: &str) -> Option<u64> {
 /// The topmost of these processes that catch a signal, or may wait for it. Shells and inits are
 /// passed over: they may end without waiting for the server that they have started.
 pub(super) fn servers(processes: &[u32], signal: i32) -> Vec<u32> {
-    let is_server = |pid: &u32| {
+    let is_server = |(pid, status): &(u32, String)| {
         let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
         // While a process waits for a signal, the kernel shows that as not blocked.
-        let expects = has_signal(&read(*pid, "status"), signal)
-            || read(*pid, "wchan").contains("sigtimedwait");
+        let expects = has_signal(status, signal) || read(*pid, "wchan").contains("sigtimedwait");
         expects && !WRAPPERS.iter().any(|name| program.ends_with(name))
     };
-    let all = Vec::from_iter(processes.iter().copied().filter(is_server));
 
-    let is_topmost = |pid: &u32| {
-        let status = read(*pid, "status");
-        !all.iter().any(|parent| status.contains(&format!("\nPPid:\t{parent}\n")))
+    // Each status is read once: a child that exits meanwhile would seem to have no parent.
+    let statuses = processes.iter().map(|pid| (*pid, read(*pid, "status")));
+    topmost(&Vec::from_iter(statuses.filter(is_server)))
+}
+
+/// The processes whose status names none of the others as the parent.
+fn topmost(processes: &[(u32, String)]) -> Vec<u32> {
+    let has_parent = |status: &str| {
+        processes.iter().any(|(parent, _)| status.contains(&format!("\nPPid:\t{parent}\n")))
     };
-    all.iter().copied().filter(is_topmost).collect()
+    processes.iter().filter(|(_, status)| !has_parent(status)).map(|(pid, _)| *pid).collect()
 }
 
 pub(super) fn catches(pid: u32, signal: i32) -> bool {
@@ -84,6 +88,12 @@ fn has_signal(status: &str, signal: i32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_child_of_a_server_is_not_signalled() {
+        let process = |pid: u32, parent: u32| (pid, format!("Pid:\t{pid}\nPPid:\t{parent}\n"));
+        assert_eq!(topmost(&[process(7, 1), process(8, 7), process(9, 77)]), [7, 9]);
+    }
 
     #[test]
     fn the_files_of_the_kernel_are_read() {

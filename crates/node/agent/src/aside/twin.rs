@@ -13,6 +13,7 @@ use pontoon_container::{
     ContainerInfo, ExecSession, ExecSpec, ProgramExit, Sandbox, SandboxRuntime, SandboxSpec,
 };
 use pontoon_network::Netns;
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::directory::{AsideDirectory, blocking};
@@ -179,7 +180,11 @@ impl Twin {
             if Some(*pid) == first {
                 self.sandbox.kill(CONTAINER, signal).await.map_err(io::Error::other)?;
             } else if let Some(pid) = Pid::from_raw(pid.cast_signed()) {
-                kill_process(pid, named)?;
+                match kill_process(pid, named) {
+                    // The process has exited since it was listed.
+                    Err(Errno::SRCH) => {}
+                    result => result?,
+                }
             }
         }
 

@@ -1,13 +1,17 @@
 //! Tests of the manager's side of the assignment stream.
 
+mod convergence;
+
+use std::time::Duration;
+
 use futures::future::join_all;
 use pontoon_agent_state::Assignments;
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::testing::node_record;
-use pontoon_manager::view::SHARED_RESOURCES;
+use pontoon_manager::view::{SHARED_RESOURCES, USED_RESOURCES};
 use pontoon_model::object::Object;
-use pontoon_model::resource::ResourceRegistry;
+use pontoon_model::resource::{Resource, ResourceRegistry};
 use serde_json::{Value, json};
 
 use super::*;
@@ -115,7 +119,7 @@ impl SourceFixture {
 /// The names in the next list of all nodes; `None` if the stream ends.
 async fn next_nodes(events: &mut mpsc::Receiver<AssignmentEvent>) -> Option<Vec<String>> {
     loop {
-        if let AssignmentEvent::Nodes { nodes, .. } = events.recv().await? {
+        if let AssignmentEvent::Nodes { nodes, .. } = transmit(&events.recv().await?) {
             return Some(nodes.into_iter().map(|node| node.name).collect());
         }
     }
@@ -155,10 +159,12 @@ async fn nodes_that_do_not_read_their_lists_do_not_block_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_join_together_are_sent_together() {
+async fn an_older_node_gets_one_list_for_nodes_that_join_together() {
     let fixture = SourceFixture::new();
     fixture.publish(&["here"]);
-    let (stream, mut events) = fixture.stream();
+    let (out, mut events) = mpsc::channel(EVENTS_BUFFERED);
+    let reader = StreamReader::OtherNode { protocol: 8, decompresses: true };
+    let stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
     tokio::spawn(stream.list_and_watch());
     assert_eq!(next_nodes(&mut events).await.unwrap(), ["here"]);
     for joined in [&["a", "here"][..], &["a", "b", "here"], &["a", "b", "c", "here"]] {
@@ -263,7 +269,7 @@ async fn a_node_gets_only_the_secrets_with_which_it_mounts_its_own_volumes() {
         (&|| secret("foreign"), &[]),
         (&|| put(resource::PODS, Some("n"), "p", pod.clone()), &["Pod p"]),
         (&|| volume("foreign", "other"), &[]),
-        (&|| claim("thief", "foreign"), &["Claim thief"]),
+        (&|| claim("thief", "foreign"), &["Claim thief", "Volume foreign"]),
         (&|| claim("mine", "own"), &["Claim mine"]),
         (&|| volume("own", "mine"), &["Secret own", "Volume own"]),
         (&|| secret("cloud"), &[]),
@@ -271,7 +277,14 @@ async fn a_node_gets_only_the_secrets_with_which_it_mounts_its_own_volumes() {
         (&|| attachment("here"), &["Attachment here"]),
         (
             &|| apply(view, resource::PODS, None, "p"),
-            &["no Pod p", "no Secret own", "no Claim mine", "no Claim thief", "no Volume own"],
+            &[
+                "no Pod p",
+                "no Secret own",
+                "no Claim mine",
+                "no Claim thief",
+                "no Volume foreign",
+                "no Volume own",
+            ],
         ),
     ];
     for (change, expected) in changes {
@@ -285,7 +298,8 @@ fn streams_are_told_of_all_that_nodes_receive() {
     for served in ResourceRegistry::default().iter() {
         let is_own =
             [resource::PODS, resource::NODES, resource::VOLUME_ATTACHMENTS].contains(&served);
-        let is_told = is_own || SHARED_RESOURCES.contains(&served);
+        let is_told =
+            is_own || SHARED_RESOURCES.contains(&served) || USED_RESOURCES.contains(&served);
         let is_sent = AssignedKind::of(served).is_some()
             || [resource::INGRESSES, resource::INGRESS_CLASSES].contains(&served);
         // Of the namespaces, only `kube-system` is.
@@ -298,7 +312,8 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
     let fixture = SourceFixture::new();
     let names = (0..CHUNK_EVENTS).map(|number| format!("n{number}")).chain(["here".to_owned()]);
     for name in names {
-        let node = json!({ "metadata": { "name": name, "uid": name, "labels": { "a": "b" } } });
+        let uid = "long enough to be compressed".repeat(40);
+        let node = json!({ "metadata": { "name": name, "uid": uid, "labels": { "a": "b" } } });
         let node = Object::from_value(resource::NODES, node, 1).ok();
         fixture
             .source
@@ -311,9 +326,10 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
         let reader = StreamReader::OtherNode { protocol: PROTOCOL, decompresses };
         let mut stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
         assert!(stream.send_full_list().await.is_ok());
-        assert_eq!(events.len() < CHUNK_EVENTS, decompresses);
+        let mut is_compressed = false;
         let mut receiver = AssignmentReceiver::new("here", Assignments::default());
         while let Ok(event) = events.try_recv() {
+            is_compressed |= matches!(event, AssignmentEvent::Compressed(_));
             let decompressed = match event {
                 AssignmentEvent::Compressed(compressed) => decompress(&compressed).unwrap(),
                 event => vec![event],
@@ -321,6 +337,7 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
             decompressed.into_iter().for_each(|event| drop(receiver.apply(event)));
         }
         let assignments = receiver.assignments().borrow().clone();
+        assert_eq!(is_compressed, decompresses);
         assert!(assignments.node.as_ref().unwrap().metadata.labels.is_some());
         assert_eq!(assignments.nodes.len(), CHUNK_EVENTS + 1);
         lists.push(assignments.nodes.clone());

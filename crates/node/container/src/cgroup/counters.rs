@@ -77,7 +77,7 @@ impl CounterReader {
         let devices = std::fs::read_dir("/sys/block").into_iter().flatten().flatten();
         let real = devices.map(|entry| entry.path()).filter(|path| path.join("device").exists());
         let disks = real.map(|path| read(&path.join("dev")).trim().to_owned()).collect();
-        Self { hierarchies: Hierarchies::detect().unwrap_or_default(), disks, processes }
+        Self { hierarchies: Hierarchies::current().unwrap_or_default(), disks, processes }
     }
 
     fn group(&self, name: &str) -> Cgroup {

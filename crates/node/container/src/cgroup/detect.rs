@@ -3,6 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+
+use super::mount_table::CgroupMounts;
+
 /// The v1 controllers that are used. Others are ignored, because each process must be moved into
 /// each hierarchy separately.
 const V1_CONTROLLERS: [&str; 5] = ["memory", "cpu", "cpuacct", "pids", "devices"];
@@ -26,9 +30,20 @@ impl Hierarchies {
     /// Reads the mounts of this process's mount namespace.
     pub(crate) fn detect() -> io::Result<Self> {
         let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")?;
-        Ok(Self::from_mountinfo(&mountinfo, |mount| {
-            std::fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default()
-        }))
+        Ok(Self::from_mountinfo(&mountinfo, read_controllers))
+    }
+
+    /// The same for the daemon's periodic work. It keeps the mount table open, and so is not for a
+    /// process that will change its mount namespace.
+    pub(crate) fn current() -> io::Result<Self> {
+        static MOUNTS: Mutex<Option<CgroupMounts>> = Mutex::new(None);
+
+        let mut slot = MOUNTS.lock();
+        let mounts = match slot.take().and_then(CgroupMounts::if_current) {
+            Some(mounts) => mounts,
+            None => CgroupMounts::read("/proc/self/mountinfo")?,
+        };
+        Ok(Self::from_mountinfo(&slot.insert(mounts).lines, read_controllers))
     }
 
     /// Parses mountinfo. `v2_controllers` reads `cgroup.controllers` of the unified hierarchy.
@@ -78,6 +93,10 @@ impl Hierarchies {
     pub(crate) fn with_controller(&self, controller: &str) -> Option<&Hierarchy> {
         self.0.iter().find(|h| h.controllers.iter().any(|c| c == controller))
     }
+}
+
+fn read_controllers(mount: &Path) -> String {
+    std::fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default()
 }
 
 /// The hierarchy of v2, which machines with v1 may have beside the others.

@@ -25,7 +25,7 @@ impl CgroupCapacity {
     /// Reads the limits of this cgroup and its parents. It need not exist.
     #[must_use]
     pub fn read(name: &str) -> Self {
-        let hierarchies = Hierarchies::detect().unwrap_or_default();
+        let hierarchies = Hierarchies::current().unwrap_or_default();
         Self::of(&Cgroup::at(&hierarchies, name.trim_matches('/')))
     }
 

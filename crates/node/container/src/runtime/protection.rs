@@ -11,7 +11,7 @@ impl SandboxRuntime {
     /// Call it every second or so. It blocks.
     pub fn protect_host(&self, has_memory: bool) -> io::Result<()> {
         let (hierarchies, parent) =
-            (Hierarchies::detect()?, self.cgroup_parent().trim_matches('/'));
+            (Hierarchies::current()?, self.cgroup_parent().trim_matches('/'));
         hierarchies.move_shims(parent).and(hierarchies.keep_reserve(parent, has_memory))
     }
 
@@ -19,7 +19,7 @@ impl SandboxRuntime {
     /// before the daemon exits. It blocks.
     pub fn stop_protecting_host(&self) -> io::Result<()> {
         let (hierarchies, parent) =
-            (Hierarchies::detect()?, self.cgroup_parent().trim_matches('/'));
+            (Hierarchies::current()?, self.cgroup_parent().trim_matches('/'));
         hierarchies.move_shims(parent).and(hierarchies.lift_reserve(parent))
     }
 }

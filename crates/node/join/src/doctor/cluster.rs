@@ -16,9 +16,10 @@ use pontoon_network::HostAddress;
 
 use super::probe::{self, MARK, ProbeRequest, ProbeResponse, ProbedNode};
 use super::{DoctorOptions, Finding, JoinTarget, Verdict};
+use crate::joiner::{fetch_ca, local_address_towards, stable};
 use crate::trial::addresses::check_ranges;
 use crate::trial::{Outcome, Trial};
-use crate::{fetch_ca, host, local_address_towards, resolve, stable};
+use crate::{host, resolve};
 
 /// The headers of IPv4 and UDP.
 const HEADER_BYTES: usize = 28;

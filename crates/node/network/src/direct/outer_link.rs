@@ -12,7 +12,7 @@ use crate::{Netns, Result};
 
 /// With more nodes on the link, there are no direct routes: a node could not probe all of them
 /// soon enough.
-const PEERS_MAX: usize = 250;
+pub const DIRECT_PEERS_MAX: usize = 250;
 
 /// The link with the node's address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct OuterLink {
 pub enum DirectObstacle {
     #[error("no other node is on an Ethernet link with this node's address")]
     NoNeighbours,
-    #[error("more than {PEERS_MAX} other nodes are on the link")]
+    #[error("more than {DIRECT_PEERS_MAX} other nodes are on the link")]
     TooManyNodes,
     #[error("the link has a strict rp_filter; set it to 2")]
     StrictReversePath,
@@ -68,7 +68,7 @@ impl OuterLink {
         if nodes.is_empty() {
             return Ok(Err(DirectObstacle::NoNeighbours));
         }
-        if nodes.len() > PEERS_MAX {
+        if nodes.len() > DIRECT_PEERS_MAX {
             return Ok(Err(DirectObstacle::TooManyNodes));
         }
 

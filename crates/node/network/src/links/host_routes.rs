@@ -5,6 +5,7 @@ mod precedence;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::Ordering;
 
 use ipnet::IpNet;
 use pontoon_ip_family::IpFamily;
@@ -31,13 +32,17 @@ pub(super) fn route_range(socket: &mut NetlinkSocket, range: IpNet, link: u32) -
 
 impl Links {
     pub(crate) fn defend_ranges(&self, ranges: &[ClusterRange]) -> Result<Vec<HostRoute>> {
+        self.has_clear_ranges.store(false, Ordering::Relaxed);
         let links = self.links()?;
         let is_ours = |link: &&Link| link.alias.as_deref().and_then(|a| self.tag(a)).is_some();
         let own_links: BTreeSet<u32> =
             links.iter().filter(is_ours).map(|link| link.index).collect();
+        let is_foreign = |route: &&RouteEntry| {
+            !own_links.contains(&route.link) && !route::is_own_table(route.table)
+        };
 
         let mut socket = self.socket();
-        let mut found = Vec::new();
+        let (mut found, mut are_clear) = (Vec::new(), true);
         for family in [IpFamily::V4, IpFamily::V6] {
             let rules = match rule::list_of(&mut socket, family) {
                 Err(error) if error.is_unsupported() => Vec::new(),
@@ -55,9 +60,13 @@ impl Links {
             for range in &ranges {
                 wanted.extend(precedence::rules_for(range, &rules, &routes));
                 found.extend(precedence::conflicts(range, &rules, &routes, &own_links));
+                let mut foreign = routes.iter().filter(is_foreign);
+                are_clear &= !foreign.any(|route| range.whole.contains(&route.destination));
             }
             set_rules(&mut socket, rules, &wanted)?;
         }
+
+        self.has_clear_ranges.store(are_clear, Ordering::Relaxed);
         Ok(found.iter().map(|route| describe(route, &links)).collect())
     }
 

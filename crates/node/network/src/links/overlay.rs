@@ -66,6 +66,27 @@ impl Links {
         Ok(PeerChange { added, removed: overlay.remove_others(&mut socket, &desired)? })
     }
 
+    pub(crate) fn add_peers(
+        &self,
+        name: &str,
+        stack: Stack,
+        peers: &[OverlayPeer],
+        paths: &PeerPaths,
+    ) -> Result<bool> {
+        let mut socket = self.socket();
+        let index = link::index(&mut socket, name)?;
+        let mut are_new = true;
+        for peer in peers {
+            let entries = PeerEntries::of(stack, index, peer, paths);
+            neighbour::add(&mut socket, NeighbourTable::Fdb, index, entries.fdb)?;
+            neighbour::add(&mut socket, gateway_table(stack), index, entries.gateway)?;
+            for route in &entries.routes {
+                are_new &= MainRoutes::add(&mut socket, route)?;
+            }
+        }
+        Ok(are_new)
+    }
+
     pub(crate) fn update_peers(
         &self,
         name: &str,
@@ -80,6 +101,10 @@ impl Links {
         }
         Ok(())
     }
+}
+
+fn gateway_table(stack: Stack) -> NeighbourTable {
+    if stack == Stack::Ipv4 { NeighbourTable::Arp } else { NeighbourTable::Ndp }
 }
 
 /// What leads to the pods of a peer in one family.
@@ -126,8 +151,7 @@ struct Overlay {
 
 impl Overlay {
     fn read(socket: &mut NetlinkSocket, stack: Stack, index: u32) -> Result<Self> {
-        let gateway_table =
-            if stack == Stack::Ipv4 { NeighbourTable::Arp } else { NeighbourTable::Ndp };
+        let gateway_table = gateway_table(stack);
         Ok(Self {
             index,
             routes: MainRoutes::read(socket, stack.family())?,

@@ -34,31 +34,15 @@ impl Links {
         if peers.is_empty() {
             return self.remove_return_paths(vxlan);
         }
-        let nodes = peers.iter().map(|peer| peer.underlay).collect();
-        let mtu = |peer: &OverlayPeer| Some((peer.subnet, paths.get(&peer.underlay)?.mtu?));
-        let mtus: BTreeMap<_, _> = peers.iter().filter_map(mtu).collect();
-        let peers: BTreeMap<u32, &OverlayPeer> =
-            peers.iter().map(|peer| (number(peer.subnet), peer)).collect();
+
         let mut socket = self.socket();
         let index = link::index(&mut socket, vxlan)?;
-        let marks = peers.iter().map(|(number, peer)| {
-            let mac = mac::of(peer.subnet.network());
-            (mac, number << 16 | MARK)
-        });
-        let marks = PeerMarks { vxlan: index, marks: marks.collect(), nodes };
         // This table is created before the rules and removed after them: by it,
         // `clean_up_return_paths` knows whether there are rules.
-        self.with_return_marks(|table| table.set(marks))?;
-        let mut rules = BTreeSet::from(fixed_rules());
-        for (number, peer) in &peers {
-            let (table, mtu) = (TABLES | number, mtus.get(&peer.subnet).copied());
-            let back =
-                RouteEntry::new(Ipv4Net::default(), index, Some(peer.subnet.network().into()));
-            route::replace(&mut socket, &RouteEntry { table, mtu, ..back })?;
-            let packets = RoutedPackets::Marked { mark: number << 16 | MARK, mask: u32::MAX };
-            let action = RoutingAction::Table(table);
-            rules.insert(RoutingRule { priority: RETURN_PATHS, packets, action });
-        }
+        self.with_return_marks(|table| table.set(marks(index, peers)))?;
+        let mut rules = write_routes(&mut socket, index, peers, paths)?;
+        rules.extend(fixed_rules());
+
         let existing = list(&mut socket)?;
         for rule in rules.difference(&existing) {
             rule::add(&mut socket, *rule)?;
@@ -67,6 +51,19 @@ impl Links {
             remove(&mut socket, *rule, Some(index))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn add_return_paths(
+        &self,
+        vxlan: &str,
+        peers: &[OverlayPeer],
+        paths: &PeerPaths,
+    ) -> Result<()> {
+        let mut socket = self.socket();
+        let index = link::index(&mut socket, vxlan)?;
+        self.with_return_marks(|table| table.add(marks(index, peers)))?;
+        let rules = write_routes(&mut socket, index, peers, paths)?;
+        rules.into_iter().try_for_each(|rule| rule::add(&mut socket, rule))
     }
 
     fn remove_return_paths(&self, vxlan: &str) -> Result<()> {
@@ -109,6 +106,39 @@ impl Links {
         };
         f(slot.insert(table))
     }
+}
+
+fn marks(vxlan: u32, peers: &[OverlayPeer]) -> PeerMarks {
+    let marks = peers.iter().map(|peer| (mac::of(peer.subnet.network()), mark(peer.subnet)));
+    let nodes = peers.iter().map(|peer| peer.underlay).collect();
+    PeerMarks { vxlan, marks: marks.collect(), nodes }
+}
+
+/// Writes the routing table of each peer. Returns the rules that must lead there.
+fn write_routes(
+    socket: &mut NetlinkSocket,
+    vxlan: u32,
+    peers: &[OverlayPeer],
+    paths: &PeerPaths,
+) -> Result<BTreeSet<RoutingRule>> {
+    let mtu = |peer: &OverlayPeer| Some((peer.subnet, paths.get(&peer.underlay)?.mtu?));
+    let mtus: BTreeMap<_, _> = peers.iter().filter_map(mtu).collect();
+
+    let mut rules = BTreeSet::new();
+    for subnet in BTreeSet::from_iter(peers.iter().map(|peer| peer.subnet)) {
+        let (table, mtu) = (TABLES | number(subnet), mtus.get(&subnet).copied());
+        let back = RouteEntry::new(Ipv4Net::default(), vxlan, Some(subnet.network().into()));
+        route::replace(socket, &RouteEntry { table, mtu, ..back })?;
+
+        let packets = RoutedPackets::Marked { mark: mark(subnet), mask: u32::MAX };
+        let action = RoutingAction::Table(table);
+        rules.insert(RoutingRule { priority: RETURN_PATHS, packets, action });
+    }
+    Ok(rules)
+}
+
+fn mark(subnet: Ipv4Net) -> u32 {
+    number(subnet) << 16 | MARK
 }
 
 /// The number of a peer: the last 16 bits of the number of its subnet, since the subnets of a

@@ -4,11 +4,35 @@ use super::batch::{NftBatch, TableFamily};
 use super::element::Data;
 use super::kernel::{NetfilterSocket, check_name};
 use crate::Result;
-use pontoon_ip_family::IpFamily;
-use std::collections::{BTreeMap, BTreeSet};
+use imbl::OrdSet;
+use imbl::ordset::DiffItem;
+use pontoon_ip_family::{IpFamily, Stack, octets};
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 /// The elements of each set, as keys.
-pub(super) type SetMembers = BTreeMap<&'static str, BTreeSet<Vec<u8>>>;
+pub(super) type SetMembers = BTreeMap<&'static str, OrdSet<Vec<u8>>>;
+
+/// The keys of a large set of addresses, of which an update converts only those that differ.
+#[derive(Debug, Default)]
+pub(super) struct AddressKeys {
+    addresses: OrdSet<Ipv4Addr>,
+    keys: OrdSet<Vec<u8>>,
+}
+
+impl AddressKeys {
+    /// `stack` must be the same in every call.
+    pub(super) fn update(&mut self, stack: Stack, addresses: &OrdSet<Ipv4Addr>) -> OrdSet<Vec<u8>> {
+        for item in self.addresses.diff(addresses) {
+            match item {
+                DiffItem::Add(address) => self.keys.insert(octets(stack.address(*address))),
+                DiffItem::Remove(address) => self.keys.remove(&octets(stack.address(*address))),
+            };
+        }
+        self.addresses = addresses.clone();
+        self.keys.clone()
+    }
+}
 
 /// A filter table in the kernel.
 #[derive(Debug)]
@@ -79,12 +103,17 @@ impl FilterTable {
         if before == after {
             return Ok(());
         }
-        let (none, mut batch) = (BTreeSet::new(), NftBatch::new(self.family, &self.name));
+        let (none, mut batch) = (OrdSet::new(), NftBatch::new(self.family, &self.name));
         for (set, keys_after) in after {
-            let keys_before = before.get(set).unwrap_or(&none);
-            let removed: Vec<_> = keys_before.difference(keys_after).cloned().collect();
+            let (mut removed, mut added) = (Vec::new(), Vec::new());
+            for item in before.get(set).unwrap_or(&none).diff(keys_after) {
+                match item {
+                    DiffItem::Add(key) => added.push(key),
+                    DiffItem::Remove(key) => removed.push(key.clone()),
+                }
+            }
             batch.delete_elements(set, &removed);
-            batch.add_elements(set, &elements(keys_after.difference(keys_before)));
+            batch.add_elements(set, &elements(added.into_iter()));
         }
         self.kernel.commit(batch)
     }

@@ -3,13 +3,15 @@
 
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, vxlan_network, vxlan_sender};
-use super::filter::{FilterTable, SetMembers};
+use super::filter::{AddressKeys, FilterTable, SetMembers};
 use super::kernel::with_lock;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use crate::Result;
 use crate::bridges::GROUP;
+use imbl::OrdSet;
 use ipnet::Ipv4Net;
-use std::collections::{BTreeMap, BTreeSet};
+use pontoon_ip_family::Stack;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -36,6 +38,7 @@ pub struct OverlayGuard {
     vni: u32,
     /// The only local addresses at which the port is open; empty for all.
     open_at: Vec<Ipv4Net>,
+    nodes: Arc<Mutex<AddressKeys>>,
     table: Arc<Mutex<FilterTable>>,
 }
 
@@ -44,7 +47,13 @@ impl OverlayGuard {
     /// `-`, `_`).
     pub fn new(table: &str, port: u16, vni: u32) -> Result<Self> {
         let table = FilterTable::new(TableFamily::Ipv4, table, HOOK.chain)?;
-        Ok(Self { port, vni, open_at: Vec::new(), table: Arc::new(Mutex::new(table)) })
+        Ok(Self {
+            port,
+            vni,
+            open_at: Vec::new(),
+            nodes: Arc::default(),
+            table: Arc::new(Mutex::new(table)),
+        })
     }
 
     /// Also drops all packets to the port at other local addresses than these, if there are any.
@@ -55,9 +64,9 @@ impl OverlayGuard {
     }
 
     /// Accepts packets from exactly these addresses, atomically. A correct table is not touched.
-    pub async fn admit(&self, nodes: BTreeSet<Ipv4Addr>) -> Result<()> {
+    pub async fn admit(&self, nodes: OrdSet<Ipv4Addr>) -> Result<()> {
         let (port, vni, open_at) = (self.port, self.vni, self.open_at.clone());
-        let nodes = nodes.iter().map(|node| node.octets().to_vec()).collect();
+        let nodes = self.nodes.lock().update(Stack::Ipv4, &nodes);
         with_lock(&self.table, "guard the overlay", move |table| {
             table.sync(SetMembers::from([(NODES, nodes)]), |batch| {
                 add_rules(batch, port, vni, &open_at)
@@ -127,7 +136,7 @@ impl SegmentGuard {
         &mut self,
         segments: impl Iterator<Item = GuardedSegment<'a>>,
     ) -> Result<()> {
-        let (mut networks, mut senders) = (BTreeSet::new(), BTreeSet::new());
+        let (mut networks, mut senders) = (OrdSet::new(), OrdSet::new());
         for GuardedSegment { port, vni, members } in segments {
             networks.insert(vxlan_network(port, vni));
             senders.extend(members.values().map(|node| vxlan_sender(vni, *node)));

@@ -8,6 +8,7 @@ use super::schema::{
     ADDRESSES, DESTINATIONS, HAIRPIN, HOST_PORTS, HOST_PORTS_AT, KEPT_PORTS, REFUSED,
     REFUSED_ADDRESSES,
 };
+use super::shared::{BACKEND_MAPS, Placement, SHARED};
 use super::table::{HostPortForward, ServicePortKey, TransportProtocol, VirtualService};
 use crate::conntrack::Frontend;
 use crate::{NetworkError, Result};
@@ -100,9 +101,14 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub(super) fn of_service(key: &ServicePortKey, service: &VirtualService) -> Self {
+    pub(super) fn of_service(
+        key: &ServicePortKey,
+        service: &VirtualService,
+        placement: Placement,
+    ) -> Self {
         let mut part = Self::default();
         match check(key, service) {
+            Ok(()) if placement == Placement::Shared => part.add_shared(service),
             Ok(()) => part.add_service(key, service),
             Err(error) => part.problem = Some(error.to_string()),
         }
@@ -168,6 +174,16 @@ impl Part {
         let (backends, keep_client_address) =
             (service.backends.clone(), service.keep_client_address);
         self.chains.insert(chain, ChainBody::Balance { backends, affinity, keep_client_address });
+    }
+
+    fn add_shared(&mut self, service: &VirtualService) {
+        let destination = destination(service.ip, service.protocol, service.port);
+        for (map, backend) in BACKEND_MAPS.iter().zip(&service.backends) {
+            self.add(map, destination.clone(), Data::Value(target(*backend)));
+            self.add_hairpin(*backend);
+        }
+        self.add(SHARED, destination, Data::Member);
+        self.add_frontends(service);
     }
 
     fn add_frontends(&mut self, service: &VirtualService) {
@@ -255,7 +271,7 @@ fn check(key: &ServicePortKey, service: &VirtualService) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ChainBody, Part};
+    use super::{ChainBody, Part, Placement};
     use crate::nft::schema::{
         ADDRESSES, DESTINATIONS, DROPPED_PORTS, HAIRPIN, NODE_PORTS, REFUSED, REFUSED_ADDRESSES,
         REFUSED_PORTS,
@@ -266,7 +282,7 @@ mod tests {
 
     /// The part of a service named `a`.
     fn part(service: &VirtualService) -> Part {
-        Part::of_service(&key("a"), service)
+        Part::of_service(&key("a"), service, Placement::OwnChain)
     }
 
     /// The number of elements that a part adds to a set.
@@ -321,7 +337,10 @@ mod tests {
     fn services_with_invalid_names_or_timeouts_are_not_served() {
         let valid = service("10.96.0.1:80", &["10.244.1.2:80"]);
         for name in ["a b", &"a".repeat(200)] {
-            assert!(Part::of_service(&key(name), &valid).problem.is_some(), "{name}");
+            assert!(
+                Part::of_service(&key(name), &valid, Placement::OwnChain).problem.is_some(),
+                "{name}"
+            );
         }
         let invalid =
             VirtualService { affinity: Some(Duration::from_secs(90_000)), ..valid.clone() };

@@ -2,13 +2,14 @@
 
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, destination};
-use super::filter::{FilterTable, SetMembers};
+use super::filter::{AddressKeys, FilterTable, SetMembers};
 use super::kernel::{is_without_ipv6, with_lock};
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use super::table::TransportProtocol;
 use super::{forward, guard, ports};
 use crate::Result;
 use crate::bridges::GROUP;
+use imbl::OrdSet;
 use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack, octets};
 use std::collections::BTreeSet;
@@ -38,7 +39,7 @@ pub struct PodGuardRules {
     pub internal: BTreeSet<Ipv4Addr>,
     /// The addresses from which nodes connect: for each node that on the underlay, and those of its
     /// VXLAN device and of its pods' bridge.
-    pub nodes: BTreeSet<Ipv4Addr>,
+    pub nodes: OrdSet<Ipv4Addr>,
     /// The address range of all pods.
     pub cluster: Ipv4Net,
     /// That of Services.
@@ -62,6 +63,7 @@ struct PodGuardTables {
     family: IpFamily,
     packets: FilterTable,
     frames: FilterTable,
+    nodes: AddressKeys,
     /// The ranges in the present rules; `None` before the first call.
     ranges: Option<[IpNet; 2]>,
 }
@@ -97,11 +99,18 @@ impl PodGuardTables {
     fn new(family: IpFamily, table: &str) -> Result<Self> {
         let packets = FilterTable::new(TableFamily::packets(family), table, forward::HOOK.chain)?;
         let frames = FilterTable::for_frames(family, table, ports::HOOK.chain)?;
-        Ok(Self { family, packets, frames, ranges: None })
+        Ok(Self { family, packets, frames, nodes: AddressKeys::default(), ranges: None })
     }
 
     fn sync(&mut self, rules: &PodGuardRules) -> Result<()> {
         let Some(stack) = Stack::of(self.family, rules.ipv6) else { return Ok(()) };
+        let ranges @ [cluster, services] =
+            [rules.cluster, rules.services].map(|range| stack.range(range));
+        if self.ranges.replace(ranges) != Some(ranges) {
+            self.packets.force_replace();
+            self.nodes = AddressKeys::default();
+        }
+
         let keys = |addresses: &BTreeSet<Ipv4Addr>| {
             addresses.iter().map(|address| octets(stack.address(*address))).collect()
         };
@@ -110,13 +119,9 @@ impl PodGuardTables {
         let pods = [(ISOLATED, keys(&rules.isolated)), (INTERNAL, keys(&rules.internal))];
         let pods = SetMembers::from(pods);
         let mut members = pods.clone();
-        members.extend([(NODES, keys(&rules.nodes)), (DNS, BTreeSet::from(dns))]);
+        members.insert(NODES, self.nodes.update(stack, &rules.nodes));
+        members.insert(DNS, dns.into_iter().collect());
 
-        let ranges @ [cluster, services] =
-            [rules.cluster, rules.services].map(|it| stack.range(it));
-        if self.ranges.replace(ranges) != Some(ranges) {
-            self.packets.force_replace();
-        }
         let synced = self.packets.sync(members, |batch| add_packet_rules(batch, cluster, services));
         if is_without_ipv6(stack, &synced) {
             return Ok(());

@@ -7,8 +7,9 @@ use super::filter::{FilterTable, SetMembers};
 use super::kernel::with_lock;
 use super::rule::{KEY, RuleVerdict, SetRef};
 use crate::Result;
+use imbl::OrdSet;
 use pontoon_ip_family::{Ipv6Prefix, Stack};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -92,7 +93,7 @@ impl MemberGuard {
     }
 }
 
-fn senders(ports: &BTreeMap<u32, Ipv4Addr>, stack: Stack) -> BTreeSet<Vec<u8>> {
+fn senders(ports: &BTreeMap<u32, Ipv4Addr>, stack: Stack) -> OrdSet<Vec<u8>> {
     ports.iter().map(|(port, address)| sender(*port, stack.address(*address))).collect()
 }
 

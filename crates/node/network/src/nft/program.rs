@@ -4,9 +4,8 @@
 use super::element::{Data, address_pair};
 use super::part::{ChainBody, Element, Part};
 use super::schema::{HAIRPIN, POOL};
-use super::table::{
-    HostPortForward, ServicePortKey, ServiceTable, TransportProtocol, VirtualService,
-};
+use super::shared::Placements;
+use super::table::{HostPortForward, ServicePortKey, ServiceTable, TransportProtocol};
 use crate::conntrack::{Frontend, Frontends};
 use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,11 +45,16 @@ impl fmt::Display for Owner {
 pub(super) struct TableProgram {
     elements: BTreeMap<(Element, Owner), Data>,
     frontends: BTreeMap<(Frontend, Owner), Vec<SocketAddr>>,
+    placements: Placements,
+    /// Whether the table has the chain and the maps of shared services.
+    is_sharing: bool,
 }
 
 /// The changes to make to the kernel's table.
 #[derive(Debug, Default)]
 pub(super) struct Difference {
+    /// Whether the table gets its first shared service.
+    pub(super) starts_sharing: bool,
     /// Sets of clients, which rules update: name and timeout in seconds.
     pub(super) added_clients: BTreeSet<(String, u32)>,
     pub(super) removed_clients: BTreeSet<(String, u32)>,
@@ -78,8 +82,11 @@ impl TableProgram {
     /// returns the difference. The cost depends on the size of the difference. An empty program is
     /// that of a table without services and ports.
     pub(super) fn update(&mut self, before: &ServiceTable, after: &ServiceTable) -> Difference {
-        let mut difference = Difference::default();
-        let replacements = replacements(before, after);
+        let replacements = replacements(before, after, &mut self.placements);
+        let starts_sharing = !self.is_sharing && self.placements.has_shared();
+        self.is_sharing |= starts_sharing;
+
+        let mut difference = Difference { starts_sharing, ..Difference::default() };
         let parts = || replacements.iter().flat_map(|one| [&one.old, &one.new]);
         let elements = parts().flat_map(|part| part.elements.keys().cloned());
         let elements: BTreeSet<Element> = elements.collect();
@@ -190,20 +197,24 @@ fn owners<'m, K: Ord + Clone, V>(
 }
 
 /// The services and ports that differ between two tables.
-fn replacements(before: &ServiceTable, after: &ServiceTable) -> Vec<PartReplacement> {
+fn replacements(
+    before: &ServiceTable,
+    after: &ServiceTable,
+    placements: &mut Placements,
+) -> Vec<PartReplacement> {
     let services = before.services.diff(&after.services).map(|item| {
         let (key, old, new) = match item {
             DiffItem::Add(key, new) => (key, None, Some(new)),
             DiffItem::Update { old: (_, old), new: (key, new) } => (key, Some(old), Some(new)),
             DiffItem::Remove(key, old) => (key, Some(old), None),
         };
-        let part = |service: Option<&Arc<VirtualService>>| {
-            service.map(|service| Part::of_service(key, service)).unwrap_or_default()
-        };
+        let old = old.map(|old| Part::of_service(key, old, placements.remove(key, old)));
+        let new = new
+            .map(|new| Part::of_service(key, new, placements.add(key, new, after.round_robin_max)));
         PartReplacement {
             owner: Owner::Service(Arc::new(key.clone())),
-            old: part(old),
-            new: part(new),
+            old: old.unwrap_or_default(),
+            new: new.unwrap_or_default(),
         }
     });
     let host_port = |port: &HostPortForward| {

@@ -73,6 +73,19 @@ impl ReturnMarks {
         Ok(())
     }
 
+    /// Adds peers to the existing table.
+    pub(crate) fn add(&mut self, new: PeerMarks) -> Result<()> {
+        let mut batch = NftBatch::new(TableFamily::Ipv4, &self.table);
+        add_elements(&mut batch, &new);
+        self.kernel.commit(batch)?;
+
+        if let Some((applied, _)) = &mut self.applied {
+            applied.marks.extend(new.marks);
+            applied.nodes.extend(new.nodes);
+        }
+        Ok(())
+    }
+
     /// Whether the kernel has the table, from this process or an earlier one.
     pub(crate) fn exists(&mut self) -> Result<bool> {
         Ok(self.kernel.handle(TableFamily::Ipv4, &self.table)?.is_some())
@@ -89,19 +102,23 @@ impl ReturnMarks {
     }
 }
 
+fn add_elements(batch: &mut NftBatch, marks: &PeerMarks) {
+    let peers = marks.marks.iter().map(|(mac, mark)| {
+        (neighbour(marks.vxlan, *mac), Data::Value(mark.to_ne_bytes().to_vec()))
+    });
+    batch.add_elements(PEERS, &peers.collect::<Vec<_>>());
+    let nodes = marks.nodes.iter().map(|node| (node.octets().to_vec(), Data::Member));
+    batch.add_elements(NODES, &nodes.collect::<Vec<_>>());
+}
+
 fn build(table: &str, marks: &PeerMarks) -> NftBatch {
     let mut batch = NftBatch::new(TableFamily::Ipv4, table);
     batch.replace_table();
     let key = &[ElementField::Interface, ElementField::Mac];
     batch.add_set(SetSpec { name: PEERS, key, values: MapValues::Marks, timeout: None });
-    let peers = marks.marks.iter().map(|(mac, mark)| {
-        (neighbour(marks.vxlan, *mac), Data::Value(mark.to_ne_bytes().to_vec()))
-    });
-    batch.add_elements(PEERS, &peers.collect::<Vec<_>>());
     let key = &[ElementField::Address];
     batch.add_set(SetSpec { name: NODES, key, values: MapValues::None, timeout: None });
-    let nodes = marks.nodes.iter().map(|node| (node.octets().to_vec(), Data::Member));
-    batch.add_elements(NODES, &nodes.collect::<Vec<_>>());
+    add_elements(&mut batch, marks);
     batch.add_hook(PREROUTING);
     batch.add_rule(PREROUTING.chain, |rule| {
         rule.if_from_device(marks.vxlan)

@@ -494,9 +494,18 @@ impl<'m> RuleWriter<'m> {
 
     /// Loads 0, 1, … `count` - 1, 0, …: the next number for each packet (`numgen inc`).
     pub(super) fn numgen_inc(&mut self, count: u32, to: Register) -> &mut Self {
+        self.numgen(libc::NFT_NG_INCREMENTAL, count, to)
+    }
+
+    /// Matches at random, with a chance of 1 in `count`.
+    pub(super) fn if_one_in(&mut self, count: u32) -> &mut Self {
+        self.numgen(libc::NFT_NG_RANDOM, count, KEY).if_equal(KEY, &[0; 4])
+    }
+
+    fn numgen(&mut self, kind: i32, count: u32, to: Register) -> &mut Self {
         self.expression("numgen", |m| {
             m.put_be32(nfta::NG_DREG, to.0).put_be32(nfta::NG_MODULUS, count);
-            m.put_be32(nfta::NG_TYPE, libc::NFT_NG_INCREMENTAL as u32);
+            m.put_be32(nfta::NG_TYPE, kind as u32);
             m.put_be32(nfta::NG_OFFSET, 0);
         })
     }

@@ -6,6 +6,7 @@
 //! prerouting (raw)          drop packets from other devices with a loopback address
 //! prerouting, output (nat)  first for addresses of the pool: services → balancer-…
 //! prerouting, output (nat)  → dispatch: services → service-…, internal-…, external-… or balancer-…
+//!                             shared-services → the chain of that name
 //!                             service-addresses → service-…
 //!                             local address → host-ports, node-ports → the same
 //! postrouting (nat)         masquerade: marked, from a pod to itself (hairpin), from loopback,
@@ -20,6 +21,7 @@
 use super::batch::{Hook, MapValues, NftBatch, SetSpec};
 use super::element::ElementField;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef, TARGET};
+use super::shared;
 use super::table::{ServiceTable, TransportProtocol};
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -96,7 +98,9 @@ pub(super) fn add(batch: &mut NftBatch, table: &ServiceTable) {
     for chain in [DISPATCH, OWN_ADDRESS, REFUSE, REJECTION] {
         batch.add_chain(chain);
     }
+    add_service_lookup(batch);
     add_dispatch(batch, table.cluster_cidr);
+    add_own_address(batch, table.cluster_cidr);
     add_refusal(batch, table.cluster_cidr, table.service_cidr);
     add_masquerade(batch, table.cluster_cidr);
     add_hooks(batch, table.cluster_cidr);
@@ -128,10 +132,26 @@ fn add_sets(batch: &mut NftBatch) {
     }
 }
 
-fn add_dispatch(batch: &mut NftBatch, cluster: IpNet) {
+/// Prepares the table for its first shared service.
+pub(super) fn add_sharing(batch: &mut NftBatch, cluster: IpNet) {
+    shared::add(batch, cluster);
+
+    // A transaction can move a service in either direction while a packet is between two lookups.
+    batch.flush_chain(DISPATCH);
+    shared::add_jump(batch, DISPATCH);
+    add_service_lookup(batch);
+    shared::add_jump(batch, DISPATCH);
+    add_dispatch(batch, cluster);
+}
+
+fn add_service_lookup(batch: &mut NftBatch) {
     batch.add_rule(DISPATCH, |rule| {
         rule.destination(KEY).vmap(SetRef::Named(DESTINATIONS), KEY);
     });
+}
+
+/// Adds the rules for packets that are not for a service's address and port.
+fn add_dispatch(batch: &mut NftBatch, cluster: IpNet) {
     batch.add_rule(DISPATCH, |rule| {
         rule.address(PacketEnd::Destination, KEY).vmap(SetRef::Named(ADDRESSES), KEY);
     });
@@ -154,6 +174,9 @@ fn add_dispatch(batch: &mut NftBatch, cluster: IpNet) {
                 .verdict(RuleVerdict::Goto(OWN_ADDRESS));
         });
     }
+}
+
+fn add_own_address(batch: &mut NftBatch, cluster: IpNet) {
     // Port 53 of the pods' gateway belongs to the cluster's DNS, even if a pod has it as a host
     // port.
     batch.add_rule(OWN_ADDRESS, |rule| {

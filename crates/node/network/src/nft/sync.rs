@@ -172,6 +172,7 @@ impl SyncState {
             Some(applied.handle) == current
                 && applied.desired.cluster_cidr == desired.cluster_cidr
                 && applied.desired.service_cidr == desired.service_cidr
+                && applied.desired.round_robin_max == desired.round_robin_max
         });
         // If the update fails: the frontends that it was to change, as they were before.
         let mut frontends_before_failure = Frontends::new();

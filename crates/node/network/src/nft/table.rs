@@ -52,8 +52,7 @@ impl fmt::Display for ServicePortKey {
     }
 }
 
-/// One port of a service. Connections to its virtual address are distributed round robin over the
-/// backends.
+/// One port of a service. Connections to its virtual address are distributed over the backends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VirtualService {
     pub ip: IpAddr,
@@ -140,6 +139,9 @@ pub struct ServiceTable {
     /// The services' address range. Connections to an address in it without a service are refused.
     pub service_cidr: Option<IpNet>,
     pub services: OrdMap<ServicePortKey, Arc<VirtualService>>,
+    /// How many services without special rules get round robin. The others choose backends at
+    /// random, and do not add to the kernel's cost of a change.
+    pub round_robin_max: usize,
     pub host_ports: BTreeSet<HostPortForward>,
     /// Published ports on which a program of the host already listens at 127.0.0.1. There, they are
     /// not forwarded to pods.
@@ -215,6 +217,7 @@ pub(super) mod tests {
         ServiceTable {
             cluster_cidr: "10.244.0.0/16".parse().unwrap(),
             service_cidr: Some("10.96.0.0/16".parse().unwrap()),
+            round_robin_max: usize::MAX,
             services: services.into_iter().map(service).collect(),
             host_ports: BTreeSet::new(),
             kept_ports: BTreeSet::new(),

@@ -36,6 +36,9 @@ pub(super) fn change(name: &str, cluster: IpNet, difference: &Difference) -> Tab
 /// Writes the changes and returns their number. The order is: new sets and chains, rules that refer
 /// to them, map elements that lead to the chains, and finally deletions.
 fn write(batch: &mut NftBatch, cluster: IpNet, difference: &Difference) -> usize {
+    if difference.starts_sharing {
+        schema::add_sharing(batch, cluster);
+    }
     for (name, seconds) in &difference.added_clients {
         let key = &[ElementField::Address];
         batch.add_set(SetSpec { name, key, values: MapValues::None, timeout: Some(*seconds) });
@@ -123,7 +126,7 @@ fn write_chain(batch: &mut NftBatch, cluster: IpNet, name: &str, body: &ChainBod
 
 #[cfg(test)]
 mod tests {
-    use super::{change, rebuild};
+    use super::{ServiceTable, change, rebuild};
     use crate::nft::program::TableProgram;
     use crate::nft::table::tests::{service, table};
 
@@ -135,6 +138,23 @@ mod tests {
         let update = change("t", desired.cluster_cidr, &program.update(&desired, &desired));
         assert_eq!(update.changes, 0);
         assert!(update.batch.into_messages().is_empty());
+    }
+
+    #[test]
+    fn a_shared_service_changes_only_elements() {
+        let sharing = |table| ServiceTable { round_robin_max: 0, ..table };
+        let first = ("a", service("10.96.0.1:80", &["10.244.1.2:80"]));
+        let second = ("b", service("10.96.0.2:80", &["10.244.1.3:80", "10.244.2.3:80"]));
+        let (old, new) = (sharing(table([first.clone()])), sharing(table([first, second])));
+        let mut program = TableProgram::default();
+        assert!(program.update(&table([]), &old).starts_sharing);
+
+        for (before, after) in [(&old, &new), (&new, &old)] {
+            let update = change("t", new.cluster_cidr, &program.update(before, after));
+            assert_eq!(update.changes, 5, "the service, two backends and two hairpins");
+            let messages = update.batch.into_messages();
+            assert!(messages.iter().all(|message| message.what().contains(" elements of ")));
+        }
     }
 
     #[test]

@@ -4,7 +4,8 @@ use super::{BRIDGE, DUMP, INET, INET6, REPLACE};
 use crate::Result;
 use crate::netlink::{NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ip, ne_u32};
 use libc::{
-    NDA_DST, NDA_LLADDR, NTF_SELF, NUD_PERMANENT, RTM_DELNEIGH, RTM_GETNEIGH, RTM_NEWNEIGH,
+    NDA_DST, NDA_IFINDEX, NDA_LLADDR, NTF_SELF, NUD_PERMANENT, RTM_DELNEIGH, RTM_GETNEIGH,
+    RTM_NEWNEIGH,
 };
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -49,8 +50,12 @@ pub(crate) fn list(
     table: NeighbourTable,
     link: u32,
 ) -> Result<Vec<Neighbour>> {
-    let message =
+    let mut message =
         NetlinkMessage::new(RTM_GETNEIGH, DUMP, &header(table, ALL_LINKS), "list the neighbours");
+    if table != NeighbourTable::Fdb {
+        // The overlay's device has a neighbour for each node.
+        message.put_u32(NDA_IFINDEX, link);
+    }
     socket.dump(message, |response| parse(response, table, link))
 }
 

@@ -54,13 +54,16 @@ impl MainRoutes {
     pub(crate) fn set(&self, socket: &mut NetlinkSocket, route: &RouteEntry) -> Result<bool> {
         let has_place =
             |other: &&RouteEntry| (other.tos, other.metric) == (route.tos, route.metric);
-        let flags = match self.to(route.destination).iter().find(has_place) {
-            Some(first) if first == route || first.link != route.link => return Ok(false),
-            Some(_) => REPLACE,
-            None => NEW,
-        };
+        match self.to(route.destination).iter().find(has_place) {
+            Some(first) if first == route || first.link != route.link => Ok(false),
+            Some(_) => replace(socket, route).map(|()| true),
+            None => Self::add(socket, route),
+        }
+    }
 
-        match socket.request(route.message(RTM_NEWROUTE, flags)) {
+    /// Adds a route without reading the table. Returns false if any route has its place.
+    pub(crate) fn add(socket: &mut NetlinkSocket, route: &RouteEntry) -> Result<bool> {
+        match socket.request(route.message(RTM_NEWROUTE, NEW)) {
             Err(error) if error.is_exists() => Ok(false),
             result => result.map(|()| true),
         }

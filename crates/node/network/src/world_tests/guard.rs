@@ -3,8 +3,8 @@
 use super::frames::{Datagram, vxlan};
 use crate::world::{NetworkWorld, OUTSIDE, TABLE, WorldPod, udp_socket};
 use crate::{OverlayGuard, Vxlan, mac};
+use imbl::OrdSet;
 use pontoon_test_support::is_root;
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ async fn vxlan_packets_are_accepted_only_from_nodes() {
     let create = || OverlayGuard::new(&format!("{TABLE}-overlay"), 4789, VNI).unwrap();
     let guard = world.nodes[0].netns.run(create).unwrap();
     let other_node = world.nodes[1].underlay;
-    let admit = |nodes: &[Ipv4Addr]| guard.admit(nodes.iter().copied().collect::<BTreeSet<_>>());
+    let admit = |nodes: &[Ipv4Addr]| guard.admit(nodes.iter().copied().collect());
     admit(&[other_node]).await.unwrap();
     assert_eq!(send_spoofed(&world, &client_socket, &pod, "guarded"), [response("own")]);
     admit(&[other_node, OUTSIDE]).await.unwrap();
@@ -106,7 +106,7 @@ async fn vxlan_packets_of_another_programs_vni_are_accepted() {
     node.network.ensure_vxlan(theirs).await.unwrap();
     let guard =
         node.netns.run(|| OverlayGuard::new(&format!("{TABLE}-overlay"), 4789, VNI).unwrap());
-    guard.unwrap().admit(BTreeSet::new()).await.unwrap();
+    guard.unwrap().admit(OrdSet::new()).await.unwrap();
     let bind = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 7777)).unwrap();
     let socket = node.netns.run(bind).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -148,7 +148,7 @@ async fn the_port_is_open_only_at_the_listen_address() {
         received[0]
     };
 
-    guard.admit(BTreeSet::new()).await.unwrap();
+    guard.admit(OrdSet::new()).await.unwrap();
     assert_eq!(first_received(), 2);
     guard.remove().await.unwrap();
     assert_eq!(first_received(), 1, "without the guard");

@@ -122,6 +122,7 @@ fn services(subnet: &str, service: VirtualService) -> Arc<ServiceTable> {
     Arc::new(ServiceTable {
         cluster_cidr: subnet.parse().unwrap(),
         service_cidr: None,
+        round_robin_max: usize::MAX,
         services: [(key("web"), Arc::new(service))].into_iter().collect(),
         host_ports: BTreeSet::new(),
         kept_ports: BTreeSet::new(),

@@ -1,8 +1,10 @@
 //! The edge of a connection with HTTP/1 to a backend. It puts the client's bytes back into request
-//! lines, and mends status lines.
+//! lines, keeps the head of the current request, and mends status lines.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 
 use super::{Mender, Step, first_line};
 use crate::limits::HEAD_BYTES_MAX;
@@ -13,6 +15,8 @@ const PROTOCOL: &[u8] = b"HTTP/";
 pub(crate) struct Exchanges {
     state: State,
     next: NextRequest,
+    /// Whether hyper has bytes that it has yet to write.
+    is_writing: bool,
 }
 
 /// What the backend sends next.
@@ -25,22 +29,35 @@ enum State {
     Rest,
 }
 
-/// Tells the edge where a request begins.
+/// Tells the edge where a request begins, and gets its head back.
 #[derive(Clone, Default)]
-pub(crate) struct NextRequest(Arc<AtomicBool>);
+pub(crate) struct NextRequest(Arc<Head>);
+
+#[derive(Default)]
+struct Head {
+    is_next: AtomicBool,
+    /// The last head, as hyper has written it. All requests of a connection use this buffer.
+    bytes: Mutex<Vec<u8>>,
+}
 
 impl NextRequest {
-    /// Says that the next write begins with a request line. That holds whenever hyper is ready for
-    /// a request.
+    /// Says that the next write begins with a head, since hyper is ready for a request.
     pub(crate) fn announce(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.is_next.store(true, Ordering::Relaxed);
+    }
+
+    /// The head of the announced request, and never that of an earlier one.
+    pub(crate) fn take_head(&self) -> Option<Vec<u8>> {
+        let is_written = !self.0.is_next.load(Ordering::Relaxed);
+        let head = std::mem::take(&mut *self.0.bytes.lock());
+        (is_written && !head.is_empty()).then_some(head)
     }
 }
 
 impl Exchanges {
     pub(crate) fn new() -> (Self, NextRequest) {
         let next = NextRequest::default();
-        (Self { state: State::Rest, next: next.clone() }, next)
+        (Self { state: State::Rest, next: next.clone(), is_writing: false }, next)
     }
 }
 
@@ -85,8 +102,13 @@ impl Mender for Exchanges {
     }
 
     fn write(&mut self, bytes: Option<&[u8]>, before: &mut Vec<u8>) -> usize {
-        let Some(head) = bytes.filter(|_| self.next.0.load(Ordering::Relaxed)) else { return 0 };
-        self.next.0.store(false, Ordering::Relaxed);
+        let was_writing = std::mem::replace(&mut self.is_writing, bytes.is_some());
+        let kept = &self.next.0;
+        let Some(head) = bytes.filter(|_| kept.is_next.load(Ordering::Relaxed)) else { return 0 };
+        kept.is_next.store(false, Ordering::Relaxed);
+        // If a backend has answered half a head, the other half comes first, and is not a request.
+        let whole_head = if was_writing { &[] } else { head };
+        whole_head.clone_into(&mut kept.bytes.lock());
         self.state = State::StatusLine;
 
         let Some((line, _)) = first_line(head) else { return 0 };
@@ -105,4 +127,29 @@ fn split_status_line(line: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
         && status.iter().all(u8::is_ascii_digit)
         && !reason.first().is_some_and(u8::is_ascii_digit);
     is_valid.then_some((version, status, reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_whole_head_of_the_current_request_comes_back() {
+        let (mut edge, next) = Exchanges::new();
+        let mut write = |text: Option<&str>| edge.write(text.map(str::as_bytes), &mut Vec::new());
+
+        next.announce();
+        write(Some("first head"));
+        write(Some("body"));
+        write(None);
+        assert_eq!(next.take_head().unwrap(), b"first head");
+
+        next.announce();
+        write(Some("second head"));
+        next.announce();
+        assert_eq!(next.take_head(), None);
+
+        write(Some("rest of the second head, and the third"));
+        assert_eq!(next.take_head(), None);
+    }
 }

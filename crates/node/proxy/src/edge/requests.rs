@@ -5,9 +5,10 @@
 //! closes the connection.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::Response;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Mender, Step, first_line};
 use crate::limits::HEAD_BYTES_MAX;
@@ -42,27 +43,29 @@ enum State {
 
 /// The service's side of the edge.
 #[derive(Clone, Default)]
-pub(crate) struct Outlet(Arc<Mutex<Signals>>);
+pub(crate) struct Outlet(Arc<Signals>);
 
 #[derive(Default)]
 struct Signals {
-    interim: Vec<u8>,
+    interim: Mutex<Vec<u8>>,
+    /// Saves the lock while there is no interim response.
+    has_interim: AtomicBool,
     /// Whether hyper has bytes that it has yet to write.
-    is_writing: bool,
-    is_tunnel: bool,
+    is_writing: AtomicBool,
+    is_tunnel: AtomicBool,
 }
 
 impl Outlet {
     /// Sends an interim response before the final one. It is dropped if the client has yet to take
     /// an earlier response, into which it would fall.
     pub(crate) fn send(&self, response: &Response<()>) {
-        let (mut signals, status) = (self.lock(), response.status());
-        if signals.is_writing {
+        let (signals, status) = (&self.0, response.status());
+        if signals.is_writing.load(Ordering::Relaxed) {
             return;
         }
 
         let reason = status.canonical_reason().unwrap_or_default();
-        let head = &mut signals.interim;
+        let mut head = signals.interim.lock();
         head.extend(format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).bytes());
         for (name, value) in response.headers() {
             for word in name.as_str().as_bytes().split_inclusive(|byte| *byte == b'-') {
@@ -72,15 +75,16 @@ impl Outlet {
             head.extend([b": ", value.as_bytes(), b"\r\n"].concat());
         }
         head.extend(b"\r\n");
+        signals.has_interim.store(true, Ordering::Relaxed);
     }
 
     /// Lets all further bytes pass as they are.
     pub(crate) fn begin_tunnel(&self) {
-        self.lock().is_tunnel = true;
+        self.0.is_tunnel.store(true, Ordering::Relaxed);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Signals> {
-        self.0.lock()
+    fn is_tunnel(&self) -> bool {
+        self.0.is_tunnel.load(Ordering::Relaxed)
     }
 }
 
@@ -132,7 +136,7 @@ impl Mender for Requests {
         if matches!(self.state, State::RequestLine) {
             // hyper refuses another protocol, such as TLS, before it has sent a line break.
             let is_text = bytes[0].is_ascii_graphic() || bytes[0].is_ascii_whitespace();
-            if !is_text || self.outlet.lock().is_tunnel {
+            if !is_text || self.outlet.is_tunnel() {
                 self.state = State::Opaque;
             }
         }
@@ -153,7 +157,7 @@ impl Mender for Requests {
                     Some(mended) => Step::Replace(length, mended),
                     None => Step::Pass(length),
                 },
-                None if bytes.len() < HEAD_BYTES_MAX && !self.outlet.lock().is_tunnel => Step::Wait,
+                None if bytes.len() < HEAD_BYTES_MAX && !self.outlet.is_tunnel() => Step::Wait,
                 None => {
                     self.state = State::Opaque;
                     Step::Pass(bytes.len())
@@ -163,9 +167,12 @@ impl Mender for Requests {
     }
 
     fn write(&mut self, bytes: Option<&[u8]>, before: &mut Vec<u8>) -> usize {
-        let mut signals = self.outlet.lock();
-        signals.is_writing = bytes.is_some();
-        before.extend(std::mem::take(&mut signals.interim));
+        let signals = &self.outlet.0;
+        signals.is_writing.store(bytes.is_some(), Ordering::Relaxed);
+        if signals.has_interim.load(Ordering::Relaxed) {
+            signals.has_interim.store(false, Ordering::Relaxed);
+            before.extend(std::mem::take(&mut *signals.interim.lock()));
+        }
         0
     }
 }

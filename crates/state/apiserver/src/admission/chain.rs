@@ -13,7 +13,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_crd::Findings;
-use pontoon_model::object::Object;
+use pontoon_model::object::{Object, TypedSlot};
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use pontoon_model::validate;
@@ -125,21 +125,26 @@ impl<'c> Chain<'c> {
         Ok(new)
     }
 
-    /// Sets what neither clients nor plugins can choose, and validates the object.
+    /// Sets what neither clients nor plugins can choose, and validates the object. Returns what
+    /// was decoded of a new object.
     pub(crate) async fn validate(
         &self,
         new: &mut Value,
         old: Option<&Value>,
-    ) -> Result<(), Status> {
+    ) -> Result<TypedSlot, Status> {
         let name = meta_text(new, "name").to_owned();
         steps::complete(&self.subject(&name, old, None), new)?;
-        let found = match self.kind.validate_quickly(self.sub, new, old)? {
+        let (found, typed) = match old {
+            None => self.kind.validate_new(new)?,
+            Some(_) => (self.kind.validate_quickly(self.sub, new, old)?, TypedSlot::default()),
+        };
+        let found = match found {
             Some(found) => found,
             None => may_hold(self.validate_slowly(new.clone(), old.cloned())).await?,
         };
         self.warn(found.warnings);
         if found.causes.is_empty() {
-            return Ok(());
+            return Ok(typed);
         }
         Err(Status::invalid(self.resource(), &name, found.causes))
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use pontoon_model::names;
 use pontoon_model::object::{BadObject, Object};
-use pontoon_model::resource::{ALL, Admission, Resource};
+use pontoon_model::resource::{ALL, Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, DeleteRange, KeyValue, Put, Range, Read, Txn, prefix_end};
 use serde_json::Value;
@@ -20,7 +20,7 @@ use crate::allocation::networks;
 use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::service::ServiceAllocator;
 use crate::allocation::{
-    Allocation, AllocationChanges, PREFIX, conflicting_allocations, pod_range,
+    Allocation, AllocationChanges, PREFIX, conflicting_allocations, pod_range, widening,
 };
 use crate::error::read_error;
 use crate::options::WrittenPart;
@@ -108,6 +108,9 @@ impl<'s> Allocator<'s> {
         let is_in_networks = resource.admits(Admission::Networks);
         let read = Read::Linearizable;
 
+        if resource == NAMESPACES && name == names::NAMESPACE_SYSTEM {
+            Box::pin(widening::check(self.storage, self.ranges, new, old)).await?;
+        }
         if sub == WrittenPart::None {
             self.allocate(resource, name, new, Some(old), read).await
         } else if is_in_networks && sub.changes_annotations() {

@@ -16,7 +16,7 @@ pub(crate) use deletion::{finalizer_of_network, no_members};
 pub(crate) use member::{
     attachments_of, join_networks, keep_attachments, leave_ended, strip_attachments,
 };
-pub(crate) use range::allocate_to_network;
+pub(crate) use range::{allocate_to_network, overlap};
 
 /// The first protocol version in which managers and nodes serve `Network`s, node ports outside of
 /// the usual range, and Docker's API.

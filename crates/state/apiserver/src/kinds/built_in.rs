@@ -1,6 +1,7 @@
 //! The kinds of `pontoon_model`. Their unknown fields are stored, and their nulls are not.
 
 use pontoon_crd::Findings;
+use pontoon_model::object::TypedSlot;
 use pontoon_model::resource::{Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
 use pontoon_model::{defaults, quantity, times, validate};
@@ -154,6 +155,15 @@ impl Kind for BuiltIn {
     ) -> Result<Option<Findings>, Status> {
         let has_cel = pontoon_admission::RESOURCES.contains(&self.resource);
         (!has_cel).then(|| self.validate(sub, new, old)).transpose()
+    }
+
+    fn validate_new(&self, new: &Value) -> Result<(Option<Findings>, TypedSlot), Status> {
+        if pontoon_admission::RESOURCES.contains(&self.resource) {
+            return Ok((None, TypedSlot::default()));
+        }
+        let (errors, typed) =
+            validate::create_typed(self.resource, new).map_err(|e| type_error(&e))?;
+        Ok((Some(findings(Ok(errors))?), typed))
     }
 
     fn replicas(&self, object: &Value) -> Result<Replicas, Status> {

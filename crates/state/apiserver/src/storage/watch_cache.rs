@@ -4,6 +4,7 @@
 //! metadata. All versions of a custom kind share the cache of its unversioned resource.
 
 mod event;
+mod expected;
 mod served;
 mod state;
 
@@ -24,6 +25,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::storage::encryption::{SecretsKeyring, key_id_of};
 
 pub(crate) use event::{CacheEvent, CacheEvents};
+use expected::ExpectedObjects;
 pub(crate) use served::{Converting, WatchedVersion};
 use state::WatchCacheState;
 
@@ -81,6 +83,7 @@ pub(crate) struct WatchCache {
     resource: &'static Resource,
     keyring: SecretsKeyring,
     state: Mutex<WatchCacheState>,
+    pub(crate) expected: ExpectedObjects,
     _stop: DropGuard,
 }
 
@@ -100,6 +103,7 @@ impl WatchCache {
             resource,
             keyring,
             state: Mutex::new(WatchCacheState::new(revision)),
+            expected: ExpectedObjects::default(),
             _stop: stop.clone().drop_guard(),
         });
         tokio::spawn(feed(Arc::downgrade(&cache), resource, store.clone(), revision, stop).boxed());
@@ -242,6 +246,7 @@ async fn publish_events(
             },
             _ = progress.tick() => {
                 let Some(cache) = cache.upgrade() else { return WatchEnd::Stopped };
+                cache.expected.clear();
                 let _expired = cache.state().advance(watch.progress());
             }
         }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use pontoon_model::object::Object;
+use pontoon_model::object::{Object, TypedSlot};
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, Op, Put, Range, Read, Txn};
@@ -23,6 +23,8 @@ pub(crate) struct NewObject<'n> {
     stored: StoredValue,
     pub(crate) value: Cow<'n, Value>,
     allocations: AllocationChanges,
+    /// Whether the object has its typed value.
+    is_typed: bool,
 }
 
 /// Why the transaction that creates an object failed.
@@ -41,6 +43,7 @@ impl Writer<'_> {
         &self,
         resource: &'static Resource,
         valid: &'n Value,
+        typed: &TypedSlot,
         owners: Option<&str>,
         read: Read,
     ) -> Result<NewObject<'n>, Status> {
@@ -55,7 +58,10 @@ impl Writer<'_> {
         let object = Object::with_managed_fields(resource, &value, owners, 0);
         let object = check_size(object.map_err(|e| object_error(&e))?)?;
         let (object, stored) = self.storage.encode_written(object).await?;
-        Ok(NewObject { object, stored, value, allocations })
+        // Validation has not seen the allocations.
+        let is_typed = matches!(value, Cow::Borrowed(_)) && !typed.is_empty();
+        let object = if is_typed { object.with_typed(typed.clone()) } else { object };
+        Ok(NewObject { object, stored, value, allocations, is_typed })
     }
 
     /// Writes the object, and returns its revision. A dry run only checks the conditions. The inner
@@ -84,6 +90,12 @@ impl Writer<'_> {
         // If a condition is not met, the response says which of these keys exist.
         txn.failure = vec![Op::Range(Range { keys_only: true, ..Range::key(key) })];
         txn.failure.extend(lookups(&new.allocations.added));
+        if new.is_typed
+            && !options.dry_run
+            && let Some(cache) = self.storage.started_cache(new.object.resource)
+        {
+            cache.expected.add(&new.object);
+        }
         let expires = new.object.resource.expires && !options.dry_run;
         let response = if expires {
             self.storage.commit_leased(txn).await

@@ -33,7 +33,7 @@ async fn the_first_source_that_knows_a_node_decides() {
         name: name.to_owned(),
         address: "192.0.2.1:7946".parse().unwrap(),
         status: GossipStatus::Failed,
-        meta: MemberMeta::default(),
+        meta: MemberMeta::default().into(),
         incarnation: 1,
         since_ms: 0,
     };

@@ -14,8 +14,14 @@ pub(super) struct ConnectionLimit {
     pub(super) max: usize,
     /// The limit of each client but this machine, whose users share one address.
     client_max: usize,
+    connections: Mutex<ConnectionCounts>,
+}
+
+#[derive(Default)]
+struct ConnectionCounts {
+    total: usize,
     /// The number of connections of each client, by its [`client_key`].
-    connections: Mutex<HashMap<IpAddr, usize>>,
+    by_client: HashMap<IpAddr, usize>,
 }
 
 /// A connection counts as long as its permit exists.
@@ -37,16 +43,17 @@ impl ConnectionLimit {
     pub(super) fn take(self: &Arc<ConnectionLimit>, address: IpAddr) -> Option<ConnectionPermit> {
         let client = client_key(address);
         let mut connections = self.lock();
-        let count = connections.get(&client).copied().unwrap_or(0);
+        let count = connections.by_client.get(&client).copied().unwrap_or(0);
         let client_max = if client.is_loopback() { self.max } else { self.client_max };
-        if count >= client_max || connections.values().sum::<usize>() >= self.max {
+        if count >= client_max || connections.total >= self.max {
             return None;
         }
-        connections.insert(client, count + 1);
+        connections.total += 1;
+        connections.by_client.insert(client, count + 1);
         Some(ConnectionPermit { limit: Arc::clone(self), client })
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionCounts> {
         self.connections.lock()
     }
 }
@@ -65,10 +72,11 @@ fn client_key(address: IpAddr) -> IpAddr {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut connections = self.limit.lock();
-        if let Some(count) = connections.get_mut(&self.client) {
+        connections.total -= 1;
+        if let Some(count) = connections.by_client.get_mut(&self.client) {
             *count -= 1;
             if *count == 0 {
-                connections.remove(&self.client);
+                connections.by_client.remove(&self.client);
             }
         }
     }
@@ -92,7 +100,7 @@ mod tests {
         drop(first_permits.pop());
         assert!(limit.take(second).is_some(), "free connections are for all clients");
         drop((first_permits, second_permits));
-        assert!(limit.lock().is_empty());
+        assert!(limit.lock().by_client.is_empty());
     }
 
     #[test]
@@ -110,7 +118,11 @@ mod tests {
         let limit = ConnectionLimit::new(16);
         let permits =
             ["::1", "2001:db8::1", "2001:db8::2"].map(|ip| limit.take(ip.parse().unwrap()));
-        assert_eq!(limit.lock().len(), 2, "the last two addresses are in the same /64 network");
+        assert_eq!(
+            limit.lock().by_client.len(),
+            2,
+            "the last two addresses are in the same /64 network"
+        );
         drop(permits);
     }
 }

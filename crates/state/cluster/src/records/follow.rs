@@ -20,6 +20,8 @@ use crate::rpc::RpcError;
 
 /// First and longest backoff before a broken watch is reopened.
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::from_secs(5));
+/// The pause after the records were published. Each time all nodes are copied, and read by others.
+const PAUSE_PER_HUNDRED_NODES: Duration = Duration::from_millis(4);
 
 /// How often a manager checks its contact with the leader.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -116,6 +118,11 @@ impl ClusterRecords {
             // removed when a key was created is never among the published nodes.
             publish(node_records, Arc::new(self.nodes(Read::Local).await?));
             publish(gossip_keys, newest_keys);
+
+            let hundreds = u32::try_from(node_records.borrow().len() / 100).unwrap_or_default();
+            if hundreds > 0 {
+                tokio::time::sleep(PAUSE_PER_HUNDRED_NODES * hundreds).await;
+            }
             let mut next = watch.next().await;
             // Nodes that join together are read together.
             while let Some(Ok(_)) = next

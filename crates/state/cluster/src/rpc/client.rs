@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::ACCEPT;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use pontoon_dial::tls::is_unknown_ca;
@@ -56,8 +56,8 @@ const ERROR_CACHE_DURATION: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct ManagerClient {
     shared: Arc<ManagerClientInner>,
-    /// The `Accept` header of all requests.
-    accept: Option<HeaderValue>,
+    /// Further headers of all requests.
+    headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 /// What clones of a client share.
@@ -92,14 +92,21 @@ impl ManagerClient {
                 managers,
                 connection: AsyncMutex::default(),
             }),
-            accept: None,
+            headers: Vec::new(),
         }
     }
 
     /// A client with the same connection, whose requests have this `Accept` header.
     #[must_use]
     pub fn accepting(&self, media_type: &'static str) -> Self {
-        Self { accept: Some(HeaderValue::from_static(media_type)), ..self.clone() }
+        self.clone().with_header(ACCEPT, HeaderValue::from_static(media_type))
+    }
+
+    /// Adds a header to all requests of this client.
+    #[must_use]
+    pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.headers.push((name, value));
+        self
     }
 
     /// A client with the same list of managers, but its own connection.
@@ -195,7 +202,7 @@ impl ManagerClient {
                 .uri(format!("https://{ANY_MANAGER}{path}"))
                 .body(full(body.clone()))
                 .map_err(|e| RpcError::bad_request(format!("invalid request {path}: {e}")))?;
-            request.headers_mut().extend(self.accept.clone().map(|value| (ACCEPT, value)));
+            request.headers_mut().extend(self.headers.iter().cloned());
             match sender.send_request(request).await {
                 Ok(response) => {
                     // It is alive but has no quorum. Another manager may have one.

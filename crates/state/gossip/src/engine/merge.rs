@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::GossipEngine;
 use crate::exchange::{FullState, MAX_MEMBERS, PeerState, SwimState};
 use crate::identity::Id;
-use crate::record::{Broadcast, MAX_NAME};
+use crate::record::{Broadcast, GossipRecord, MAX_NAME};
 use crate::tuning::REAP_AFTER_MS;
 
 /// If a merged state has more updates than this, they are not gossiped: this node has just joined,
@@ -41,7 +41,10 @@ impl GossipEngine {
                 foca::State::Suspect => SwimState::Suspect,
                 foca::State::Down => SwimState::Down,
             },
-            age_ms: self.published.status_age(&member.id().name, self.now),
+            age_ms: match member.state() {
+                foca::State::Down => self.published.status_age(&member.id().name, self.now),
+                foca::State::Alive | foca::State::Suspect => 0,
+            },
         }
     }
 
@@ -58,11 +61,10 @@ impl GossipEngine {
         let listed = remote.members.iter().filter(|peer| !must_be_reaped(peer));
         let listed: BTreeSet<&str> = listed.map(|peer| &*peer.id.name).collect();
         let me = self.foca.identity().name.clone();
-        for record in remote.records {
-            if *record.name == *me || listed.contains(record.name.as_str()) {
-                self.broadcast(&Broadcast::Record(record));
-            }
-        }
+        let mut records = remote.records;
+        records.retain(|record| *record.name == *me || listed.contains(record.name.as_str()));
+        self.merge_records(records);
+
         let mut updates = Vec::new();
         for peer in self.without_known(remote.members) {
             if (1..=MAX_NAME).contains(&peer.id.name.len()) && self.is_plausible(&peer.id) {
@@ -80,18 +82,38 @@ impl GossipEngine {
         self.foca.identity().generation != generation_before
     }
 
-    /// Leaves out the live members about which the other node knows nothing newer: usually all of
-    /// them. foca searches all its members for each update, which takes a second with 5,000.
+    /// Stores the new records, and gossips them unless this node is joining a large cluster.
+    fn merge_records(&mut self, mut records: Vec<GossipRecord>) {
+        records.retain(|record| self.records.lock().is_new(record));
+        let is_gossiped = !self.is_alone() || records.len() <= GOSSIPED_UPDATES_MAX;
+
+        for record in records {
+            if is_gossiped {
+                self.broadcast(&Broadcast::Record(record));
+            } else {
+                self.records.lock().accept_record(record);
+            }
+        }
+    }
+
+    /// Leaves out the members about which the other node knows nothing newer: usually all of them.
+    /// foca searches all its members for each update.
     pub(super) fn without_known(&self, mut peers: Vec<PeerState>) -> Vec<PeerState> {
-        let known = self.foca.iter_membership_state().map(|member| (&*member.id().name, member));
-        let known: BTreeMap<&str, _> = known.collect();
-        peers.retain(|peer| {
-            let known = known.get(&*peer.id.name).filter(|known| *known.id() == peer.id);
-            // Another identity of this node can be a reason to rejoin.
-            peer.id.name == self.foca.identity().name
-                || peer.state != SwimState::Alive
-                || known.is_none_or(|known| known.incarnation() < peer.incarnation)
-        });
+        let by_name: BTreeMap<u128, &PeerState> =
+            peers.iter().map(|peer| (peer.id.name.digest, peer)).collect();
+        let has_no_news = |local: &&foca::Member<Id>| {
+            let peer = by_name.get(&local.id().name.digest).filter(|peer| peer.id == *local.id());
+            peer.is_some_and(|peer| match peer.state {
+                SwimState::Alive => peer.incarnation <= local.incarnation(),
+                SwimState::Suspect => false,
+                SwimState::Down => local.state() == foca::State::Down,
+            })
+        };
+        let known = self.foca.iter_membership_state().filter(has_no_news);
+        let known: BTreeSet<&Id> = known.map(foca::Member::id).collect();
+
+        // Another identity of this node can be a reason to rejoin.
+        peers.retain(|peer| peer.id.name == self.foca.identity().name || !known.contains(&peer.id));
         peers
     }
 

@@ -1,56 +1,96 @@
 //! Publishes the list of members, each with its status and since when it has it, and removes
 //! members that failed long ago.
 
-use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::{EngineAction, GossipEngine};
-use crate::member::{GossipMember, GossipStatus};
+use crate::identity::{Id, MemberName};
+use crate::member::{GossipMember, GossipStatus, find_member, position};
+use crate::record::GossipRecords;
 use crate::tuning::REAP_AFTER_MS;
 
 /// The last published list of members.
 #[derive(Default)]
 pub(super) struct PublishedMembers {
+    /// Sorted by name.
     members: Arc<Vec<GossipMember>>,
+    /// Whether the list has changes that are not published yet.
+    has_changed: bool,
     /// The fingerprint of the state that the list was created from.
-    fingerprint: u64,
-    /// The status of each member, and since when it has it.
-    statuses: BTreeMap<String, (GossipStatus, u64)>,
-    /// Since when members that are not in `statuses` yet have been dead, according to other nodes.
+    fingerprint: u128,
+    /// What each entry was created from, by the digest of the member's name.
+    sources: HashMap<u128, (Id, foca::State)>,
+    /// Since when members that are not listed yet have been dead, according to other nodes.
     dead_since: BTreeMap<String, u64>,
 }
 
 impl PublishedMembers {
     /// How long a member has had its status, in milliseconds; 0 if it is unknown.
     pub(super) fn status_age(&self, name: &str, now: u64) -> u64 {
-        self.statuses.get(name).map_or(0, |(_, since)| now.saturating_sub(*since))
+        find_member(&self.members, name).map_or(0, |member| now.saturating_sub(member.since_ms))
     }
 
     /// Notes how long a newly discovered member has been dead, according to another node.
     pub(super) fn note_dead_for(&mut self, name: &str, now: u64, ms: u64) {
-        if !self.statuses.contains_key(name) {
+        if find_member(&self.members, name).is_none() {
             self.dead_since.insert(name.to_owned(), now.saturating_sub(ms));
         }
     }
 
     /// Whether a member has failed within the last `ms` milliseconds.
     pub(super) fn any_failed_within(&self, now: u64, ms: u64) -> bool {
-        self.statuses.values().any(|(status, since)| {
-            *status == GossipStatus::Failed && now.saturating_sub(*since) < ms
+        self.members.iter().any(|member| {
+            member.status == GossipStatus::Failed && now.saturating_sub(member.since_ms) < ms
         })
     }
 
-    /// Updates a member's status. Returns since when it has it.
-    fn update_status(&mut self, name: &str, status: GossipStatus, now: u64) -> u64 {
-        let dead_since = self.dead_since.remove(name);
-        match self.statuses.get(name) {
-            Some((current, since)) if *current == status => *since,
-            _ => {
-                let since = dead_since.unwrap_or(now);
-                self.statuses.insert(name.to_owned(), (status, since));
-                since
-            }
+    /// Updates the entry of another member, if its identity or state has changed.
+    fn refresh(&mut self, member: &foca::Member<Id>, records: &GossipRecords, now: u64) {
+        let (id, state) = (member.id(), member.state());
+        let source = self.sources.get(&id.name.digest);
+        if source.is_some_and(|(known_id, known_state)| known_id == id && *known_state == state) {
+            return;
+        }
+
+        self.sources.insert(id.name.digest, (id.clone(), state));
+        let status = match state {
+            _ if records.has_left(id) => GossipStatus::Left,
+            foca::State::Alive => GossipStatus::Alive,
+            foca::State::Suspect => GossipStatus::Suspect,
+            foca::State::Down => GossipStatus::Failed,
+        };
+        self.upsert(id, status, records, now);
+    }
+
+    fn upsert(&mut self, id: &Id, status: GossipStatus, records: &GossipRecords, now: u64) {
+        let dead_since = self.dead_since.remove(&*id.name);
+        let listed = find_member(&self.members, &id.name).filter(|listed| listed.status == status);
+        let member = GossipMember {
+            name: id.name.to_string(),
+            address: id.address,
+            status,
+            meta: records.get(&id.name).map(|record| record.meta.clone()).unwrap_or_default(),
+            incarnation: id.generation,
+            since_ms: listed.map(|listed| listed.since_ms).or(dead_since).unwrap_or(now),
+        };
+        if listed == Some(&member) {
+            return;
+        }
+
+        self.has_changed = true;
+        let members = Arc::make_mut(&mut self.members);
+        match position(members, &id.name) {
+            Ok(index) => members[index] = member,
+            Err(index) => members.insert(index, member),
+        }
+    }
+
+    fn remove(&mut self, name: &MemberName) {
+        self.sources.remove(&name.digest);
+        if let Ok(index) = position(&self.members, name) {
+            Arc::make_mut(&mut self.members).remove(index);
+            self.has_changed = true;
         }
     }
 }
@@ -58,62 +98,39 @@ impl PublishedMembers {
 impl GossipEngine {
     /// Publishes the members if they have changed.
     pub(super) fn publish(&mut self) {
-        let fingerprint = self.fingerprint();
-        if fingerprint == self.published.fingerprint {
-            return;
+        self.published.fingerprint = self.fingerprint();
+        let mut records = self.records.lock();
+        for name in records.take_changes() {
+            self.published.sources.remove(&MemberName::from(name).digest);
         }
-        self.published.fingerprint = fingerprint;
-        let now = self.now;
-        let me = self.foca.identity().clone();
+
+        let me = self.foca.identity();
         let own_status = if self.has_left { GossipStatus::Left } else { GossipStatus::Alive };
-        let records = self.records.lock();
-        let others =
-            self.foca.iter_membership_state().filter(|member| member.id().name != me.name).map(
-                |member| {
-                    let status = match member.state() {
-                        _ if records.has_left(member.id()) => GossipStatus::Left,
-                        foca::State::Alive => GossipStatus::Alive,
-                        foca::State::Suspect => GossipStatus::Suspect,
-                        foca::State::Down => GossipStatus::Failed,
-                    };
-                    (member.id(), status)
-                },
-            );
-        let mut members: Vec<GossipMember> = std::iter::once((&me, own_status))
-            .chain(others)
-            .map(|(id, status)| GossipMember {
-                name: id.name.to_string(),
-                address: id.address,
-                status,
-                meta: records.get(&id.name).map(|record| record.meta.clone()).unwrap_or_default(),
-                incarnation: id.generation,
-                since_ms: self.published.update_status(&id.name, status, now),
-            })
-            .collect();
-        drop(records);
-        members.sort_by(|a, b| a.name.cmp(&b.name));
-        if *self.published.members != members {
-            self.published.members = Arc::new(members);
+        self.published.upsert(me, own_status, &records, self.now);
+        for member in self.foca.iter_membership_state() {
+            if member.id().name != me.name {
+                self.published.refresh(member, &records, self.now);
+            }
+        }
+
+        if std::mem::take(&mut self.published.has_changed) {
             self.actions.push_back(EngineAction::Publish(self.published.members.clone()));
         }
     }
 
     /// Whether anything about the members has changed since they were last published.
     pub(super) fn has_news(&self) -> bool {
-        self.fingerprint() != self.published.fingerprint
+        self.records.lock().has_changes() || self.fingerprint() != self.published.fingerprint
     }
 
-    /// A hash of everything that is published about members. It is cheap to compute, and most
-    /// datagrams do not change it. Nor does the order of the members, which foca shuffles.
-    fn fingerprint(&self) -> u64 {
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let changes = self.records.lock().changes();
-        let own = hasher.hash_one((self.foca.identity().generation, self.has_left, changes));
+    /// A hash of the members' generations and states, of whose changes foca does not always notify.
+    /// It is cheap enough for each datagram, and independent of the order, which foca shuffles.
+    fn fingerprint(&self) -> u128 {
         let members = self.foca.iter_membership_state().map(|member| {
-            let id = member.id();
-            hasher.hash_one((&*id.name, id.generation, id.address, member.state() as u8))
+            let version = (u128::from(member.id().generation) << 2) | member.state() as u128;
+            member.id().name.digest.wrapping_mul(version)
         });
-        members.fold(own, u64::wrapping_add)
+        members.fold(0, u128::wrapping_add)
     }
 
     /// The last published members.
@@ -138,7 +155,7 @@ impl GossipEngine {
             self.log_error(result);
             if name != self.foca.identity().name {
                 self.records.lock().remove(&name);
-                self.published.statuses.remove(&*name);
+                self.published.remove(&name);
                 self.local_coordinate.forget(&name);
             }
         }

@@ -265,7 +265,7 @@ fn metadata_is_broadcast_to_all_nodes() {
     for observer in 0..12 {
         let members = cluster.on(observer, |engine, _| engine.members());
         let changed: Option<&GossipMember> = members.iter().find(|member| member.name == name(7));
-        assert_eq!(changed.unwrap().meta, meta, "at node {observer}");
+        assert_eq!(*changed.unwrap().meta, meta, "at node {observer}");
     }
 }
 
@@ -398,6 +398,20 @@ fn a_merge_looks_only_at_members_with_news() {
     assert_eq!(with_news(&a, |member| member.incarnation += 1), 1);
     assert_eq!(with_news(&a, |member| member.id.generation += 1), 1);
     assert_eq!(with_news(&a, |member| member.state = SwimState::Suspect), 1);
+}
+
+#[test]
+fn a_joining_node_does_not_gossip_what_a_large_cluster_knows() {
+    let (mut seed, mut joining) = (engine("seed"), engine("joining"));
+    for index in 0..50 {
+        seed.merge(ms(1_000), engine(&name(index)).full_state());
+    }
+
+    joining.merge(ms(1_000), seed.full_state());
+
+    assert_eq!(joining.records.lock().all().count(), 52);
+    assert!(joining.foca.custom_broadcast_backlog() <= 1, "only its own record");
+    assert!(joining.members().is_sorted_by_key(|member| member.name.clone()));
 }
 
 /// The datagrams that one node sends to another in three seconds, and its encoded full state.

@@ -3,13 +3,12 @@
 
 use std::env::consts::ARCH;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use super::libraries::is_selected;
 use super::programs::TestProgram;
-use super::runner::Runner;
-use crate::command::{self, CommandExt};
-use crate::lab;
+use super::runner::{Output, Runner};
+use crate::{command, lab};
 
 const NAME: &str = "lab::runtime";
 /// The program with the runtime's tests.
@@ -32,7 +31,10 @@ pub(super) fn run(runner: &Runner<'_>, programs: &[&TestProgram], args: &[String
         // The script downloads its kernel, and then enters a network namespace of its own.
         let mut python = runner.workspace.command("python3");
         lab::add_script(&mut python, &runner.workspace.root, &runner.workspace.build_dir);
-        python.env("PONTOON_LIFECYCLE_TESTS", &tests.executable).arg("runtime").run()
+        python.env("PONTOON_LIFECYCLE_TESTS", &tests.executable).arg("runtime");
+        let status = runner.run(&mut python, Output::Live)?.status;
+        ensure!(status.success(), "the lab has ended with {status}");
+        Ok(())
     });
     true
 }

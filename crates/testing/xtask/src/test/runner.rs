@@ -98,10 +98,18 @@ impl<'a> Runner<'a> {
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let (mut passed, mut failed, mut panics) = (0, Vec::new(), BTreeMap::new());
         let (mut scenario_times, mut held_output) = (Vec::new(), String::new());
+        let mut last_in_main = None;
         while let Ok(result) = results.recv_timeout(remaining()) {
             match result {
                 TestResult::Skipped(what_and_why) => self.report.skip(what_and_why),
-                TestResult::Failed(name) => failed.push(name),
+                TestResult::Failed(name) => {
+                    // A harness without threads runs its tests in turn.
+                    panics.extend(last_in_main.take().map(|cause| (name.clone(), cause)));
+                    failed.push(name);
+                }
+                TestResult::Panicked { thread, cause } if thread == "main" => {
+                    last_in_main = Some(cause);
+                }
                 TestResult::Panicked { thread, cause } => {
                     panics.entry(thread).or_insert(cause);
                 }

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
-use crate::openapi::{SCHEMAS, meta_schema_name, schema_name};
+use crate::openapi::{SCHEMAS, meta_schema_name, referenced_schema, schema_name};
 
 /// A line is a message with its fields: `io.k8s.api.apps.v1.Deployment metadata=1 spec=2 status=3`.
 const NUMBERS: &str = include_str!("../field_numbers.txt");
@@ -129,7 +129,7 @@ fn add_field(message: &mut MessageFields, number: &str, field: NamedField) -> Op
 
 /// The type of a field by its schema.
 fn field_type(schema: &Value) -> Option<ProtobufType> {
-    if let Some(reference) = reference(schema) {
+    if let Some(reference) = referenced_schema(schema) {
         return Some(type_of_reference(reference));
     }
     let format = schema.get("format").and_then(Value::as_str);
@@ -143,13 +143,6 @@ fn field_type(schema: &Value) -> Option<ProtobufType> {
         "object" => ProtobufType::Map(Box::new(field_type(schema.get("additionalProperties")?)?)),
         _ => return None,
     })
-}
-
-/// The name in `{"$ref": "#/definitions/NAME"}`, or in `{"allOf": [{"$ref": …}]}`.
-fn reference(schema: &Value) -> Option<&str> {
-    let direct = schema.get("$ref");
-    let wrapped = || schema.get("allOf")?.get(0)?.get("$ref");
-    direct.or_else(wrapped)?.as_str()?.strip_prefix("#/definitions/")
 }
 
 fn short_name(name: &str) -> &str {

@@ -266,9 +266,9 @@ async fn an_observer_awaits_the_counters_of_all_hosts() {
             assert_eq!(observer.is_undecided(&absent), awaits, "{} other hosts", others.len());
         }
 
-        let sampled = observer.problems().unwrap().into_iter().filter(|it| it.is_sampled);
+        let sampled = observer.problems().unwrap().present.into_iter().filter(|it| it.is_sampled);
         assert_eq!(Vec::from_iter(sampled.map(|it| it.subject.title)), ["down.example"]);
-        assert!(of_history.problems().unwrap().iter().all(|it| !it.is_sampled));
+        assert!(of_history.problems().unwrap().present.iter().all(|it| !it.is_sampled));
     }
 }
 
@@ -283,7 +283,7 @@ async fn an_app_has_not_recovered_until_its_pods_are_ready() {
         let mut observer = Observer::new(&live.hub.index, Need::Objects);
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
 
-        assert!(observer.problems().unwrap().iter().all(|it| it.subject != absent.subject));
+        assert!(observer.problems().unwrap().present.iter().all(|it| it.subject != absent.subject));
         assert_eq!(observer.is_undecided(&absent), is_undecided);
     }
 }
@@ -297,4 +297,21 @@ async fn a_command_sees_the_change_that_came_before_it() {
     cluster.put(without_image("p"));
     let problems = live.hub.index.problems().await.unwrap();
     assert_eq!(Vec::from_iter(problems.iter().map(|problem| &problem.verdict)), ["No image"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_history_hears_only_of_problems_that_have_changed() {
+    let mut cluster = Cluster::of([without_image("p")]);
+    let live = live(&cluster, &CancellationToken::new());
+    let mut observer = Observer::new(&live.hub.index, Need::Objects);
+    let mut former_and_present = async || {
+        live.hub.index.problems().await.unwrap();
+        let update = observer.problems().unwrap();
+        (update.former.len(), update.present.len())
+    };
+    assert_eq!(former_and_present().await, (0, 1));
+    assert_eq!(former_and_present().await, (0, 0));
+
+    cluster.put(pod("p"));
+    assert_eq!(former_and_present().await, (1, 0));
 }

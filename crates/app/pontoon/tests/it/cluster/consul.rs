@@ -443,10 +443,8 @@ pub(super) fn assert_dns_of_pods(world: &World) -> DbRecord {
     // The worker saves the records that it has received. The new tag shows that it has saved these.
     register_db(world, db_ip, "passing", "v2");
     wait_until("the DNS records are stored", || {
-        let names = fs::read(world.data_dir("b").join("names.json")).unwrap_or_default();
-        let names: Value = serde_json::from_slice(&names).ok()?;
-        let mut rows = names["consul"].as_array()?.iter().map(|row| &row["Service"]);
-        rows.any(|row| row["service"]["Tags"][0] == "v2").then_some(())
+        let names = fs::read_to_string(world.data_dir("b").join("names.json")).ok()?;
+        names.contains(r#""Tags":["v2""#).then_some(())
     });
     DbRecord { node_dns, address: db_ip.to_owned() }
 }

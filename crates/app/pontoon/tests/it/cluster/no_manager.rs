@@ -34,8 +34,9 @@ fn success_count(pod_dir: &Path) -> usize {
 
 /// The node of each ready endpoint of the service `hello` in a worker's file.
 fn nodes_of_hello(saved_assignments: &Path) -> Option<Vec<Value>> {
-    let saved: Value = serde_json::from_slice(&fs::read(saved_assignments).ok()?).ok()?;
-    let slices = saved["slices"].as_array()?.iter();
+    let (saved, ..) = pontoon_assignments::disk_cache::load(saved_assignments, "b")?;
+    let slices = Vec::from_iter(saved.slices.values().map(|slice| serde_json::json!(slice)));
+    let slices = slices.iter();
     let of_hello =
         slices.filter(|slice| slice["metadata"]["labels"]["kubernetes.io/service-name"] == "hello");
     let endpoints = of_hello.flat_map(|slice| slice["endpoints"].as_array().into_iter().flatten());

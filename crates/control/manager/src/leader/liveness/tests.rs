@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use jiff::Timestamp;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::ca::CertificateAuthority;
 use pontoon_cluster::listen;
@@ -10,10 +11,11 @@ use pontoon_cluster::records::{ClusterRecords, NodeRecord};
 use pontoon_cluster::testing;
 use pontoon_cluster::testing::credentials;
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls};
-use pontoon_gossip::MemberMeta;
+use pontoon_gossip::{GossipMember, MemberMeta};
 use pontoon_store::StoreConfig;
 use rustls::crypto::CryptoProvider;
 
+use super::verified::VERIFICATIONS_MAX;
 use super::*;
 
 /// All nodes: only `n`, with a heartbeat at this second by its own clock.
@@ -80,16 +82,82 @@ fn loopback(port: u16) -> SocketAddr {
 }
 
 /// What gossip says about the node, with an address and a port at which nothing listens.
-fn gossip(status: GossipStatus) -> [GossipMember; 1] {
+fn member(status: GossipStatus) -> GossipMember {
     let tags = [("node-api-port".to_owned(), "1".to_owned())].into();
-    [GossipMember {
+    GossipMember {
         name: "n".to_owned(),
         address: loopback(1),
         status,
-        meta: MemberMeta { tags, ..MemberMeta::default() },
+        meta: MemberMeta { tags, ..MemberMeta::default() }.into(),
         incarnation: u64::MAX,
         since_ms: 0,
-    }]
+    }
+}
+
+fn gossip(status: GossipStatus) -> GossipNews {
+    let mut news = GossipNews::default();
+    news.update(&among(0, status), 1, Instant::now());
+    news
+}
+
+/// The node with this status, after a number of live members.
+fn among(others: usize, status: GossipStatus) -> Arc<Vec<GossipMember>> {
+    let other =
+        |index| GossipMember { name: format!("a{index:03}"), ..member(GossipStatus::Alive) };
+    Arc::new((0..others).map(other).chain([member(status)]).collect())
+}
+
+#[test]
+fn only_the_suspects_of_a_large_cluster_become_overdue() {
+    for (others, is_large) in [(10, false), (200, true)] {
+        let (mut news, start) = (GossipNews::default(), Instant::now());
+        let mut update = |status, ms| {
+            let changed = news.update(&among(others, status), 2, start + Duration::from_millis(ms));
+            (changed.len(), news.is_overdue("n"))
+        };
+
+        assert_eq!(update(GossipStatus::Alive, 0), (others + 1, false));
+        assert_eq!(update(GossipStatus::Suspect, 0), (1, false));
+        assert_eq!(update(GossipStatus::Suspect, 1_999), (0, false));
+        assert_eq!(update(GossipStatus::Suspect, 2_000), (usize::from(is_large), is_large));
+        assert_eq!(update(GossipStatus::Suspect, 3_000), (0, is_large));
+        assert_eq!(update(GossipStatus::Alive, 3_000), (1, false));
+    }
+}
+
+#[tokio::test]
+async fn an_overdue_suspect_is_lost_if_it_has_answered_before_and_is_gone() {
+    let [ours, foreign] = ["c", "d"].map(|id| CertificateAuthority::create(id).unwrap());
+    let tls_with = |ca| Tls::new(credentials(ca, ca, NodeRole::Worker)).unwrap();
+    // Another server has the node's address.
+    let node = TestNode::start(&tls_with(&foreign)).await;
+    let prober = NodeDialer::new(&tls_with(&ours), AddressSource::Records(node.records.clone()));
+    let view = View::new(pontoon_cache::ClusterSettings::default());
+    let check = LivenessCheck {
+        probe_timeout: PROBE_TIMEOUT,
+        cluster: "c",
+        view: &view,
+        dialer: &NodeDialer::new(&tls_with(&ours), AddressSource::Managers(Arc::default())),
+        prober: &prober,
+        heartbeats: &Heartbeats::default(),
+        started_at: Instant::now(),
+    };
+    let (mut news, mut verified) = (GossipNews::default(), VerifiedNodes::default());
+    for after in [Duration::ZERO, Duration::from_secs(1)] {
+        news.update(&among(200, GossipStatus::Suspect), 1, Instant::now() + after);
+    }
+
+    check.update_liveness(&only_node(7, None), &news, &mut verified).await;
+    assert_eq!(view.read().liveness("n"), Some(Liveness::Alive), "it has never answered");
+
+    verified.add("n".to_owned());
+    let checks = async {
+        while view.read().liveness("n") != Some(Liveness::Lost) {
+            check.update_liveness(&only_node(7, None), &news, &mut verified).await;
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(20), checks).await.unwrap();
 }
 
 /// Any node can spread false gossip: that another one is dead, or has another address.

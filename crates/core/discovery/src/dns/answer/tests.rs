@@ -61,7 +61,7 @@ fn zone() -> ClusterZone {
         "status": {"podIP": "192.168.1.1"}}));
     let node = typed(json!({"metadata": {"name": "n1"}, "spec": {"podCIDR": "10.244.1.0/24"}}));
     let mut zone = zone_of(&services, &slices);
-    zone.set_pods([&pod], [&node]);
+    zone.set_pods([&pod], ClusterZone::pod_ranges(&node).into_iter().collect());
     zone
 }
 

@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use pontoon_builder::{BuildSummary, LocalBuild};
 use pontoon_compose::ProjectOptions;
 use pontoon_model::stack::{ServiceImage, StackName, StackVersion};
+use pontoon_model::stack_previews::Preview;
 
 use super::*;
 
@@ -37,6 +38,18 @@ async fn order(files: &[(&str, &str)], earlier: &StackVersion) -> Result<LocalBu
 fn built_by(recipe: &str) -> StackVersion {
     let built = ServiceImage { recipe: recipe.to_owned(), ..ServiceImage::default() };
     StackVersion { builds: [("web".to_owned(), built)].into(), ..StackVersion::default() }
+}
+
+#[tokio::test]
+async fn no_context_of_a_preview_has_the_files_of_its_parent() {
+    let preview = Preview { parent_files: vec!["live.cfg".into()], ..Preview::default() };
+    let earlier = StackVersion { preview: Some(preview), ..StackVersion::default() };
+    let file = "services: {web: {build: {context: ., additional_contexts: {more: .}}}}";
+
+    let build = order(&[("compose.yaml", file), ("Dockerfile", "FROM a")], &earlier).await.unwrap();
+    for context in ["", "more"] {
+        assert_eq!(build.hidden[context], "**/.env*\n**/*.env\n/live.cfg\n");
+    }
 }
 
 #[tokio::test]

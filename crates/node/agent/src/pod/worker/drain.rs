@@ -51,10 +51,11 @@ impl Drain {
         endpoints::wait_for_removal(self.id.uid.clone(), self.assignments.clone()).await;
 
         let mut assignments = self.assignments.clone();
+        let mut endpoints = endpoints::PodEndpoints::new(&self.id.uid);
         loop {
             let newest = assignments.borrow_and_update().clone();
             // Without a Service, nothing tells the proxies to close their connections.
-            if !endpoints::is_listed(&newest, &self.id.uid) {
+            if !endpoints.is_listed(&newest) {
                 return;
             }
 

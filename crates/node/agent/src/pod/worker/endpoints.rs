@@ -1,11 +1,12 @@
 //! Delays the stop of a terminating pod until it is removed from the endpoints of its Services:
 //! until then, nodes send it new connections.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use pontoon_agent_state::Assignments;
+use pontoon_agent_state::{Assignments, ObjectKey, ObjectMap, old_and_new};
 use pontoon_discovery::services::{is_ready, is_terminating};
 use pontoon_model::names::LABEL_NETWORK;
 use tokio::sync::watch;
@@ -14,16 +15,43 @@ use tokio::sync::watch;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that other nodes get to apply the change. Busy ones take more than half a second.
 const PROPAGATION: Duration = Duration::from_secs(1);
+/// Managers of many nodes send endpoints in batches, which delays them by up to this much.
+const BATCH_DELAY_PER_NODE: Duration = Duration::from_micros(100);
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// The state of a pod in the EndpointSlices.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EndpointState {
-    /// In no EndpointSlice.
-    Absent,
-    /// It receives new connections.
-    Ready,
-    /// It is terminating or not ready.
-    NotReady,
+/// Follows a pod in the EndpointSlices, and reads only those that change.
+pub(super) struct PodEndpoints<'a> {
+    uid: &'a str,
+    slices: ObjectMap<EndpointSlice>,
+    /// The slices that list the pod, each with whether the pod gets new connections by it.
+    listings: BTreeMap<ObjectKey, bool>,
+}
+
+impl<'a> PodEndpoints<'a> {
+    pub(super) fn new(uid: &'a str) -> Self {
+        Self { uid, slices: ObjectMap::new(), listings: BTreeMap::new() }
+    }
+
+    /// Whether a Service has the pod among its endpoints, ready or not.
+    pub(super) fn is_listed(&mut self, assignments: &Assignments) -> bool {
+        self.update(assignments);
+        !self.listings.is_empty()
+    }
+
+    fn gets_connections(&mut self, assignments: &Assignments) -> bool {
+        self.update(assignments);
+        self.listings.values().any(|is_ready| *is_ready)
+    }
+
+    fn update(&mut self, assignments: &Assignments) {
+        for (key, _, slice) in self.slices.diff(&assignments.slices).map(old_and_new) {
+            match slice.and_then(|slice| readiness(slice, self.uid)) {
+                Some(is_ready) => self.listings.insert(key.clone(), is_ready),
+                None => self.listings.remove(key),
+            };
+        }
+        self.slices = assignments.slices.clone();
+    }
 }
 
 /// Returns when nodes prefer other pods for new connections; at once if no Service selects it.
@@ -31,45 +59,30 @@ pub(super) async fn wait_for_removal(
     uid: String,
     mut assignments: watch::Receiver<Arc<Assignments>>,
 ) {
-    if !is_listed(&assignments.borrow(), &uid) {
+    let mut endpoints = PodEndpoints::new(&uid);
+    if !endpoints.is_listed(&assignments.borrow()) {
         return;
     }
-    let removed =
-        assignments.wait_for(|newest| endpoint_state(newest, &uid) != EndpointState::Ready);
+    let removed = assignments.wait_for(|newest| !endpoints.gets_connections(newest));
     // After a timeout, or when the agent ends, the pod is stopped anyway.
     drop(tokio::time::timeout(TIMEOUT, removed).await);
-    tokio::time::sleep(PROPAGATION).await;
+
+    let nodes = u32::try_from(assignments.borrow().nodes.len()).unwrap_or(u32::MAX);
+    tokio::time::sleep(PROPAGATION + BATCH_DELAY_MAX.min(BATCH_DELAY_PER_NODE * nodes)).await;
 }
 
-/// Whether a Service has the pod with this uid among its endpoints, ready or not.
-pub(super) fn is_listed(assignments: &Assignments, uid: &str) -> bool {
-    endpoint_state(assignments, uid) != EndpointState::Absent
-}
-
-/// The state of the pod with this uid. It is ready if any of its endpoints is. The members of
+/// Whether any endpoint of the pod with this uid is ready; `None` if it has none. The members of
 /// networks are in EndpointSlices, too, but get no connections because of that.
-fn endpoint_state(assignments: &Assignments, uid: &str) -> EndpointState {
-    let is_of_network = |slice: &EndpointSlice| {
-        slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_NETWORK))
-    };
-    let slices = assignments.slices.values().filter(|slice| !is_of_network(slice));
-    let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-    let of_pod = endpoints.filter(|endpoint| {
+fn readiness(slice: &EndpointSlice, uid: &str) -> Option<bool> {
+    if slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL_NETWORK)) {
+        return None;
+    }
+
+    let of_pod = slice.endpoints.iter().flatten().filter(|endpoint| {
         endpoint.target_ref.as_ref().is_some_and(|target| target.uid.as_deref() == Some(uid))
     });
-    of_pod
-        .map(|endpoint| {
-            // One that is ready although it terminates stays so: there is nothing to wait for.
-            if is_ready(endpoint) && !is_terminating(endpoint) {
-                EndpointState::Ready
-            } else {
-                EndpointState::NotReady
-            }
-        })
-        .fold(EndpointState::Absent, |so_far, next| match (so_far, next) {
-            (EndpointState::Ready, _) | (_, EndpointState::Ready) => EndpointState::Ready,
-            (_, next) => next,
-        })
+    // One that is ready although it terminates stays so: there is nothing to wait for.
+    of_pod.map(|endpoint| is_ready(endpoint) && !is_terminating(endpoint)).max()
 }
 
 #[cfg(test)]

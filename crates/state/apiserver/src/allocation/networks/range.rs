@@ -99,7 +99,7 @@ async fn node_addresses(storage: &Storage, read: Read) -> Result<Vec<Ipv4Addr>, 
     Ok(addresses)
 }
 
-fn overlap(one: &Ipv4Net, other: &Ipv4Net) -> bool {
+pub(crate) fn overlap(one: &Ipv4Net, other: &Ipv4Net) -> bool {
     one.contains(&other.network()) || other.contains(&one.network())
 }
 

@@ -42,7 +42,10 @@ impl CacheEvent {
         let (key, revision) = (event.kv.key.clone(), event.kv.mod_revision);
         let old = event.prev.as_ref().and_then(|kv| decode(cache, kv));
         let (old, new) = match event.kind {
-            EventKind::Put => (old, Some(decode(cache, &event.kv)?)),
+            EventKind::Put => {
+                let expected = cache.expected.take(&event.kv);
+                (old, Some(expected.or_else(|| decode(cache, &event.kv))?))
+            }
             EventKind::Delete => {
                 (Some(old.or_else(|| named_by_key(cache.resource, &event.kv))?), None)
             }

@@ -56,7 +56,7 @@ fn forge(cluster: &mut GossipCluster, to: usize, forgery: Forgery, generation: u
         generation,
         version: u64::MAX,
         left: true,
-        meta: meta.clone(),
+        meta: meta.clone().into(),
     };
     let attacker = identity(cluster, to, ATTACKER);
     let down = PeerState { id: forged.clone(), incarnation: 0, state: SwimState::Down, age_ms: 0 };
@@ -180,7 +180,7 @@ fn an_invalid_update_does_not_discard_the_rest_of_the_message() {
         generation: 1,
         version: 1,
         left: false,
-        meta: meta.clone(),
+        meta: meta.clone().into(),
     };
     let encoded = Broadcast::Record(record).encode();
     out.put_u16(encoded.len() as u16);
@@ -188,7 +188,7 @@ fn an_invalid_update_does_not_discard_the_rest_of_the_message() {
     cluster.on(OBSERVER, |engine, now| engine.handle_datagram(now, &out));
     cluster.run(200);
     let members = cluster.on(OBSERVER, |engine, _| engine.members());
-    assert!(members.iter().any(|member| member.name == new_member && member.meta == meta));
+    assert!(members.iter().any(|member| member.name == new_member && *member.meta == meta));
     assert!(victim_is_seen_correctly(&mut cluster));
 }
 

@@ -1,0 +1,43 @@
+"""Which benchmarks there are."""
+
+# The benchmarks, as the table groups them. Each is a module in `parts`.
+GROUPS: dict[str, tuple[str, ...]] = {
+    "Containers and nodes": ("start", "replicas", "failover", "memory", "sampler", "scheduling"),
+    "Large clusters": ("growth", "scale"),
+    "Docker's API": ("docker", "build", "overlay"),
+    "Services": ("proxy", "services", "connect", "policies", "tunnel", "takeover"),
+    "Kubernetes' API, 1 node": ("api", "operators"),
+    "Backups": ("backup",),
+    "Replicated volumes": ("replication",),
+    "Logs and notifications": ("logs",),
+    "etcd's API": ("etcd",),
+    "Consul's API and DNS": ("consul", "parked", "dns"),
+}
+BENCHMARKS = [name for names in GROUPS.values() for name in names]
+# The lines of the chart.
+LABELS = {
+    "start": "a container's start: crun, runc",
+    "replicas": "starting replicas: Swarm",
+    "failover": "failover: Swarm",
+    "memory": "memory: dockerd",
+    "docker": "Docker's API: dockerd",
+    "build": "builds: BuildKit",
+    "overlay": "networks between nodes: Swarm",
+    "tunnel": "encryption: WireGuard by hand",
+    "proxy": "the proxy: nginx, haproxy",
+    "takeover": "moving an address: keepalived",
+    "scheduling": "scheduling: kube-scheduler",
+    "api": "Kubernetes API: kube-apiserver",
+    "operators": "custom resources: kube-apiserver",
+    "backup": "backups: restic",
+    "replication": "replicated volumes: DRBD by hand",
+    "logs": "searching logs: grep",
+    "etcd": "etcd's API: etcd",
+    "consul": "Consul's API: Consul",
+    "parked": "blocking queries: Consul",
+    "dns": "DNS: Consul",
+}
+# Only run if they are named or with --slow.
+SLOW = {"growth", "scale", "replication", "etcd", "consul"}
+# What the measured programs are made of.
+SOURCES = ("crates", ".cargo", "Cargo.toml", "Cargo.lock")

@@ -1,0 +1,284 @@
+"""Real managers with thousands of simulated nodes: they join, start pods, roll out, lose single
+nodes, lose a tenth of the nodes, and lose the leader.
+
+A phase that does not end in time gets a row that says so, and the later phases are not tried.
+"""
+
+# The other parts have no annotations.
+# mypy: allow-untyped-calls
+
+import contextlib
+import http.client
+import json
+import os
+import shutil
+import signal
+import statistics
+import threading
+import time
+from argparse import ArgumentParser, Namespace
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Self
+
+from cluster import DEPLOYMENTS, Cluster
+from load import Cgroup, CpuOfOthers
+from simulator import POD_RANGE, Simulator, Status, allow_open_files
+from table import Table, format_number
+
+REPLICAS = 100
+SINGLE_LOSSES = 5
+STORE_QUOTA = "8Gi"
+GIB = 1 << 30
+# The memory and the disk space that a run leaves free.
+RESERVE_BYTES = 2 * GIB
+OPTIONS = {
+    "nodes": (5000, "simulated nodes"),
+    "pods": (100_000, f"pods, in Deployments of {REPLICAS}"),
+    "containers": (5, "containers in each pod"),
+    "managers": (3, "managers; with 1, the leader is not lost"),
+    "memory-gb": (20, "the memory in GiB at which the run is ended"),
+    "seconds": (600, "the time for each phase"),
+}
+
+# The seconds that a phase has taken, and what else its row says.
+Outcome = tuple[float, str]
+Json = dict[str, Any]
+
+
+def add_options(parser: ArgumentParser) -> None:
+    for name, (default, meaning) in OPTIONS.items():
+        text = f"in `scale`: {meaning} [default: {default:,}]"
+        parser.add_argument(f"--scale-{name}", type=int, default=default, metavar="N", help=text)
+
+
+def read_bytes(path: str, field: str) -> int:
+    """A size in a file of /proc; 0 if the process has ended."""
+    with contextlib.suppress(OSError):
+        for line in Path(path).read_text().splitlines():
+            if line.startswith(f"{field}:"):
+                return int(line.split()[1]) * 1024
+    return 0
+
+
+class Watchdog:
+    """Kills these processes before the computer runs out of memory or disk space."""
+
+    def __init__(self, options: Namespace, pids: list[int]) -> None:
+        self.options = options
+        # A descriptor cannot come to mean another process, as an id can.
+        self.descriptors = {pid: os.pidfd_open(pid) for pid in pids}
+        self.peaks = dict.fromkeys(pids, 0)
+        self.shortage: str | None = None
+        self.stopped = threading.Event()
+        self.thread = threading.Thread(target=self.watch)
+
+    def __enter__(self) -> Self:
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stopped.set()
+        self.thread.join()
+        for descriptor in self.descriptors.values():
+            os.close(descriptor)
+
+    def watch(self) -> None:
+        while not self.shortage:
+            if self.stopped.wait(0.25):
+                return
+            self.shortage = self.find_shortage()
+
+        for descriptor in self.descriptors.values():
+            with contextlib.suppress(ProcessLookupError):
+                signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+
+    def find_shortage(self) -> str | None:
+        sizes = {pid: read_bytes(f"/proc/{pid}/status", "VmRSS") for pid in self.peaks}
+        self.peaks = {pid: max(size, self.peaks[pid]) for pid, size in sizes.items()}
+
+        if sum(sizes.values()) > self.options.scale_memory_gb * GIB:
+            return f"the cluster needs more than {self.options.scale_memory_gb} GiB"
+        if read_bytes("/proc/meminfo", "MemAvailable") < RESERVE_BYTES:
+            return "the computer's memory is used up"
+        if shutil.disk_usage(self.options.scratch).free < RESERVE_BYTES:
+            return "the disk is full"
+        return None
+
+
+def deployment(number: int, containers: int, version: int) -> Json:
+    labels = {"app": f"app-{number}"}
+    container = {
+        "image": f"pontoon.local/app:{version}",
+        "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}},
+    }
+    pod = {"containers": [{"name": f"c{index}", **container} for index in range(containers)]}
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": labels["app"]},
+        "spec": {
+            "replicas": REPLICAS,
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": pod},
+        },
+    }
+
+
+class Phases:
+    """Each phase ends when the nodes run the right pods, and then checks that the API agrees."""
+
+    def __init__(self, options: Namespace, cluster: Cluster, nodes: Simulator) -> None:
+        self.options, self.cluster, self.nodes = options, cluster, nodes
+        self.deployments: int = max(1, options.scale_pods // REPLICAS)
+        self.updated = max(1, self.deployments // 10)
+        self.lost_nodes: int = max(1, options.scale_nodes // 10)
+        self.manager = cluster.names[0]
+        self.began = time.monotonic()
+
+    def by_title(self) -> dict[str, Callable[[], Outcome]]:
+        pods, containers = self.deployments * REPLICAS, self.options.scale_containers
+        phases = {
+            "all have joined": self.join,
+            f"{pods:,} pods with {containers} containers each run": self.start,
+            f"{self.updated * REPLICAS:,} pods are rolled out": self.roll_out,
+            "one powered off → its pods run elsewhere": self.lose_single_nodes,
+            f"{self.lost_nodes:,} powered off → their pods run elsewhere": self.lose_a_tenth,
+        }
+        if len(self.cluster.managers) >= 3:
+            phases["leader powered off → all are connected, and new pods run"] = self.lose_leader
+        return phases
+
+    def join(self) -> Outcome:
+        return self.nodes.join(self.options.scale_nodes, self.options.scale_seconds), ""
+
+    def start(self) -> Outcome:
+        for number in range(self.deployments):
+            self.create(number)
+
+        seconds = self.wait_for_pods()
+        containers = self.deployments * REPLICAS * self.options.scale_containers
+        return seconds, f"{containers / seconds:,.0f} containers /s"
+
+    def roll_out(self) -> Outcome:
+        replaced = self.nodes.status()["deleted"] + self.updated * REPLICAS
+        for number in range(self.updated):
+            body = deployment(number, self.options.scale_containers, version=2)
+            self.request("PUT", f"{DEPLOYMENTS}/app-{number}", body)
+
+        return self.wait_for_pods(lambda status: status["deleted"] >= replaced), ""
+
+    def lose_single_nodes(self) -> Outcome:
+        times = [self.lose_nodes(1)[0] for _ in range(SINGLE_LOSSES)]
+        return statistics.median(times), f"worst {format_number(max(times))}, n={len(times)}"
+
+    def lose_a_tenth(self) -> Outcome:
+        return self.lose_nodes(self.lost_nodes)
+
+    def lose_nodes(self, count: int) -> Outcome:
+        self.began = time.monotonic()
+        lost_pods = self.deployments * REPLICAS - self.nodes.power_off(count)["running"]
+        if lost_pods <= 0:
+            raise RuntimeError("the lost nodes had no pods; raise --scale-pods")
+        return self.wait_for_pods(), f"{lost_pods:,} pods"
+
+    def lose_leader(self) -> Outcome:
+        leader, before = self.cluster.leader(), self.nodes.status()
+        self.manager = next(name for name in self.cluster.managers if name != leader)
+        self.began = time.monotonic()
+        self.cluster.host("machine", "kill", leader)
+        self.create(self.deployments)
+        self.deployments += 1
+
+        seconds = self.wait_for_pods(lambda status: status["connected"] == status["nodes"])
+        after = self.nodes.status()
+        streams, stopped = (after[field] - before[field] for field in ("lost_streams", "deleted"))
+        return seconds, f"{streams:,} streams reopened, {stopped:,} pods stopped"
+
+    def create(self, number: int) -> None:
+        body = deployment(number, self.options.scale_containers, version=1)
+        self.request("POST", DEPLOYMENTS, body)
+
+    def request(self, method: str, path: str, body: Json | None = None) -> Json:
+        """Tries until the phase's time is over: there may be no leader."""
+        while True:
+            try:
+                return dict(self.cluster.api(self.manager, method, path, body=body))
+            except (OSError, http.client.HTTPException) as error:
+                if str(error).startswith(f"POST {path}: 409"):
+                    return {}
+                self.pause(f"{method} {path} fails")
+
+    def wait_for_pods(self, also: Callable[[Status], bool] = lambda _: True) -> float:
+        """Returns the seconds from the start of the phase until all pods ran, and no others."""
+        pods = self.deployments * REPLICAS
+        self.nodes.wait_until(
+            lambda status: status["running"] == status["pods"] == pods and also(status),
+            self.seconds_left(),
+        )
+        seconds = time.monotonic() - self.began
+
+        while (unready := self.unready_deployments()) > 0:
+            self.pause(f"the pods run, but {unready:,} Deployments are not ready")
+        return seconds
+
+    def unready_deployments(self) -> int:
+        statuses = (item["status"] for item in self.request("GET", DEPLOYMENTS)["items"])
+        counts = ((each.get("readyReplicas"), each.get("updatedReplicas")) for each in statuses)
+        return self.deployments - sum(count == (REPLICAS, REPLICAS) for count in counts)
+
+    def seconds_left(self) -> float:
+        return float(self.began + self.options.scale_seconds - time.monotonic())
+
+    def pause(self, obstacle: str) -> None:
+        if self.seconds_left() < 0 or self.nodes.process.poll() is not None:
+            raise TimeoutError(obstacle)
+        time.sleep(0.5)
+
+
+def form_managers(cluster: Cluster) -> None:
+    first, *others = cluster.managers
+    cluster.on(first, "init", "--cluster-cidr", POD_RANGE)
+    token = json.loads(cluster.on(first, "join-token", "manager", "--output", "json"))
+    for name in others:
+        cluster.on(name, "join", "--token", token["token"], token["address"])
+    cluster.wait_until(lambda: cluster.ready_nodes() == len(cluster.managers), "managers are ready")
+
+    cluster.on(first, "settings", "set", f"store-quota={STORE_QUOTA}")
+    for name in cluster.managers:
+        cluster.on(first, "node", "drain", name)
+
+
+def run_phases(phases: Phases, watchdog: Watchdog, rows: Table, group: Cgroup, label: str) -> None:
+    has_failed = False
+    for title, phase in phases.by_title().items():
+        seconds, text = None, "not tried"
+        with CpuOfOthers(group) as others:
+            phases.began = time.monotonic()
+            try:
+                if not has_failed:
+                    seconds, note = phase()
+                    text = f"{format_number(seconds)} s" + (f" ({note})" if note else "")
+            except (TimeoutError, RuntimeError) as error:
+                has_failed, elapsed = True, time.monotonic() - phases.began
+                text = f"not reached (after {elapsed:.0f} s, {watchdog.shortage or error})"
+        rows.add(f"{label}: {title}", (seconds, text, others))
+
+
+def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
+    allow_open_files(options.scale_nodes)
+    label = f"{options.scale_nodes:,} simulated nodes"
+
+    with Cluster(options, options.scale_managers, 1, form_cluster=False) as cluster:
+        form_managers(cluster)
+        daemons = [cluster.daemon(name) for name in cluster.managers]
+        with (
+            Simulator(options, cluster, cluster.names[-1], events=True) as nodes,
+            Watchdog(options, [*daemons, nodes.process.pid]) as watchdog,
+            CpuOfOthers(group) as others,
+        ):
+            run_phases(Phases(options, cluster, nodes), watchdog, rows, group, label)
+
+    peaks = [watchdog.peaks[pid] / (1 << 20) for pid in daemons]
+    text = f"{max(peaks):,.0f} MB (the smallest of {len(peaks)}: {min(peaks):,.0f})"
+    rows.add(f"{label}: peak RSS of the largest manager", (max(peaks), text, others))

@@ -1,0 +1,119 @@
+"""The rules of `bench/publish`, with a stand-in for `bench/run` and a copy of the docs."""
+
+import contextlib
+import io
+import json
+import shutil
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import pages
+import publishing
+from catalog import BENCHMARKS
+from results import EXAMPLES, Refusal, Results
+
+WORKER = "worker, idle, no pods: RSS"
+
+
+def row(benchmark, what, ratio="2.00", peer="restic 40 MB (n=3)", versions=()):
+    cells = zip(pages.CELLS, (benchmark, what, "20 MB (n=3)", peer, ratio, 0), strict=True)
+    return dict(cells, started="2027-01-02T03:04:05", origin="x, `--runs 3`", versions=versions)
+
+
+class Publishing(unittest.TestCase):
+    def setUp(self):
+        self.enterContext(contextlib.redirect_stdout(io.StringIO()))
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for directory in ("docs/images", "package"):
+            (self.root / directory).mkdir(parents=True)
+        for name in (pages.PAGE, pages.README):
+            shutil.copy(publishing.ROOT / name, self.root / name)
+        self.results = Results(self.root / "results")
+        self.install()
+
+    def install(self, **changed):
+        files = dict.fromkeys(("pontoon", *EXAMPLES), "first")
+        files["BUILD-INFO"] = "commit: abc1234\nfunctions: in the order of use\n"
+        package = self.root / "package"
+        for name, content in (files | changed).items():
+            (package / name).write_text(content)
+        tarball = shutil.make_archive(package, "tar", self.root, "package")
+        self.results.install(self.results.unpack(tarball), package)
+
+    def measure(self, name, *rows, then="exit 0", minutes=5):
+        script = f'printf %s "$0" > "${{3#--results=}}"; {then}'
+        lines = "".join(json.dumps(row) + "\n" for row in rows)
+        return publishing.measure(name, ["sh", "-c", script, lines], self.results, minutes)
+
+    def written(self, name):
+        pages.write(self.root, self.results)
+        return (self.root / name).read_text()
+
+    def test_builds_and_machines_are_not_mixed(self):
+        for program in ("pontoon", "consul_serve"):
+            with self.assertRaisesRegex(Refusal, f"of another .*{program}"):
+                self.install(**{program: "second"})
+        with mock.patch("versions.machine"), self.assertRaisesRegex(Refusal, "another machine"):
+            self.results.require_same_origin(self.results.bin)
+        with self.assertRaisesRegex(Refusal, "does not name its build"):
+            self.install(**{"BUILD-INFO": "Made from an existing binary."})
+
+        self.install(api_load="second")
+        self.assertTrue(self.measure("memory", row("memory", WORKER)))
+        (self.results.bin / "pontoon").write_text("second")
+        self.assertFalse(self.measure("memory", row("memory", WORKER)))
+
+    def test_only_a_complete_attempt_replaces_results(self):
+        self.assertTrue(self.measure("backup", row("backup", "first")))
+        self.assertFalse(self.measure("backup", row("backup", "failed"), then="exit 1"))
+        self.assertFalse(self.measure("backup", then="exec sleep 600", minutes=0.001))
+        self.assertFalse(self.measure("backup", row("backup", "alone", "–", "–")))
+        self.assertFalse(self.measure("sampler"))
+        self.assertEqual([row["what"] for row in self.results.rows()], ["first"])
+
+        self.assertTrue(self.measure("backup", row("backup", "second")))
+        self.assertEqual([row["what"] for row in self.results.rows()], ["second"])
+        self.assertEqual(set(BENCHMARKS) - set(self.results.missing()), {"backup"})
+
+    def test_the_page_has_each_row_in_which_a_peer_is_ahead(self):
+        self.measure("backup", row("backup", "a rare loss", "0.99"), row("backup", "a rare win"))
+        self.measure("etcd", row("etcd", "with 7 · 9 keys", "1.10 · 0.90"))
+        page = self.written(pages.PAGE)
+
+        shown = ["a rare loss", "with 9 keys"]
+        names = [*shown, "a rare win", "with 7 keys"]
+        self.assertEqual([name for name in names if name in page], shown)
+        self.assertEqual([name for name in names if name in self.written(pages.CSV)], names)
+        self.assertIn("in 2 of all 4 comparisons", self.written(pages.README))
+
+    def test_the_page_names_what_is_old_or_missing(self):
+        self.measure("etcd", row("etcd", "puts", versions=["etcd 3.4.30", "Consul 1.100.0"]))
+        page = self.written(pages.PAGE)
+        self.assertRegex(page, r"Old peers.*: etcd 3.4.30 \([\d.]+\)\.\n")
+        self.assertRegex(page, "Not measured,.*`replication`")
+        self.assertIn("### Replicated volumes\n\nNot measured.", page)
+
+    def test_no_row_of_the_readme_vanishes(self):
+        for name in BENCHMARKS[1:]:
+            self.measure(name, row(name, "renamed"))
+        self.assertIn("overlay network | not measured |", self.written(pages.README))
+
+        self.measure(BENCHMARKS[0], row(BENCHMARKS[0], "renamed"))
+        with self.assertRaisesRegex(Refusal, "no benchmark has the README's row"):
+            self.written(pages.README)
+
+    def test_the_text_around_the_results_stays(self):
+        before = (self.root / pages.README).read_text()
+        self.measure("memory", row("memory", WORKER))
+        after = self.written(pages.README)
+
+        self.assertIn("| 20 MB | restic: 40 MB | 2.00 |", after)
+        self.assertEqual(after.split(pages.BEGIN)[0], before.split(pages.BEGIN)[0])
+        self.assertEqual(after.split(pages.END)[1], before.split(pages.END)[1])
+        self.assertEqual(self.written(pages.README), after)
+
+
+if __name__ == "__main__":
+    unittest.main()

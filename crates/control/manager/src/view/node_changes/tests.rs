@@ -1,0 +1,145 @@
+//! Tests of which nodes get a change, and when.
+
+use futures::FutureExt;
+use pontoon_cache::ClusterSettings;
+use pontoon_model::object::Object;
+use serde_json::{Value, json};
+
+use super::*;
+
+/// A watch cache whose changes are sent to nodes.
+struct NodeChangesFixture {
+    cache: Cache,
+    senders: NodeSenders,
+    revision: u64,
+}
+
+impl NodeChangesFixture {
+    fn put(&mut self, resource: &'static Resource, name: &str, mut body: Value) {
+        self.revision += 1;
+        body["metadata"] = json!({"name": name, "namespace": "n", "uid": name});
+        let object = Object::from_value(resource, body, self.revision).unwrap();
+        let change = self.cache.apply(resource, Some("n"), name, Some(object)).unwrap();
+        self.senders.send(&Arc::new(change.unwrap()), &self.cache);
+    }
+
+    fn bind(&mut self, pod: &str, node: &str) {
+        self.put(resource::PODS, pod, json!({"spec": {"containers": [], "nodeName": node}}));
+    }
+}
+
+fn fixture() -> NodeChangesFixture {
+    let cache = Cache::new(ClusterSettings::default());
+    NodeChangesFixture { cache, senders: NodeSenders::default(), revision: 0 }
+}
+
+/// The names of the changed objects since the last call.
+async fn received(changes: &mut NodeChanges) -> Vec<String> {
+    let mut names = Vec::new();
+    while !changes.own.is_empty() || !changes.shared.is_empty() || !changes.batch.is_empty() {
+        // Nothing comes after a change that is skipped.
+        let next = tokio::time::timeout(Duration::from_millis(1), changes.next());
+        names.extend(next.await.map(|change| change.unwrap().key.name.clone()));
+    }
+    names.sort();
+    names
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_get_their_own_pods_and_shared_objects() {
+    let mut fixture = fixture();
+    let [mut a, mut b] = ["a", "b"].map(|node| fixture.senders.subscribe(node));
+    fixture.bind("p1", "a");
+    fixture.bind("p2", "b");
+    fixture.bind("pending", "");
+    fixture.put(resource::SERVICES, "s", json!({}));
+    fixture.put(resource::DEPLOYMENTS, "d", json!({}));
+    assert_eq!(received(&mut a).await, ["p1", "s"]);
+    assert_eq!(received(&mut b).await, ["p2", "s"]);
+    // Another pod with the name of a deleted one: both nodes must know.
+    fixture.bind("p1", "b");
+    for changes in [&mut a, &mut b] {
+        assert_eq!(received(changes).await, ["p1"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_go_only_to_their_node() {
+    let mut fixture = fixture();
+    let [mut a, mut b] = ["a", "b"].map(|node| fixture.senders.subscribe(node));
+    let node = |range: &str, heartbeat: &str| {
+        let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": heartbeat});
+        json!({"spec": {"podCIDR": range}, "status": {"conditions": [ready]}})
+    };
+    for (range, second, is_heartbeat) in
+        [("10.0.1.0/24", 1, false), ("10.0.1.0/24", 2, true), ("10.0.2.0/24", 2, false)]
+    {
+        fixture.put(resource::NODES, "a", node(range, &format!("2026-01-01T00:00:0{second}Z")));
+        assert_eq!(received(&mut a).await, ["a"], "once");
+        assert_eq!(received(&mut b).await.is_empty(), is_heartbeat);
+    }
+    let lost = json!({"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown"});
+    let lost = json!({"spec": {"podCIDR": "10.0.2.0/24"}, "status": {"conditions": [lost]}});
+    fixture.put(resource::NODES, "a", lost);
+    assert_eq!(received(&mut b).await, ["a"], "all nodes must know that it is lost");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_used_object_wakes_only_the_nodes_that_use_it() {
+    let mut fixture = fixture();
+    let [mut a, mut b] = ["a", "b"].map(|node| fixture.senders.subscribe(node));
+    let mut interests = fixture.senders.interests.register("a");
+    for resource in USED_RESOURCES {
+        interests.insert(&Key::new(resource, Some("n"), "used"));
+        fixture.put(resource, "used", json!({}));
+        fixture.put(resource, "unused", json!({}));
+        assert_eq!(received(&mut a).await, ["used"]);
+        assert!(received(&mut b).await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn among_many_streams_shared_changes_wait_for_a_pause_or_a_pod() {
+    let mut fixture = fixture();
+    let mut streams = Vec::from_iter((0..100).map(|n| fixture.senders.subscribe(&n.to_string())));
+    let mut at_once = || {
+        let ready = std::iter::from_fn(|| streams[0].next().now_or_never());
+        Vec::from_iter(ready.map(|change| change.unwrap().key.name.clone()))
+    };
+    fixture.put(resource::SERVICES, "first", json!({}));
+    assert_eq!(at_once(), ["first"]);
+
+    for _ in 0..3 {
+        fixture.put(resource::ENDPOINT_SLICES, "slice", json!({"addressType": "IPv4"}));
+    }
+    assert!(at_once().is_empty());
+    fixture.bind("pod", "0");
+    assert_eq!(at_once(), ["slice", "pod"]);
+
+    fixture.put(resource::SERVICES, "last", json!({}));
+    tokio::time::advance(PAUSE_MAX).await;
+    assert_eq!(at_once(), ["last"]);
+}
+
+#[test]
+fn only_the_last_changed_keys_are_known() {
+    let mut fixture = fixture();
+    (0..=KEYS_KEPT).for_each(|n| fixture.put(resource::SERVICES, &n.to_string(), json!({})));
+    let count = |since| fixture.senders.changed_since(since).1.map(|keys| keys.len());
+    assert_eq!([None, Some(0), Some(1)].map(count), [None, None, Some(KEYS_KEPT)]);
+}
+
+#[tokio::test]
+async fn a_node_that_is_too_slow_must_list_again() {
+    let mut fixture = fixture();
+    let mut slow = fixture.senders.subscribe("a");
+    let count = OWN_BUFFERED + 1;
+    (0..count).for_each(|number| fixture.bind(&number.to_string(), "a"));
+    for _ in 0..OWN_BUFFERED {
+        slow.next().await.unwrap();
+    }
+    assert!(slow.next().await.is_err());
+    let mut again = fixture.senders.subscribe("a");
+    fixture.bind("last", "a");
+    assert_eq!(again.next().await.unwrap().key.name, "last");
+}
