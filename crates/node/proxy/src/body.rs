@@ -227,9 +227,32 @@ pub(crate) struct Download {
     pub end: Option<Instant>,
     /// Ends a body that would not end by itself.
     pub interruption: Option<LocalBoxFuture<'static, ()>>,
+    /// What the next poll returns.
+    pub failure: Option<hyper::Error>,
 }
 
 impl Download {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Polled {
+        if let Some(error) = self.failure.take() {
+            return Poll::Ready(Some(Err(io::Error::other(error))));
+        }
+        let polled = Pin::new(&mut self.incoming).poll_frame(cx);
+        if polled.is_ready() || self.lease.stall.is_running() {
+            return polled.map_err(io::Error::other);
+        }
+
+        self.lease.advance();
+        match ready!(Pin::new(&mut self.incoming).poll_frame(cx)).transpose() {
+            Ok(frame) => Poll::Ready(frame.map(Ok)),
+            // At an error, hyper drops what it has not written. It writes while it waits.
+            Err(error) => {
+                self.failure = Some(error);
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    }
+
     /// Ends an event stream when its endpoint drains. The client then connects to another.
     pub(crate) fn end_at_drain(&mut self) {
         self.interruption = Some(Box::pin(self.lease.endpoint.clone().until_draining()));
@@ -289,10 +312,10 @@ impl ResponseBody {
         if is_late(download) {
             return late();
         }
-        if let Poll::Ready(frame) = Pin::new(&mut download.incoming).poll_frame(cx) {
+        if let Poll::Ready(frame) = download.poll_frame(cx) {
             download.lease.stall.end();
             self.exchange.set_sending(true);
-            return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
+            return Poll::Ready(frame);
         }
         if download.interruption.as_mut().is_some_and(|future| future.poll_unpin(cx).is_ready()) {
             self.content = Content::Own(Bytes::new());

@@ -172,7 +172,8 @@ async fn serve_http1(
             _ => Some(&send_interim),
         };
         let handling = request::handle(client.clone(), request.map(ClientBody::Http1), interim);
-        handling.inspect_ok(|response| {
+        // Without the box, each idle connection would keep some kilobytes of room for it.
+        Box::pin(handling).inspect_ok(|response| {
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 outlet.begin_tunnel();
             }

@@ -224,6 +224,7 @@ pub(crate) async fn send(
                     timeout,
                     end: None,
                     interruption: None,
+                    failure: None,
                 }));
             }
             Err(error) => error,

@@ -13,6 +13,7 @@ mod compression;
 mod connection;
 mod control;
 mod counts;
+mod driver;
 mod edge;
 mod filters;
 mod forward;

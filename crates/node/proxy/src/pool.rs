@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
+use futures::FutureExt;
 use futures::future::Either;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
+use crate::driver::Driver;
 use crate::edge::{Edge, Exchanges, NextRequest};
 use crate::interim;
 use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
@@ -93,7 +95,12 @@ pub(crate) struct Endpoint {
 }
 
 enum Sender {
-    Http1(http1::SendRequest<RequestBody>, NextRequest, interim::Responses),
+    Http1 {
+        sender: http1::SendRequest<RequestBody>,
+        next: NextRequest,
+        interim: interim::Responses,
+        driver: Driver,
+    },
     /// Each request holds a reference, and so does the list of idle connections.
     Http2(Rc<http2::SendRequest<RequestBody>>),
 }
@@ -103,7 +110,7 @@ struct Idle {
     sender: Sender,
     protocol: Protocol,
     stall: Stall,
-    /// Those since its last use.
+    /// The sweeps since its last use.
     sweeps: u8,
 }
 
@@ -126,7 +133,7 @@ impl Lease {
     ) -> Option<impl Future<Output = Sent> + use<>> {
         self.stall.end();
         Some(match self.sender.as_mut()? {
-            Sender::Http1(sender, next, interim) => {
+            Sender::Http1 { sender, next, interim, .. } => {
                 interim.collect(&mut request);
                 next.announce();
                 Either::Left(sender.try_send_request(request))
@@ -137,20 +144,27 @@ impl Lease {
 
     /// The interim responses to the request, if the protocol has any.
     pub(crate) fn interim(&self) -> Option<&interim::Responses> {
-        let Some(Sender::Http1(.., interim)) = &self.sender else { return None };
+        let Some(Sender::Http1 { interim, .. }) = &self.sender else { return None };
         Some(interim)
+    }
+
+    /// Reads more of the response, if that has arrived.
+    pub(crate) fn advance(&self) {
+        if let Some(Sender::Http1 { driver, .. }) = &self.sender {
+            driver.advance();
+        }
     }
 
     /// The head of the request, if it was written with HTTP/1.
     pub(crate) fn take_head(&self) -> Option<Vec<u8>> {
-        let Some(Sender::Http1(_, next, _)) = &self.sender else { return None };
+        let Some(Sender::Http1 { next, .. }) = &self.sender else { return None };
         next.take_head()
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Some(sender @ Sender::Http1(..)) = self.sender.take() {
+        if let Some(sender @ Sender::Http1 { .. }) = self.sender.take() {
             self.endpoint.keep(sender, self.protocol, std::mem::take(&mut self.stall));
         }
     }
@@ -380,13 +394,15 @@ impl Endpoint {
         let mut idle = self.idle.borrow_mut();
         // Some servers close each connection after its response.
         while idle
-            .pop_if(|last| matches!(&last.sender, Sender::Http1(sender, ..) if sender.is_closed()))
+            .pop_if(
+                |last| matches!(&last.sender, Sender::Http1 { sender, .. } if sender.is_closed()),
+            )
             .is_some()
         {}
         let is_free = |connection: &Idle| {
             connection.protocol == protocol
                 && match &connection.sender {
-                    Sender::Http1(sender, ..) => sender.is_ready(),
+                    Sender::Http1 { sender, .. } => sender.is_ready(),
                     Sender::Http2(shared) => {
                         !shared.is_closed() && Rc::strong_count(shared) <= STREAMS_MAX
                     }
@@ -483,8 +499,9 @@ impl Endpoint {
         let (exchanges, next) = Exchanges::new();
         let stream = TokioIo::new(Edge::new(stream, exchanges));
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-        executor.execute(connection.with_upgrades());
-        Ok(Sender::Http1(sender, next, interim::Responses::default()))
+        let (driver, task) = Driver::new(connection.with_upgrades().map(drop).boxed_local());
+        executor.execute(task);
+        Ok(Sender::Http1 { sender, next, interim: interim::Responses::default(), driver })
     }
 }
 

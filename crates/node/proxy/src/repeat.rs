@@ -1,7 +1,7 @@
 //! What it takes to send a request again after its connection has failed.
 //!
-//! That is rare, so with HTTP/1 no copy of the headers is made for it. The connection keeps the
-//! bytes of the head, and hyper reads them back when they are needed.
+//! That is rare, so with HTTP/1 the maps of headers are not cloned for it. The connection copies
+//! the bytes of the head, and hyper reads them back when they are needed.
 
 use std::cell::Cell;
 use std::convert::Infallible;

@@ -43,6 +43,13 @@ struct Additions<'t> {
     finishing: filters::Finishing<'t>,
 }
 
+/// What passes between client and backend before the response.
+struct Streams<'r> {
+    /// `None` once it is being read.
+    body: Option<ClientBody>,
+    interim: Recipient<'r>,
+}
+
 /// Where a request goes.
 struct Choice<'t> {
     route: &'t Route,
@@ -63,12 +70,12 @@ pub(crate) async fn handle(
     let (head, body) = request.into_parts();
     let (version, awaits_continue) = (head.version, head.headers.contains_key(EXPECT));
     let is_head = head.method == Method::HEAD;
-    let (mut body, mut added) = (Some(body), Additions::default());
-    let result = serve(&served, head, &mut body, &mut added, &mut exchange, &mut counted, interim);
+    let (mut streams, mut added) = (Streams { body: Some(body), interim }, Additions::default());
+    let result = serve(&served, head, &mut streams, &mut added, &mut exchange, &mut counted);
     let mut response = match result.await {
         Ok(response) => response.map(Content::Proxied),
         Err(mut refusal) => {
-            if let Some(body) = body.filter(|_| !awaits_continue) {
+            if let Some(body) = streams.body.filter(|_| !awaits_continue) {
                 body::discard(body);
             }
             exchange.error = std::mem::take(&mut refusal.reason);
@@ -97,11 +104,10 @@ pub(crate) async fn handle(
 async fn serve<'t>(
     served: &'t Served,
     mut head: Parts,
-    body: &mut Option<ClientBody>,
+    streams: &mut Streams<'_>,
     added: &mut Additions<'t>,
     exchange: &mut Exchange,
     counted: &mut CountedRequest,
-    interim: Recipient<'_>,
 ) -> Result<Response<Download>, Refusal> {
     let (client, table) = (exchange.client.clone(), &served.table);
     let origin = Origin::of(&client, &table.settings, &head.headers);
@@ -157,7 +163,7 @@ async fn serve<'t>(
         head.headers.insert(UPGRADE, protocol);
         head.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    let passing = pass_on(&client, &choice, head, body, counted, interim);
+    let passing = pass_on(&client, &choice, head, streams, counted);
     let mut response = match route.forwarding.time_limit {
         Some(limit) => Box::pin(within(limit, passing)).await?,
         None => passing.await?,
@@ -260,11 +266,11 @@ async fn pass_on(
     client: &Client,
     choice: &Choice<'_>,
     head: Parts,
-    body: &mut Option<ClientBody>,
+    streams: &mut Streams<'_>,
     counted: &mut CountedRequest,
-    interim: Recipient<'_>,
 ) -> Result<Response<Download>, Refusal> {
     let Choice { route, backend, cookie, is_grpc } = choice;
+    let Streams { body, interim } = streams;
     let is_get = head.method == Method::GET;
     let request = Request::from_parts(head, RequestBody::read(body, &route.forwarding).await?);
     mirror::send(&client.worker, choice.filters(), &request);
@@ -276,7 +282,7 @@ async fn pass_on(
     let attempts = Attempts::new(&client.worker, destination, &route.forwarding, cookie.as_deref());
     let protocol = if *is_grpc { Protocol::H2c } else { Protocol::Http };
     let mut response =
-        forward::send(attempts.holding().informing(interim), request, protocol).await?;
+        forward::send(attempts.holding().informing(*interim), request, protocol).await?;
     // Events in response to a POST are a result, which ends, and which no client asks for again.
     if is_get && is_event_stream(&response) {
         response.body_mut().end_at_drain();

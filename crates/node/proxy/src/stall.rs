@@ -28,6 +28,10 @@ impl Stall {
         self.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
     /// Ends the current wait.
     pub(crate) fn end(&mut self) {
         self.is_running = false;

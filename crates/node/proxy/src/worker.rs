@@ -165,7 +165,8 @@ impl Worker {
     /// Accepts connections. All workers do so on the same socket, and one that has more than its
     /// share passes them on.
     async fn accept(self: Rc<Self>, socket: Arc<OwnedFd>, port: u16) {
-        // tokio's listener would register each connection. Its stream only tells when one waits.
+        // tokio's listener would register each connection. Its stream only tells when one waits,
+        // as `AsyncFd` would, which needs unsafe code.
         let listener = loop {
             match socket.try_clone().and_then(|copy| tokio::net::TcpStream::from_std(copy.into())) {
                 Ok(listener) => break listener,

@@ -6,6 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use http::{Request, Version};
 
+use super::protocols::connect_tls;
 use super::{PATIENCE, Peer, Proxy, Setup, ingress, server};
 use crate::HTTP_PORT;
 use crate::headers::is_last_request;
@@ -45,6 +46,8 @@ fn a_request_that_meets_a_closing_connection_is_repeated_as_it_was() {
     // With the proxy's headers, the last two are beyond the limits for clients.
     for (line, rest) in [
         ("GET /<a>?\"", "SOAPAction: a\r\nx-TWICE: 1\r\nX-Twice: 2\r\nX-Empty:\r\n\r\n".to_owned()),
+        ("HEAD /", "\r\n".to_owned()),
+        ("GET /", "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n".to_owned()),
         ("PUT /", "content-LENGTH: 4\r\n\r\nbody".to_owned()),
         ("GET /", "A: b\r\n".repeat(499) + "\r\n"),
         ("GET /", format!("Cookie: {}\r\n\r\n", "a".repeat(65_450))),
@@ -63,6 +66,39 @@ fn a_request_that_meets_a_closing_connection_is_repeated_as_it_was() {
         backend.respond(200, "", "");
         assert_eq!(client.read().unwrap().status(), 200);
     }
+}
+
+#[tokio::test]
+async fn a_request_of_a_client_with_http2_is_repeated() {
+    let (proxy, accept) = proxy_with_backend();
+    let backend = std::thread::spawn(move || {
+        let first = accept().read().unwrap();
+        let mut backend = accept();
+        assert_eq!(backend.read().unwrap().head, first.head);
+        backend.respond(200, "", "");
+    });
+    let stream = connect_tls(proxy.https, "a.test").await.unwrap();
+    let (mut sender, connection) = h2::client::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+
+    let request = Request::get("https://a.test/").body(()).unwrap();
+    assert_eq!(sender.send_request(request, true).unwrap().0.await.unwrap().status(), 200);
+    backend.join().unwrap();
+}
+
+#[test]
+fn a_broken_response_arrives_up_to_its_fault() {
+    let backend = server(|mut peer| {
+        peer.read().unwrap();
+        peer.write("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n1\r\nb\r\nx");
+    });
+    let mut client = Setup::plain(backend, &[]).start().connect();
+    client.write(LAST_REQUEST);
+
+    assert_eq!(client.head().unwrap().status(), 200);
+    let mut rest = String::new();
+    client.0.read_to_string(&mut rest).unwrap();
+    assert_eq!(rest, "1\r\na\r\n1\r\nb\r\n");
 }
 
 #[test]
