@@ -149,6 +149,9 @@ def run_site(cluster: Cluster) -> None:
     site, manager = cluster.scratch / "site", partial(cluster.on, MANAGERS[0])
     site.mkdir()
     (site / "compose.yaml").write_text(COMPOSE)
+    # Unlike a stack's tasks, these pods have what Kubernetes adds, such as a token.
+    sleeper = ("sh", "-c", "trap exit TERM; sleep 3600 & wait")
+    manager("run", "pods", "--image=web:1", "--replicas=8", "--port=81:8080", "--", *sleeper)
     manager("deploy", site)
 
     address = cluster.machine("ip", WORKER).strip()
