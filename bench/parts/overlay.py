@@ -86,6 +86,8 @@ def peer_links(options):
         try:
             lines = [process.stdout.readline().split() for _ in PEERS]
             if not all(len(line) == 4 for line in lines):
+                if options.require_peers:
+                    raise RuntimeError("the peers have failed to start")
                 print("   the peers have failed to start")
             yield {line[0]: line[1:] for line in lines if len(line) == 4}
         finally:

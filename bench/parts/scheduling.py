@@ -20,6 +20,7 @@ from simulator import POD_RANGE, Simulator, allow_open_files
 
 NODES, POD_COUNT = 1000, 5000
 CLIENTS = 16
+WATCHES_MAX = 100
 WAITS_FOR_GO = {
     "podAffinity": {
         "requiredDuringSchedulingIgnoredDuringExecution": [
@@ -116,20 +117,34 @@ def start_scheduler(server):
     server.start_program(server.program.with_name("kube-scheduler"), "--config", config, "--secure-port=0")
 
 
+def bound_pods(server):
+    """Yields the name of each pod that gets a node. kube-apiserver ends a watch that falls behind, so this resumes it."""
+    version = "0"
+    for _ in range(WATCHES_MAX):
+        with contextlib.closing(server.connect()) as connection:
+            connection.request("GET", f"{PODS}?watch=true&resourceVersion={version}&fieldSelector=spec.nodeName!%3D")
+            for event in map(json.loads, connection.getresponse()):
+                if event.get("type") not in ("ADDED", "MODIFIED"):
+                    raise RuntimeError(f"the watch of kube-apiserver has failed: {event}")
+                version = event["object"]["metadata"]["resourceVersion"]
+                if event["type"] == "ADDED":
+                    yield event["object"]["metadata"]["name"]
+        print("   kube-apiserver has ended the watch, which resumes", flush=True)
+    raise RuntimeError(f"kube-apiserver has ended {WATCHES_MAX} watches")
+
+
 def schedule_with_peer(options, program, nodes, pods, group):
     """The cells of kube-scheduler: the rate from its first to its last binding, and the CPU time for each."""
     with KubeApiserver(options, program) as server:
         create_all(server.connect, "/api/v1/nodes", [node(number) for number in range(nodes)])
         create_all(server.connect, PODS, [pod(f"p{number}", "load") for number in range(pods)])
-        with contextlib.closing(server.connect()) as connection:
-            connection.request("GET", f"{PODS}?watch=true&fieldSelector=spec.nodeName!%3D")
-            bindings = connection.getresponse()
+        with contextlib.closing(bound_pods(server)) as bindings:
             start_scheduler(server)
-            bindings.readline()
+            next(bindings)
             began, cpu_before = time.monotonic(), server.cpu_seconds()
             with CpuOfOthers(group) as others:
-                if not all(b'"ADDED"' in bindings.readline() for _ in range(pods - 1)):
-                    raise RuntimeError("the watch of kube-apiserver has ended")
+                for _ in range(pods - 1):
+                    next(bindings)
                 rate = pods / (time.monotonic() - began)
             cpu = (server.cpu_seconds() - cpu_before) / pods * 1e6
     return (rate, f"{rate:,.0f} /s ({pods:,} pods)", others), (cpu, f"{cpu:,.0f} µs", others)
