@@ -10,90 +10,66 @@ use super::AuditedClient;
 
 /// How often the counts are logged.
 pub(super) const INTERVAL: Duration = Duration::from_secs(60);
-/// So many writes of a user with one method keep their lines in an interval.
+/// So many writes of a source keep their lines in an interval.
 const LINES_MAX: u64 = 20;
-/// The writes of further users and methods keep their lines.
-const TALLIES_MAX: usize = 4096;
+/// The writes of further sources keep their lines.
+const SOURCES_MAX: usize = 4096;
+const PREFIX_MAX: usize = 256;
 
-/// Writes that have no lines of their own.
-pub(super) struct CountedWrites {
-    /// Without an address, if they came from several.
+/// What the writes of a count have in common.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WriteSource {
     pub client: AuditedClient,
+    pub worker: Option<String>,
     pub method: String,
     pub route: String,
-    pub count: u64,
-    /// The time of the first write.
-    pub since: Timestamp,
 }
 
-/// The writes of a user with one method in this interval.
-struct Tally {
-    lines_left: u64,
-    counted: CountedWrites,
+/// The writes of a source in this interval.
+#[derive(Default)]
+pub(super) struct Tally {
+    lines: u64,
+    /// The number of writes without a line.
+    pub count: u64,
+    /// The time of the first of them.
+    pub since: Timestamp,
+    /// How all their keys begin.
+    pub prefix: Vec<u8>,
 }
 
 #[derive(Default)]
-pub(super) struct WriteCounts {
-    by_user: BTreeMap<String, Vec<Tally>>,
-    tallies: usize,
-}
+pub(super) struct WriteCounts(BTreeMap<WriteSource, Tally>);
 
 impl WriteCounts {
     /// Counts a write, or returns false if it needs a line.
-    pub(super) fn count(&mut self, client: &AuditedClient, method: &str, route: &str) -> bool {
-        let mut tallies = self.by_user.get_mut(&client.user).into_iter().flatten();
-        let Some(tally) = tallies.find(|tally| tally.counted.is_of(client, method, route)) else {
-            self.add_tally(client, method, route, LINES_MAX - 1);
+    pub(super) fn count(&mut self, source: WriteSource, key: &[u8]) -> bool {
+        if self.0.len() >= SOURCES_MAX && !self.0.contains_key(&source) {
             return false;
-        };
-        if tally.lines_left > 0 {
-            tally.lines_left -= 1;
+        }
+        let tally = self.0.entry(source).or_default();
+        if tally.lines < LINES_MAX {
+            tally.lines += 1;
             return false;
         }
 
-        let counted = &mut tally.counted;
-        if counted.count == 0 {
-            (counted.since, counted.client.address) = (Timestamp::now(), client.address);
-        } else if counted.client.address != client.address {
-            counted.client.address = None;
+        if tally.count == 0 {
+            tally.since = Timestamp::now();
+            tally.prefix = key[..key.len().min(PREFIX_MAX)].to_vec();
         }
-        counted.count += 1;
+        let common = tally.prefix.iter().zip(key).take_while(|(old, new)| old == new).count();
+        tally.prefix.truncate(common);
+        tally.count += 1;
         true
     }
 
-    /// Returns the counts. Those who are still busy get no lines in the next interval.
-    pub(super) fn end_interval(&mut self) -> Vec<CountedWrites> {
-        let tallies = std::mem::take(self).by_user.into_values().flatten();
-        let counts = tallies.map(|tally| tally.counted).filter(|counted| counted.count > 0);
-        let counts: Vec<_> = counts.collect();
-        for busy in counts.iter().filter(|counted| counted.count > LINES_MAX) {
-            self.add_tally(&busy.client, &busy.method, &busy.route, 0);
+    /// Returns the counts. Sources that are still busy get no lines in the next interval.
+    pub(super) fn end_interval(&mut self) -> BTreeMap<WriteSource, Tally> {
+        let mut counts = std::mem::take(&mut self.0);
+        counts.retain(|_, tally| tally.count > 0);
+        for (source, _) in counts.iter().filter(|(_, tally)| tally.count > LINES_MAX) {
+            self.0.insert(source.clone(), Tally { lines: LINES_MAX, ..Tally::default() });
         }
         counts
-    }
-
-    fn add_tally(&mut self, client: &AuditedClient, method: &str, route: &str, lines_left: u64) {
-        if self.tallies == TALLIES_MAX {
-            return;
-        }
-        let counted = CountedWrites {
-            client: client.clone(),
-            method: method.to_owned(),
-            route: route.to_owned(),
-            count: 0,
-            since: Timestamp::UNIX_EPOCH,
-        };
-        self.by_user.entry(client.user.clone()).or_default().push(Tally { lines_left, counted });
-        self.tallies += 1;
-    }
-}
-
-impl CountedWrites {
-    fn is_of(&self, client: &AuditedClient, method: &str, route: &str) -> bool {
-        self.method == method
-            && self.route == route
-            && self.client.api == client.api
-            && self.client.certificate == client.certificate
     }
 }
 
@@ -101,53 +77,53 @@ impl CountedWrites {
 mod tests {
     use super::*;
 
-    fn client(user: &str, host: u8) -> AuditedClient {
+    fn source(user: &str, host: u8) -> WriteSource {
         let address = Some([192, 0, 2, host].into());
-        AuditedClient { user: user.to_owned(), address, ..AuditedClient::root() }
+        let client = AuditedClient { user: user.to_owned(), address, ..AuditedClient::root() };
+        WriteSource { client, worker: None, method: "Put".to_owned(), route: "/".to_owned() }
     }
 
     /// The number of lines for so many writes.
-    fn lines(counts: &mut WriteCounts, client: &AuditedClient, method: &str, writes: u64) -> u64 {
-        (0..writes).map(|_| u64::from(!counts.count(client, method, "/"))).sum()
+    fn lines(counts: &mut WriteCounts, source: &WriteSource, writes: u64) -> u64 {
+        let keys = (0..writes).map(|number| format!("app/{number}"));
+        keys.map(|key| u64::from(!counts.count(source.clone(), key.as_bytes()))).sum()
     }
 
     #[test]
     fn each_write_has_a_line_or_is_counted() {
-        let (mut counts, app) = (WriteCounts::default(), client("app", 1));
+        let (mut counts, app) = (WriteCounts::default(), source("app", 1));
         let end_interval = |counts: &mut WriteCounts| -> Vec<_> {
-            let counts = counts.end_interval().into_iter();
-            counts.map(|counted| (counted.count, counted.client.address)).collect()
+            counts.end_interval().into_values().map(|tally| (tally.count, tally.prefix)).collect()
         };
-        assert_eq!(lines(&mut counts, &app, "Put", 100), LINES_MAX);
-        assert_eq!(end_interval(&mut counts), [(100 - LINES_MAX, app.address)]);
+        assert_eq!(lines(&mut counts, &app, 100), LINES_MAX);
+        assert_eq!(end_interval(&mut counts), [(100 - LINES_MAX, b"app/".to_vec())]);
 
-        assert_eq!(lines(&mut counts, &app, "Put", 2), 0);
-        assert_eq!(lines(&mut counts, &client("app", 2), "Put", 1), 0);
-        assert_eq!(end_interval(&mut counts), [(3, None)]);
+        assert_eq!(lines(&mut counts, &app, 1), 0);
+        assert_eq!(end_interval(&mut counts), [(1, b"app/0".to_vec())]);
 
-        assert_eq!(lines(&mut counts, &app, "Put", 3), 3);
-        assert_eq!(end_interval(&mut counts), []);
+        assert_eq!(lines(&mut counts, &app, 3), 3);
+        assert!(end_interval(&mut counts).is_empty());
     }
 
     #[test]
-    fn a_flood_hides_no_other_user_certificate_or_method() {
-        let (mut counts, app) = (WriteCounts::default(), client("app", 1));
-        lines(&mut counts, &app, "Put", 100);
-        let certified = AuditedClient { certificate: Some("3f".to_owned()), ..app.clone() };
-        for (other, method) in [(client("eve", 1), "Put"), (certified, "Put"), (app, "Txn")] {
-            assert_eq!(lines(&mut counts, &other, method, 2), 2);
+    fn a_flood_hides_no_other_user_address_or_worker() {
+        let (mut counts, app) = (WriteCounts::default(), source("app", 1));
+        lines(&mut counts, &app, 100);
+        let forwarded = WriteSource { worker: Some("w".to_owned()), ..app };
+        for other in [source("eve", 1), source("app", 2), forwarded] {
+            assert_eq!(lines(&mut counts, &other, 2), 2);
         }
     }
 
     #[test]
-    fn too_many_users_keep_their_lines() {
-        let (mut counts, late) = (WriteCounts::default(), client("late", 1));
-        for user in 0..TALLIES_MAX {
-            counts.count(&client(&user.to_string(), 1), "Put", "/");
+    fn too_many_sources_keep_their_lines() {
+        let (mut counts, late) = (WriteCounts::default(), source("late", 1));
+        for user in 0..SOURCES_MAX {
+            lines(&mut counts, &source(&user.to_string(), 1), 1);
         }
-        assert_eq!(lines(&mut counts, &late, "Put", 100), 100);
+        assert_eq!(lines(&mut counts, &late, 100), 100);
 
         counts.end_interval();
-        assert_eq!(lines(&mut counts, &late, "Put", 100), LINES_MAX);
+        assert_eq!(lines(&mut counts, &late, 100), LINES_MAX);
     }
 }

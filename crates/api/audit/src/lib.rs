@@ -22,7 +22,7 @@ use pontoon_model::names::{ANNOTATION_AUDIT_API, ANNOTATION_AUDIT_COUNT};
 use pontoon_rbac::Identity;
 use uuid::Uuid;
 
-use counts::{CountedWrites, WriteCounts};
+use counts::{Tally, WriteCounts, WriteSource};
 use event::{AuditEvent, AuditStage, AuditedObject, AuditedResponse, AuditedUser, cut, micro_time};
 pub use extensions::{CreatedName, RequestUser};
 use log_file::{LogWriter, Periodic};
@@ -84,12 +84,13 @@ fn log_counts() {
     let Some(AuditLog { writer, counts: Some(counts), .. }) = LOG.get() else { return };
     // Locked to the end, so that a flush does not overtake these lines.
     let mut counts = counts.lock();
-    for CountedWrites { client, method, route, count, since } in counts.end_interval() {
+    for (source, Tally { count, since, prefix, .. }) in counts.end_interval() {
+        let WriteSource { client, worker, method, route } = source;
         let request = FinishedRequest {
-            worker: None,
+            worker: worker.as_deref(),
             method: &method,
             path: route.into(),
-            key: None,
+            key: Some(&prefix),
             code: Some(http::StatusCode::OK.as_u16()),
             is_grpc: false,
             is_read: false,
@@ -127,7 +128,7 @@ impl AuditLog {
 }
 
 /// The client of a request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AuditedClient {
     pub api: &'static str,
     pub user: String,
@@ -184,9 +185,15 @@ impl AuditedClient {
 
     /// Counts a successful write of the user's own keys, if there are many. Otherwise it returns
     /// false, and the caller logs the write. `route` is the request's path without a key.
-    pub fn count_write(&self, method: &str, route: &str) -> bool {
-        let counts = LOG.get().and_then(|log| log.counts.as_ref());
-        counts.is_some_and(|counts| counts.lock().count(self, method, route))
+    pub fn count_write(&self, worker: Option<&str>, method: &str, route: &str, key: &[u8]) -> bool {
+        let Some(counts) = LOG.get().and_then(|log| log.counts.as_ref()) else { return false };
+        let source = WriteSource {
+            client: self.clone(),
+            worker: worker.map(str::to_owned),
+            method: method.to_owned(),
+            route: route.to_owned(),
+        };
+        counts.lock().count(source, key)
     }
 
     fn event<'a>(
@@ -281,6 +288,7 @@ mod tests {
 
     use super::*;
 
+    /// A process has one log, so no other test may start it.
     #[test]
     fn a_flush_writes_the_counts() {
         let dir = tempfile::tempdir().unwrap();
@@ -290,7 +298,7 @@ mod tests {
             AuditOptions { level, counts_keys: true, path, max_size: 1 << 20, max_backup: 0 };
         start(&options).unwrap();
         let client = AuditedClient::root();
-        let counted = (0..100).filter(|_| client.count_write("PUT", "/v1/kv/")).count();
+        let counted = (0..100).filter(|_| client.count_write(None, "PUT", "/v1/kv/", b"a")).count();
 
         // A flush gives up on a slow disk.
         let line = (0..20).find_map(|_| {

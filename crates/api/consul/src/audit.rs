@@ -21,9 +21,10 @@ const HEARTBEATS: [&str; 6] = [
     "/v1/agent/check/fail/",
     "/v1/agent/check/update/",
 ];
+/// The routes whose writes may be counted. Clients create a session for each lock.
+const KEY_ROUTES: [&str; 3] = ["/v1/kv/", "/v1/session/create", "/v1/session/destroy/"];
 /// Reading a snapshot counts as a write: it contains all data, with the tokens of prepared queries.
 const SNAPSHOT: &str = "/v1/snapshot";
-const KV: &str = "/v1/kv/";
 const TXN: &str = "/v1/txn";
 /// The route of unsupported ACL endpoints. Their paths may contain secrets, so only the route is
 /// recorded.
@@ -60,7 +61,7 @@ impl ConsulAuditEntry {
                 UNSUPPORTED_ACL => Bytes::from_static(UNSUPPORTED_ACL.as_bytes()),
                 _ => path.clone(),
             };
-            let writes_key = route.path == KV && !is_read && !query.has("recurse");
+            let writes_key = KEY_ROUTES.contains(&route.path) && !is_read && !query.has("recurse");
             self.write = Some(AuditedWrite {
                 accessor: None,
                 user: caller.user_name().map(str::to_owned),
@@ -70,7 +71,7 @@ impl ConsulAuditEntry {
                 object,
                 status: None,
                 is_read,
-                key_route: writes_key.then_some(KV),
+                key_route: writes_key.then_some(route.path),
             });
         }
     }

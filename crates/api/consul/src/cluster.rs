@@ -109,7 +109,7 @@ pub struct AuditedWrite {
     pub status: Option<u16>,
     /// Whether the request only reads.
     pub is_read: bool,
-    /// The path without a key, if the request writes only single keys.
+    /// The path without a key, if the request writes only single keys or a session.
     pub key_route: Option<&'static str>,
 }
 

@@ -208,7 +208,7 @@ fn numeric_id(cluster: &str) -> u64 {
 fn audit_of(client: AuditedClient) -> Audit {
     let report = move |call: &AuditedCall<'_>| {
         let path = [call.service, call.method].concat();
-        if call.is_routine && client.count_write(call.method, &path) {
+        if call.is_routine && client.count_write(None, call.method, &path, call.key) {
             return;
         }
         client.log(&FinishedRequest {

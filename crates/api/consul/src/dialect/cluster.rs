@@ -103,9 +103,11 @@ impl ClusterBackend for ConsulCluster {
             write.user.clone().map_or(("consul", user), |user| (pontoon_audit::PAGE, user));
         let address = write.address;
         let client = AuditedClient { api, user, groups: Vec::new(), certificate: None, address };
-        let route = write.key_route.filter(|_| write.status == Some(200));
-        if route.is_some_and(|route| client.count_write(write.method.as_str(), route)) {
-            return;
+        if let Some(route) = write.key_route.filter(|_| write.status == Some(200)) {
+            let key = write.object.get(route.len()..).unwrap_or_default().trim_ascii_start();
+            if client.count_write(write.worker.as_deref(), write.method.as_str(), route, key) {
+                return;
+            }
         }
         client.log(&FinishedRequest {
             worker: write.worker.as_deref(),

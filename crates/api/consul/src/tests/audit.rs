@@ -65,7 +65,7 @@ async fn writes_are_audited_and_reads_are_not() {
 }
 
 #[tokio::test]
-async fn only_writes_of_single_keys_may_be_counted() {
+async fn only_writes_of_single_keys_and_sessions_may_be_counted() {
     let fixture = fixture().await;
     let op = |verb: &str| json!({ "KV": { "Verb": verb, "Key": "a" } });
     fixture.put("/v1/kv/a", "1").await;
@@ -76,7 +76,7 @@ async fn only_writes_of_single_keys_may_be_counted() {
 
     let routes: Vec<_> =
         fixture.cluster.writes.lock().iter().map(|write| write.key_route).collect();
-    assert_eq!(routes, [Some("/v1/kv/"), Some("/v1/txn"), None, None, None]);
+    assert_eq!(routes, [Some("/v1/kv/"), Some("/v1/txn"), None, None, Some("/v1/session/create")]);
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ pub(crate) enum AuditLevelName {
 /// How writes of users' keys are logged.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AuditKeys {
-    /// Frequent writes share one line a minute for each user and verb
+    /// Frequent writes share one line a minute for each client and verb
     Count,
     /// Each write has a line
     Each,
