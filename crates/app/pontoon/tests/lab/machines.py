@@ -26,9 +26,10 @@ POLL_INTERVAL = 2
 KVM_TRIAL = 8
 MEMORY_MIB = 1024
 DAY = 24 * 60 * 60
-#: All but the first line only save an emulated machine time.
+#: All but the first line only save an emulated machine time. On a busy host, the timer misses
+#: ticks while the kernel checks it, and the kernel would panic.
 KERNEL_OPTIONS = (
-    "root=/dev/vda ro console=ttyS0 systemd.default_timeout_start_sec=600 "
+    "root=/dev/vda ro console=ttyS0 systemd.default_timeout_start_sec=600 no_timer_check "
     "quiet mitigations=off init_on_alloc=0 cryptomgr.notests lsm=landlock,yama,apparmor "
     "modprobe.blacklist=ata_piix,ata_generic,floppy,i2c_piix4,pcspkr,psmouse,evdev,button"
 )
