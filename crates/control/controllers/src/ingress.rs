@@ -224,3 +224,39 @@ fn addresses(cache: &Cache) -> Vec<String> {
     }
     addresses
 }
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, CONDITION_INGRESS_UNAVAILABLE};
+    use pontoon_model::object::Object;
+
+    use super::*;
+
+    #[test]
+    fn a_node_beyond_the_listed_ones_shows_only_with_a_problem() {
+        let mut cache = Cache::default();
+        let mut is_join_shown = |number: usize, lacks_proxy: &str| {
+            let name = format!("n{number:02}");
+            let annotations = json!({ANNOTATION_SERVES_TRAFFIC: "true"});
+            let node = json!({
+                "metadata": {"name": name, "uid": name, "annotations": annotations},
+                "status": {
+                    "addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}],
+                    "conditions": [{
+                        "type": CONDITION_INGRESS_UNAVAILABLE,
+                        "status": lacks_proxy,
+                        "message": "80/tcp is in use",
+                    }],
+                },
+            });
+            let node = Object::from_value(resource::NODES, node, 1).unwrap();
+            let change = cache.apply(resource::NODES, None, &name, Some(node)).unwrap().unwrap();
+            may_be_shown(&change, &cache)
+        };
+
+        assert!((1..=ADDRESSES_MAX).all(|number| is_join_shown(number, "False")));
+        assert!(!is_join_shown(90, "False"));
+        assert!(is_join_shown(91, "True"));
+        assert!(is_join_shown(0, "False"), "it displaces the last one");
+    }
+}

@@ -33,15 +33,21 @@ pub(crate) fn of_row(tables: &Tables, row: &Row) -> Vec<Problem> {
 }
 
 /// The ids of the rows whose problems may differ between two tables. Those of apps and sites also
-/// name changes and deployments, which are in their namespace.
+/// name changes and deployments, and those of sites name apps, all in their own namespace.
 pub(crate) fn outdated<'t>(old: &'t Tables, new: &'t Tables) -> BTreeSet<&'t str> {
-    let named = [List::Changes, List::Stacks].map(|list| new.changed_since(old, list));
-    let namespaces = BTreeSet::from_iter(named.iter().flatten().map(|row| &row.namespace));
-    let neighbours = namespaces
-        .into_iter()
-        .flat_map(|namespace| new.rows(List::Problems, &format!("{namespace},")))
-        .filter(|row| matches!(row.fields, Fields::App(_) | Fields::Host(_)));
-    neighbours.chain(new.changed_since(old, List::Problems)).map(|row| &*row.id).collect()
+    let mut ids = BTreeSet::new();
+    ids.extend(new.changed_since(old, List::Problems).into_iter().map(|row| &*row.id));
+
+    for named in [List::Changes, List::Stacks, List::Apps] {
+        let changed = new.changed_since(old, named).into_iter();
+        for namespace in BTreeSet::from_iter(changed.map(|row| &row.namespace)) {
+            let readers = new.rows(List::Problems, &format!("{namespace},")).filter(|row| {
+                row.list == List::Hosts || (row.list == List::Apps && named != List::Apps)
+            });
+            ids.extend(readers.map(|row| &*row.id));
+        }
+    }
+    ids
 }
 
 /// The changes that `old` lacks.

@@ -113,6 +113,7 @@ pub(crate) struct Tracker {
     pending: BTreeMap<Key, Pending>,
     /// The problems for which the limits had no room. They wait for the end of an incident.
     crowded_out: BTreeMap<Key, Pending>,
+    has_new_room: bool,
     present: BTreeMap<Key, Arc<Problem>>,
     /// What the next tick looks at. Time alone changes nothing about the other problems.
     unsettled: BTreeSet<Key>,
@@ -130,6 +131,7 @@ impl Tracker {
             unsettled: open.keys().cloned().collect(),
             pending: BTreeMap::new(),
             crowded_out: BTreeMap::new(),
+            has_new_room: false,
             present: BTreeMap::new(),
             changed: BTreeSet::new(),
             incidents,
@@ -179,7 +181,7 @@ impl Tracker {
         outcome: impl Fn(&Problem) -> Option<Outcome>,
         now: Timestamp,
     ) -> BTreeSet<u64> {
-        let (mut keys, open_before) = (std::mem::take(&mut self.unsettled), self.open.len());
+        let mut keys = std::mem::take(&mut self.unsettled);
         for key in &keys {
             match self.present.get(key).cloned() {
                 Some(problem) => self.follow(key, &problem, now),
@@ -187,7 +189,7 @@ impl Tracker {
             }
         }
 
-        if self.open.len() < open_before {
+        if std::mem::take(&mut self.has_new_room) {
             keys.extend(self.crowded_out.keys().cloned());
         }
         self.open_new(&keys, now);
@@ -347,6 +349,7 @@ impl Tracker {
 
     fn end(&mut self, key: &Key, outcome: Outcome, at: i64) {
         let Some(open) = self.open.remove(key) else { return };
+        self.has_new_room = true;
         let ended = Timestamp::from_second(at).unwrap_or_default();
         self.edit(open.id, |it| (it.ended, it.outcome) = (Some(ended), Some(outcome)));
     }

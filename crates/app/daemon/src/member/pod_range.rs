@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use pontoon_backoff::Schedule;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::settings::wider_pod_range;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ClusterMember;
 use crate::command::MemberCommand;
@@ -13,10 +14,11 @@ use crate::command::MemberCommand;
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(200), Duration::from_secs(30));
 /// The time for the user's request to get its response.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The time between two restarts. Managers keep their quorum, and workers do not all reconnect at
-/// once.
+/// The time between the turns of two managers, and of two workers.
 const MANAGER_PAUSE: Duration = Duration::from_secs(15);
 const WORKER_PAUSE: Duration = Duration::from_millis(20);
+/// How long a manager lets its turns pass while another manager is not ready.
+const PATIENCE: Duration = Duration::from_mins(5);
 
 /// Returns when it has asked the daemon for the restart.
 pub(super) async fn follow(member: ClusterMember) {
@@ -41,9 +43,27 @@ pub(super) async fn follow(member: ClusterMember) {
     }
 
     sleep(FIRST_PAUSE + time_until_turn(&member)).await;
+    let began = Instant::now();
+    while may_cost_quorum(&member) && began.elapsed() < PATIENCE {
+        // A whole round, so that the managers that wait stay apart.
+        let managers = u32::try_from(member.membership().managers.len()).unwrap_or(1);
+        sleep(MANAGER_PAUSE * managers.max(1)).await;
+    }
+
     let command = MemberCommand::WidenPodRange(member.membership().node_id, range);
     // Fails only if the daemon stops.
     member.inner.commands.send(command).await.ok();
+}
+
+/// Whether this is a manager, and another manager is down or has not finished its restart.
+fn may_cost_quorum(member: &ClusterMember) -> bool {
+    let Some(manager) = &member.inner.manager else { return false };
+    let membership = member.membership();
+    let has_leader = *manager.assignment_source.leader_contact.borrow();
+
+    let cache = manager.view.read();
+    let mut others = membership.managers.iter().filter(|other| other.name != membership.node);
+    others.any(|other| !has_leader || cache.node(&other.name).is_none_or(|node| !node.is_ready()))
 }
 
 /// Nodes take turns in the order of their names.

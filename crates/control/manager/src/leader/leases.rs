@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
@@ -77,7 +77,10 @@ fn due_renewals(cache: &Cache, now: Timestamp) -> Vec<Renewal> {
         match cache.liveness(name) {
             Some(Liveness::Alive) => alive.push((age, duration, node, lease.is_none())),
             Some(_) if duration > DURATION_SECONDS => {
-                let body = json!({"spec": {"leaseDurationSeconds": DURATION_SECONDS}});
+                // As if it had been renewed in the last round: a daemon may only be restarting.
+                let renewed = format!("{:.6}", now - SignedDuration::from_secs(ROUND_SECONDS));
+                let spec = json!({"leaseDurationSeconds": DURATION_SECONDS, "renewTime": renewed});
+                let body = json!({"spec": spec});
                 renewals.push(Renewal { node: name.to_owned(), is_new: false, body });
             }
             _ => {}
@@ -215,7 +218,9 @@ mod tests {
 
         cache.set_liveness("n7", Liveness::Lost);
         let Renewal { node, body, .. } = due_renewals(&cache, at(300)).remove(0);
-        assert_eq!((node.as_str(), body), ("n7", json!({"spec": {"leaseDurationSeconds": 40}})));
+        let lease =
+            Lease { spec: serde_json::from_value(body["spec"].clone()).ok(), ..Lease::default() };
+        assert_eq!((node.as_str(), age_and_duration(Some(&lease), at(300))), ("n7", (10, 40)));
 
         let settings = json!({NODE_LEASE_RATE.annotation(): "0"});
         let system = json!({"metadata": {"name": "kube-system", "annotations": settings}});

@@ -10,7 +10,9 @@ use pontoon_model::names::{ANNOTATION_SERVES_HANDOVERS, NAMESPACE_SYSTEM};
 use pontoon_model::networks::OverlayNetwork;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NAMESPACES, NETWORKS, NODES};
-use pontoon_model::settings::{CLUSTER_CIDR, LOAD_BALANCER_POOL, wider_pod_range};
+use pontoon_model::settings::{
+    CLUSTER_CIDR, EXTERNAL_IP_RANGES, INGRESS_ADDRESS, LOAD_BALANCER_POOL, Setting, wider_pod_range,
+};
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_model::status::Status;
 use pontoon_model::tunnel;
@@ -66,19 +68,25 @@ fn reserved_for(
     ranges: &ServiceRanges,
     settings: &Settings,
 ) -> Option<&'static str> {
-    let (first, last) = (IpAddr::V4(range.network()), IpAddr::V4(range.broadcast()));
-    let pool = LOAD_BALANCER_POOL.ranges(Some(settings));
+    let addresses = IpAddr::V4(range.network())..=IpAddr::V4(range.broadcast());
+    // A part that goes beyond both ends, such as 0.0.0.0/0, has included the pods all along.
+    let is_in = |setting: Setting| {
+        let mut parts = setting.ranges(Some(settings)).into_iter();
+        parts.any(|part| addresses.contains(part.start()) || addresses.contains(part.end()))
+    };
     let users = [
         ("Services", overlap(&range, &ranges.service_cidr)),
         ("the tunnel", overlap(&range, &tunnel::RANGE)),
-        ("load balancers", pool.iter().any(|part| *part.start() <= last && first <= *part.end())),
+        ("load balancers", is_in(LOAD_BALANCER_POOL)),
+        ("the setting ingress-address", is_in(INGRESS_ADDRESS)),
+        ("the setting external-ip-ranges", is_in(EXTERNAL_IP_RANGES)),
     ];
     users.into_iter().find_map(|(user, overlaps)| overlaps.then_some(user))
 }
 
 async fn stored_obstacle(storage: &Storage, range: Ipv4Net) -> Result<Option<String>, Status> {
     if storage.protocol() < STACK_SECRETS_PROTOCOL {
-        return Ok(Some("all managers must have run a version that has it for an hour".to_owned()));
+        return Ok(Some("all managers must have run 0.5.0 or later for an hour".to_owned()));
     }
 
     let networks = storage.load_all(NETWORKS, None, Read::Linearizable).await?.objects;

@@ -10,10 +10,12 @@ use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol};
 use crate::options::{Patch, WriteOptions, WrittenPart};
 
 async fn widen(fixture: &ObjectsFixture, range: &str) -> Result<Object, Status> {
-    let settings = json!({
-        "settings.pontoon.io/cluster-cidr": range,
-        "settings.pontoon.io/load-balancer-pool": "10.130.0.0/28",
-    });
+    set(fixture, "cluster-cidr", range).await
+}
+
+async fn set(fixture: &ObjectsFixture, name: &str, value: &str) -> Result<Object, Status> {
+    let annotation = format!("settings.pontoon.io/{name}");
+    let settings = json!({annotation: value});
     let patch = Patch::Merge(json!({"metadata": {"annotations": settings}}));
     let options = WriteOptions::default();
     fixture.patch(NAMESPACES, None, "kube-system", &patch, WrittenPart::None, &options).await
@@ -34,14 +36,23 @@ async fn the_range_of_pods_grows_only_over_unused_addresses() {
     let network = json!({"metadata": {"name": "back"}, "spec": {"subnet": "10.200.0.0/24"}});
     fixture.create(NETWORKS, Some("default"), network, &WriteOptions::default()).await.unwrap();
 
+    for setting in ["load-balancer-pool", "ingress-address", "external-ip-ranges"] {
+        set(&fixture, setting, "10.250.0.1").await.unwrap();
+        assert_refused(widen(&fixture, "10.240.0.0/12").await, 403, "overlaps");
+        set(&fixture, setting, "").await.unwrap();
+    }
+
     widen(&fixture, "10.240.0.0/12").await.unwrap();
+    let inside = json!({"metadata": {"name": "late"}, "spec": {"subnet": "10.250.0.0/24"}});
+    let created = fixture.create(NETWORKS, Some("default"), inside, &WriteOptions::default()).await;
+    assert_refused(created, 422, "the cluster's pods");
+
     for (range, code, why) in [
         ("10.244.0.0/11", 422, "host bits"),
         ("10.244.0.0/16", 403, "must contain 10.240.0.0/12"),
         ("", 403, "can only grow"),
         ("10.224.0.0/11", 403, "the address of node a"),
         ("10.192.0.0/10", 403, "default/back"),
-        ("10.128.0.0/9", 403, "load balancers"),
         ("10.0.0.0/8", 403, "Services"),
     ] {
         assert_refused(widen(&fixture, range).await, code, why);

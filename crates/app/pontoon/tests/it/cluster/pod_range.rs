@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::tests;
+use crate::harness::{require, tests};
 use crate::world::{World, machines, text, wait_until};
 
 tests![a_full_range_refuses_nodes_until_it_is_widened];
@@ -10,6 +10,7 @@ tests![a_full_range_refuses_nodes_until_it_is_widened];
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
 fn a_full_range_refuses_nodes_until_it_is_widened() {
+    require("nft");
     let Some(world) = machines(&["a", "b", "c"]) else { return };
     world.pontoon("a", &["init", "--cluster-cidr", "10.50.0.0/23"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
@@ -36,6 +37,11 @@ fn a_full_range_refuses_nodes_until_it_is_widened() {
         let url = format!("http://{}:8080/", text(&server["podIP"]));
         wait_until("the pods reach each other", || world.responding_pod("a", client, &url));
     }
+    wait_until("the old worker's rules have only the wider range", || {
+        let rules = world.run_inside("b", &["nft", "list", "ruleset"]).out;
+        (rules.contains("10.50.0.0/22") && !rules.contains("10.50.0.0/23")).then_some(())
+    });
+
     let container = |status: &Value| text(&status["containerStatuses"][0]["containerID"]);
     assert_eq!(container(&status(&world, "old")), container(&before));
 }

@@ -8,13 +8,14 @@ use k8s_openapi::api::core::v1::Node;
 use pontoon_model::networks::{OverlayNetwork, OverlayNetworkSpec, VNI_MAX, VNI_MIN};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NETWORKS, NODES};
+use pontoon_model::settings::wider_pod_range;
 use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
 use super::check_docker_protocol;
-use crate::allocation::AllocationChanges;
 use crate::allocation::ranges::ServiceRanges;
+use crate::allocation::{AllocationChanges, settings};
 use crate::clock;
 use crate::error::{invalid_value, object_error};
 use crate::storage::Storage;
@@ -47,7 +48,10 @@ pub(crate) async fn allocate_to_network(
     let others = stored.objects.iter().map(Object::typed::<OverlayNetwork>);
     let others: Vec<OverlayNetwork> =
         others.collect::<Result<_, _>>().map_err(|e| object_error(&e))?;
-    let used = used_ranges(ranges, &others);
+    // This manager may not have restarted with a wider range yet.
+    let wider = wider_pod_range(Some(&settings(storage).await?), ranges.cluster_cidr);
+    let cluster_cidr = wider.unwrap_or(ranges.cluster_cidr);
+    let used = used_ranges(&ServiceRanges { cluster_cidr, ..ranges.clone() }, &others);
     let mut spec: OverlayNetworkSpec = serde_json::from_value(network["spec"].clone())
         .map_err(|e| Status::internal(e.to_string()))?;
     // `0.0.0.0/22` asks for any subnet of that size, as in Docker.
