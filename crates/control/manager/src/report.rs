@@ -417,6 +417,7 @@ impl ReportHandler {
                     "metadata": {
                         "name": node, "labels": labels, "annotations": annotations,
                     },
+                    "status": status_for_other_nodes(status),
                 });
                 match self.objects.create(resource::NODES, None, body, &options).await {
                     Ok(created) => created,
@@ -457,6 +458,12 @@ impl ReportHandler {
             Err(status) => Err(status),
         }
     }
+}
+
+/// What other nodes read of a status. A new Node has it, so that they need not all get it again.
+fn status_for_other_nodes(status: &NodeStatus) -> NodeStatus {
+    let NodeStatus { addresses, daemon_endpoints, node_info, .. } = status.clone();
+    NodeStatus { addresses, daemon_endpoints, node_info, ..NodeStatus::default() }
 }
 
 fn own_labels_annotation(

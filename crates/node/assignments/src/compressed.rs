@@ -2,9 +2,9 @@
 //! EndpointSlices and DNS records. The records have no keys here, so they are cut into chunks by
 //! content, and the next list reuses the chunks that have not changed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io::{Read, Write};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -24,6 +24,8 @@ pub(crate) const CHUNK_EVENTS: usize = 128;
 const CHUNK_BYTES: usize = 1 << 20;
 /// Less than this is not worth compressing.
 const BYTES_MIN: usize = 1 << 10;
+/// The same for a single change.
+const CHANGE_BYTES_MIN: usize = 8 << 10;
 
 /// The events as [`AssignmentEvent::Compressed`], unless they are small.
 pub(crate) fn compress(mut events: &[AssignmentEvent]) -> Vec<AssignmentEvent> {
@@ -38,6 +40,28 @@ pub(crate) fn compress(mut events: &[AssignmentEvent]) -> Vec<AssignmentEvent> {
         events = later;
     }
     chunks
+}
+
+/// Compresses a large object that all nodes get, such as a full EndpointSlice, once for all.
+#[derive(Default)]
+pub(crate) struct ChangeCompressor(Mutex<VecDeque<(Weak<RawValue>, AssignmentEvent)>>);
+
+impl ChangeCompressor {
+    /// All streams must pass the same allocation of an object's JSON.
+    pub(crate) fn compress(&self, event: AssignmentEvent) -> AssignmentEvent {
+        let large = content(&event).filter(|json| json.get().len() >= CHANGE_BYTES_MIN);
+        let Some(json) = large.map(Arc::downgrade) else { return event };
+        let mut recent = self.0.lock();
+        if let Some((_, compressed)) = recent.iter().find(|(known, _)| known.ptr_eq(&json)) {
+            return compressed.clone();
+        }
+
+        let compressed = AssignmentEvent::Compressed(CompressedChunk::new(&[event]).compressed);
+        // An outdated object lives as long as a stream has yet to send it.
+        recent.retain(|(known, _)| known.strong_count() > 0);
+        recent.push_front((json, compressed.clone()));
+        compressed
+    }
 }
 
 /// The chunks of the last list, by the checksum of their last event.
@@ -158,6 +182,26 @@ mod tests {
         let text = |event| serde_json::from_str::<String>(content(&event).unwrap().get()).unwrap();
         assert!(decompressed.map(text).eq(texts.iter().cloned()));
         chunks
+    }
+
+    #[test]
+    fn a_large_change_is_compressed_once() {
+        let slice = |bytes| AssignmentEvent::Put {
+            kind: crate::AssignedKind::Slice,
+            object: serde_json::value::to_raw_value(&"x".repeat(bytes)).unwrap().into(),
+        };
+        let (compressor, large) = (ChangeCompressor::default(), slice(CHANGE_BYTES_MIN));
+
+        let twice = [(); 2].map(|()| compressor.compress(large.clone()));
+
+        let [AssignmentEvent::Compressed(first), AssignmentEvent::Compressed(second)] = twice
+        else {
+            panic!("it is not compressed");
+        };
+        assert!(Arc::ptr_eq(&first, &second));
+        let received = decompress(&first).unwrap();
+        assert_eq!(content(&received[0]).unwrap().get(), content(&large).unwrap().get());
+        assert!(matches!(compressor.compress(slice(10)), AssignmentEvent::Put { .. }));
     }
 
     #[test]

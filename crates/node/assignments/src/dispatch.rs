@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::records::{CaBundle, NodeRecord};
-use pontoon_discovery::dns::LatestDnsRecords;
+use pontoon_discovery::dns::{DnsRecords, LatestDnsRecords};
 use pontoon_manager::view::{Lagged, NodeChanges, View};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
@@ -19,7 +19,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::compressed::ListCompressor;
+use crate::compressed::{ChangeCompressor, ListCompressor};
 use crate::digests::BucketDigests;
 use crate::encode::{ServedFeatures, put_event};
 use crate::ingresses::IngressFeed;
@@ -58,6 +58,20 @@ pub struct SharedByStreams {
     objects: SharedList,
     nodes: Mutex<NodeList>,
     dns_records: ListCompressor,
+    /// The DNS records that were listed last, and their compressed events.
+    dns_list: Mutex<(LatestDnsRecords, Vec<AssignmentEvent>)>,
+    slices: ChangeCompressor,
+}
+
+impl SharedByStreams {
+    fn compressed_dns_list(&self, records: &Arc<dyn DnsRecords>) -> Vec<AssignmentEvent> {
+        let (listed, events) = &mut *self.dns_list.lock();
+        if !listed.replace(Arc::clone(records)).is_some_and(|last| Arc::ptr_eq(&last, records)) {
+            let changes = records.since(None).into_iter().map(AssignmentEvent::DnsChange);
+            *events = self.dns_records.compress(changes.collect());
+        }
+        events.clone()
+    }
 }
 
 /// Who reads a stream.
@@ -330,11 +344,12 @@ impl NodeWatch {
     async fn send_dns_changes(&mut self) -> Result<(), Ended> {
         let Some(domain) = &mut self.source.domain else { return Ok(()) };
         let Some(records) = domain.borrow_and_update().clone() else { return Ok(()) };
-        let changes = records.since(self.dns_records.as_deref());
-        let mut changes: Vec<_> = changes.into_iter().map(AssignmentEvent::DnsChange).collect();
-        if self.dns_records.replace(records).is_none() && self.decompresses {
-            changes = self.source.shared.dns_records.compress(changes);
-        }
+        let earlier = self.dns_records.replace(Arc::clone(&records));
+        let changes = if earlier.is_none() && self.decompresses {
+            self.source.shared.compressed_dns_list(&records)
+        } else {
+            records.since(earlier.as_deref()).into_iter().map(AssignmentEvent::DnsChange).collect()
+        };
         self.send_all(changes).await
     }
 
@@ -365,6 +380,9 @@ impl NodeWatch {
         }
 
         let Some(event) = put_event(kind, entry, &self.node, self.serves) else { return Ok(()) };
+        if kind == AssignedKind::Slice && self.decompresses {
+            return self.send(self.source.shared.slices.compress(event)).await;
+        }
         if kind == AssignedKind::Pod {
             self.policies.set_pod(entry);
             self.send_policies().await?;

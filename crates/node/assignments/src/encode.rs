@@ -97,6 +97,12 @@ pub fn put_json(event: &AssignmentEvent, out: &mut Vec<u8>) {
             replace_line_breaks(&mut out[start..]);
             out.extend_from_slice(b"}}");
         }
+        // Base64 needs no escapes, and looking for them takes longer than sending it.
+        AssignmentEvent::Compressed(base64) => {
+            out.extend_from_slice(br#"{"compressed":""#);
+            out.extend_from_slice(base64.as_bytes());
+            out.extend_from_slice(br#""}"#);
+        }
         AssignmentEvent::Encoded(json) => out.extend_from_slice(json.as_bytes()),
         _ => serde_json::to_writer(out, event).expect("plain data becomes JSON"),
     }

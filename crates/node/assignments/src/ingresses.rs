@@ -11,7 +11,8 @@ use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key, gateway_kind};
 use pontoon_controllers::gateway_routes;
 use pontoon_controllers::ingress::{
-    changes_classes, has_same_routes, is_secret_used, is_served, may_serve, secrets_of,
+    changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
+    secrets_of,
 };
 use pontoon_model::resource;
 use pontoon_routes::gateway::Served;
@@ -43,8 +44,10 @@ impl IngressFeed {
     /// The events for a change.
     pub(crate) fn change(&mut self, change: &CacheChange, cache: &Cache) -> Vec<AssignmentEvent> {
         let key = &change.key;
+        let may_change_serving =
+            key.is(resource::NODES) && (key.name == self.node || changes_node_labels(change));
         if changes_classes(change)
-            || (key.is(resource::NODES) && may_serve(cache, &self.node) != self.is_serving)
+            || (may_change_serving && may_serve(cache, &self.node) != self.is_serving)
         {
             return self.all(cache);
         }

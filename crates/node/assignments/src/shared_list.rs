@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pontoon_cache::Key;
 use pontoon_manager::view::{LISTED_FOR_ALL, View};
 use serde_json::value::RawValue;
-use tokio::sync::Mutex;
-use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use crate::compressed::compress;
@@ -17,7 +16,11 @@ use crate::digests::{BucketDigests, bucket_of, digest_of};
 use crate::encode::{ServedFeatures, put_event};
 use crate::{AssignedKind, AssignmentEvent};
 
-/// Makes the compressed lists of all streams of a manager.
+/// How many buckets a stream compresses before it lets other tasks run.
+const BUCKETS_PER_TURN: usize = 64;
+
+/// Makes the compressed lists of all streams of a manager. No stream waits while it has the lock: on
+/// a busy manager, the nodes behind it would time out, and queue again.
 #[derive(Default)]
 pub(crate) struct SharedList {
     current: Mutex<BucketedList>,
@@ -55,21 +58,42 @@ impl SharedList {
         received: Option<&BucketDigests>,
     ) -> Vec<AssignmentEvent> {
         let list = if serves.networks { &self.current } else { &self.older };
-        let list = &mut *list.lock().await;
-        list.catch_up(view, serves).await;
+        list.lock().catch_up(view, serves);
 
+        // Other streams may outdate buckets meanwhile, so the turns are limited.
+        for _ in 0..usize::from(u8::MAX) / BUCKETS_PER_TURN {
+            if list.lock().compress_some(received) < BUCKETS_PER_TURN {
+                break;
+            }
+            yield_now().await;
+        }
+        list.lock().events(received)
+    }
+}
+
+impl BucketedList {
+    /// Compresses buckets that a node lacks. Returns how many.
+    fn compress_some(&mut self, received: Option<&BucketDigests>) -> usize {
+        let mut count = 0;
+        for (number, bucket) in &mut self.buckets {
+            let is_kept =
+                received.is_some_and(|digests| digests.agrees_with(&self.digests, *number));
+            if !is_kept && bucket.compressed.is_none() && count < BUCKETS_PER_TURN {
+                bucket.events();
+                count += 1;
+            }
+        }
+        count
+    }
+
+    fn events(&mut self, received: Option<&BucketDigests>) -> Vec<AssignmentEvent> {
         let (mut kept, mut events) = (Vec::new(), Vec::new());
-        for (number, bucket) in &mut list.buckets {
-            if received.is_some_and(|received| received.agrees_with(&list.digests, *number)) {
+        for (number, bucket) in &mut self.buckets {
+            if received.is_some_and(|digests| digests.agrees_with(&self.digests, *number)) {
                 kept.push(*number);
-                continue;
+            } else {
+                events.extend_from_slice(bucket.events());
             }
-            if bucket.compressed.is_none() {
-                let objects = bucket.objects.values().map(ListedObject::event);
-                bucket.compressed = Some(compress(&Vec::from_iter(objects)));
-                yield_now().await;
-            }
-            events.extend(bucket.compressed.iter().flatten().cloned());
         }
 
         if !kept.is_empty() {
@@ -77,11 +101,8 @@ impl SharedList {
         }
         events
     }
-}
 
-impl BucketedList {
-    /// Cancel safe: the next call reads the same objects again.
-    async fn catch_up(&mut self, view: &View, serves: ServedFeatures) {
+    fn catch_up(&mut self, view: &View, serves: ServedFeatures) {
         let (generation, changed) = view.shared_changes_since(self.generation);
         let changed: BTreeSet<Key> = changed.unwrap_or_else(|| {
             let listed = self.buckets.values().flat_map(|bucket| bucket.objects.keys());
@@ -91,7 +112,6 @@ impl BucketedList {
         for key in changed {
             let event = shared_event(view, &key, serves);
             self.set(key, event);
-            consume_budget().await;
         }
         self.generation = Some(generation);
     }
@@ -114,6 +134,13 @@ impl BucketedList {
             self.digests.replace(number, old_digest, new_digest);
             bucket.compressed = None;
         }
+    }
+}
+
+impl ListBucket {
+    fn events(&mut self) -> &[AssignmentEvent] {
+        let objects = self.objects.values().map(ListedObject::event);
+        self.compressed.get_or_insert_with(|| compress(&Vec::from_iter(objects)))
     }
 }
 
@@ -150,6 +177,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_stream_that_is_not_polled_does_not_block_another() {
+        let (view, list) = (View::new(ClusterSettings::default()), SharedList::default());
+        for revision in 1..=300 {
+            let node =
+                json!({"metadata": {"name": format!("n{revision}"), "uid": revision.to_string()}});
+            view.apply_written(Object::from_value(resource::NODES, node, revision).unwrap());
+        }
+        let events = || list.events(&view, ServedFeatures::of(PROTOCOL), None);
+
+        let mut stalled = std::pin::pin!(events());
+        assert!(futures::poll!(&mut stalled).is_pending());
+
+        let other = tokio::time::timeout(std::time::Duration::from_secs(60), events()).await;
+        assert_eq!(other.expect("the list is not locked").len(), stalled.await.len());
+    }
 
     #[tokio::test]
     async fn a_bucket_is_reused_until_a_node_changes_in_more_than_its_heartbeat() {

@@ -4,7 +4,8 @@
 
 use std::any::Any;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pontoon_dialect::RetryingListener;
@@ -22,6 +23,8 @@ use crate::dns::{DOMAIN, DnsResponder, DnsRows, DnsServer};
 
 /// The key of the rows in the node's cache.
 const KEY: &str = "consul";
+/// The pause between two versions of the rows, so that the streams of many nodes share a difference.
+const PAUSE_PER_HUNDRED_STREAMS: Duration = Duration::from_millis(5);
 
 /// The DNS rows, the responder and its listener.
 pub(super) struct ConsulDns {
@@ -77,6 +80,9 @@ impl ConsulDns {
         loop {
             let newest = rows.borrow_and_update().clone();
             self.shared.send_replace(newest.map(SharedRows::share));
+            if let Ok(hundreds @ 1..) = u32::try_from(self.shared.receiver_count() / 100) {
+                tokio::time::sleep(PAUSE_PER_HUNDRED_STREAMS * hundreds).await;
+            }
             // This cannot fail: `self` has the sender.
             drop(rows.changed().await);
         }
@@ -110,12 +116,16 @@ impl DnsDomain for ConsulDns {
 struct SharedRows {
     rows: Arc<DnsRows>,
     /// The changes for a node without rows, encoded on first use.
-    all: OnceLock<Vec<Arc<RawValue>>>,
+    all: OnceLock<EncodedChanges>,
+    /// The changes since each earlier version that a stream had.
+    differences: Mutex<Vec<(Weak<DnsRows>, EncodedChanges)>>,
 }
+
+type EncodedChanges = Vec<Arc<RawValue>>;
 
 impl SharedRows {
     fn share(rows: Arc<DnsRows>) -> Arc<dyn DnsRecords> {
-        Arc::new(Self { rows, all: OnceLock::new() })
+        Arc::new(Self { rows, all: OnceLock::new(), differences: Mutex::default() })
     }
 }
 
@@ -124,10 +134,16 @@ impl DnsRecords for SharedRows {
         let encode = |earlier| -> Vec<Arc<RawValue>> {
             self.rows.since(earlier).iter().map(|change| to_json(change).into()).collect()
         };
-        match earlier.and_then(|earlier| (earlier as &dyn Any).downcast_ref::<Self>()) {
-            Some(earlier) => encode(Some(&*earlier.rows)),
-            None => self.all.get_or_init(|| encode(None)).clone(),
+        let earlier = earlier.and_then(|earlier| (earlier as &dyn Any).downcast_ref::<Self>());
+        let Some(earlier) = earlier else { return self.all.get_or_init(|| encode(None)).clone() };
+
+        let (version, mut differences) = (Arc::downgrade(&earlier.rows), self.differences.lock());
+        if let Some((_, changes)) = differences.iter().find(|(known, _)| known.ptr_eq(&version)) {
+            return changes.clone();
         }
+        let changes = encode(Some(&*earlier.rows));
+        differences.push((version, changes.clone()));
+        changes
     }
 
     fn to_json(&self) -> Box<RawValue> {

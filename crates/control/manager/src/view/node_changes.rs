@@ -11,7 +11,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::{gateway_routes, ingress};
-use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::names::{LABEL_SERVICE_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::node_paths::current_offer;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
@@ -124,7 +124,7 @@ impl NodeChanges {
     }
 
     /// Begins the batch with these shared changes and those that wait. Of consecutive states of an
-    /// EndpointSlice it gets only the last. Skipping others would reorder a Service's slices.
+    /// object in a [`sequence`] it gets only the last.
     fn prepend_shared(&mut self, mut changes: Vec<Arc<CacheChange>>) -> Result<(), Lagged> {
         while changes.len() < SHARED_BUFFERED {
             match self.shared.try_recv() {
@@ -134,14 +134,15 @@ impl NodeChanges {
             }
         }
 
-        for change in changes.into_iter().rev() {
+        let mut next_in_sequence = HashMap::with_capacity(changes.len());
+        for change in changes.iter().rev() {
             let key = &change.key;
             // It comes with the node's own changes. In two channels, an older state could be last.
             let is_own = key.is(resource::NODES) && key.name == self.node;
-            let is_outdated = key.is(resource::ENDPOINT_SLICES)
-                && self.batch.last().is_some_and(|next| next.key == *key);
+            let next = sequence(change).and_then(|sequence| next_in_sequence.insert(sequence, key));
+            let is_outdated = next == Some(key);
             if !is_own && !is_outdated {
-                self.batch.push(change);
+                self.batch.push(Arc::clone(change));
             }
         }
         Ok(())
@@ -239,6 +240,19 @@ impl NodeSenders {
             all.remove(node);
         }
     }
+}
+
+/// The namespace and name of the Node or Service whose changes must keep their order: an endpoint
+/// may move between a Service's slices. `None` for a change that is never skipped.
+fn sequence(change: &CacheChange) -> Option<(&str, &str)> {
+    let key = &change.key;
+    if key.is(resource::ENDPOINT_SLICES) {
+        let service = change.states().last()?.meta().labels.get(LABEL_SERVICE_NAME);
+        return Some((key.namespace(), service.map_or("", String::as_str)));
+    }
+
+    let is_skippable = key.is(resource::NODES) && !ingress::changes_node_labels(change);
+    is_skippable.then_some(("", &key.name))
 }
 
 /// The node that a pod is bound to.

@@ -121,6 +121,22 @@ async fn among_many_streams_shared_changes_wait_for_a_pause_or_a_pod() {
     assert_eq!(at_once(), ["last"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_batch_has_the_last_state_of_each_node_and_keeps_the_order_of_a_services_slices() {
+    let mut fixture = fixture();
+    let mut changes = fixture.senders.subscribe("a");
+
+    for (number, slice) in ["s1", "s2", "s1", "s1"].into_iter().enumerate() {
+        let range = format!("10.0.{number}.0/24");
+        fixture.put(resource::NODES, "b", json!({"spec": {"podCIDR": range}}));
+        fixture.put(resource::ENDPOINT_SLICES, slice, json!({"addressType": "IPv4"}));
+    }
+
+    let ready = std::iter::from_fn(|| changes.next().now_or_never());
+    let names = Vec::from_iter(ready.map(|change| change.unwrap().key.name.clone()));
+    assert_eq!(names, ["s1", "s2", "b", "s1"]);
+}
+
 #[test]
 fn only_the_last_changed_keys_are_known() {
     let mut fixture = fixture();
