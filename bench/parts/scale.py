@@ -1,6 +1,9 @@
 """Real managers with thousands of simulated nodes: they join, start pods, roll out, lose single
 nodes, lose a tenth of the nodes, and lose the leader.
 
+Gossip's delay is modelled, and a pod starts in 1 s. The store's quota is raised, and the managers
+drop most of the pods' normal events, as their limit demands.
+
 A phase that does not end in time gets a row that says so, and the later phases are not tried.
 """
 
@@ -26,9 +29,12 @@ from load import Cgroup, CpuOfOthers
 from simulator import POD_RANGE, Simulator, Status, allow_open_files
 from table import Table, format_number
 
+SERVICES = "/api/v1/namespaces/default/services"
 REPLICAS = 100
 SINGLE_LOSSES = 5
 STORE_QUOTA = "8Gi"
+# Rebalancing stops pods on purpose, which could not be told from a fault.
+ENVIRONMENT = {"PONTOON_NO_REBALANCE": "true"}
 GIB = 1 << 30
 # The memory and the disk space that a run leaves free.
 RESERVE_BYTES = 2 * GIB
@@ -36,6 +42,7 @@ OPTIONS = {
     "nodes": (5000, "simulated nodes"),
     "pods": (100_000, f"pods, in Deployments of {REPLICAS}"),
     "containers": (5, "containers in each pod"),
+    "services": (10, "Deployments with a Service; they are rolled out first"),
     "managers": (3, "managers; with 1, the leader is not lost"),
     "memory-gb": (20, "the memory in GiB at which the run is ended"),
     "seconds": (600, "the time for each phase"),
@@ -132,18 +139,22 @@ class Phases:
         self.options, self.cluster, self.nodes = options, cluster, nodes
         self.deployments: int = max(1, options.scale_pods // REPLICAS)
         self.updated = max(1, self.deployments // 10)
+        self.services: int = min(options.scale_services, self.deployments)
         self.lost_nodes: int = max(1, options.scale_nodes // 10)
         self.manager = cluster.names[0]
+        # How many pods should have gone from the nodes that have power.
+        self.deleted = 0
         self.began = time.monotonic()
 
     def by_title(self) -> dict[str, Callable[[], Outcome]]:
         pods, containers = self.deployments * REPLICAS, self.options.scale_containers
+        load = f"{pods:,} pods with {containers} containers each and {self.services} Services"
         phases = {
             "all have joined": self.join,
-            f"{pods:,} pods with {containers} containers each run": self.start,
+            f"{load} run": self.start,
             f"{self.updated * REPLICAS:,} pods are rolled out": self.roll_out,
-            "one powered off → its pods run elsewhere": self.lose_single_nodes,
-            f"{self.lost_nodes:,} powered off → their pods run elsewhere": self.lose_a_tenth,
+            "one powered off → its pods run elsewhere (modelled gossip)": self.lose_single_nodes,
+            "a tenth powered off → their pods run elsewhere (modelled gossip)": self.lose_a_tenth,
         }
         if len(self.cluster.managers) >= 3:
             phases["leader powered off → all are connected, and new pods run"] = self.lose_leader
@@ -161,12 +172,12 @@ class Phases:
         return seconds, f"{containers / seconds:,.0f} containers /s"
 
     def roll_out(self) -> Outcome:
-        replaced = self.nodes.status()["deleted"] + self.updated * REPLICAS
+        self.deleted += self.updated * REPLICAS
         for number in range(self.updated):
             body = deployment(number, self.options.scale_containers, version=2)
             self.request("PUT", f"{DEPLOYMENTS}/app-{number}", body)
 
-        return self.wait_for_pods(lambda status: status["deleted"] >= replaced), ""
+        return self.wait_for_pods(lambda status: status["deleted"] >= self.deleted), ""
 
     def lose_single_nodes(self) -> Outcome:
         times = [self.lose_nodes(1)[0] for _ in range(SINGLE_LOSSES)]
@@ -177,31 +188,39 @@ class Phases:
 
     def lose_nodes(self, count: int) -> Outcome:
         self.began = time.monotonic()
-        lost_pods = self.deployments * REPLICAS - self.nodes.power_off(count)["running"]
+        status = self.nodes.power_off(count)
+        self.deleted = status["deleted"]
+        lost_pods = self.deployments * REPLICAS - status["running"]
         if lost_pods <= 0:
             raise RuntimeError("the lost nodes had no pods; raise --scale-pods")
         return self.wait_for_pods(), f"{lost_pods:,} pods"
 
     def lose_leader(self) -> Outcome:
-        leader, before = self.cluster.leader(), self.nodes.status()
+        leader, before = self.cluster.leader(), self.nodes.status()["lost_streams"]
+        served = self.nodes.connections_to(leader)
         self.manager = next(name for name in self.cluster.managers if name != leader)
         self.began = time.monotonic()
         self.cluster.host("machine", "kill", leader)
         self.create(self.deployments)
         self.deployments += 1
 
-        seconds = self.wait_for_pods(lambda status: status["connected"] == status["nodes"])
-        after = self.nodes.status()
-        streams, stopped = (after[field] - before[field] for field in ("lost_streams", "deleted"))
-        return seconds, f"{streams:,} streams reopened, {stopped:,} pods stopped"
+        def has_moved(status: Status) -> bool:
+            is_noticed = status["lost_streams"] >= before + served
+            return is_noticed and status["connected"] == status["nodes"]
+
+        return self.wait_for_pods(has_moved), f"it served {served:,} nodes"
 
     def create(self, number: int) -> None:
         body = deployment(number, self.options.scale_containers, version=1)
         self.request("POST", DEPLOYMENTS, body)
+        if number < self.services:
+            spec = {"selector": body["spec"]["selector"]["matchLabels"], "ports": [{"port": 80}]}
+            self.request("POST", SERVICES, {"metadata": body["metadata"], "spec": spec})
 
     def request(self, method: str, path: str, body: Json | None = None) -> Json:
         """Tries until the phase's time is over: there may be no leader."""
         while True:
+            self.check_time(f"{self.nodes.status()['running']:,} pods run")
             try:
                 return dict(self.cluster.api(self.manager, method, path, body=body))
             except (OSError, http.client.HTTPException) as error:
@@ -220,6 +239,8 @@ class Phases:
 
         while (unready := self.unready_deployments()) > 0:
             self.pause(f"the pods run, but {unready:,} Deployments are not ready")
+        if (stopped := self.nodes.status()["deleted"] - self.deleted) > 0:
+            raise RuntimeError(f"{stopped:,} pods of healthy nodes were stopped")
         return seconds
 
     def unready_deployments(self) -> int:
@@ -230,10 +251,13 @@ class Phases:
     def seconds_left(self) -> float:
         return float(self.began + self.options.scale_seconds - time.monotonic())
 
+    def check_time(self, state: str) -> None:
+        if self.seconds_left() < 0:
+            raise TimeoutError(state)
+
     def pause(self, obstacle: str) -> None:
-        if self.seconds_left() < 0 or self.nodes.process.poll() is not None:
-            raise TimeoutError(obstacle)
         time.sleep(0.5)
+        self.check_time(obstacle)
 
 
 def form_managers(cluster: Cluster) -> None:
@@ -269,7 +293,7 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
     allow_open_files(options.scale_nodes)
     label = f"{options.scale_nodes:,} simulated nodes"
 
-    with Cluster(options, options.scale_managers, 1, form_cluster=False) as cluster:
+    with Cluster(options, options.scale_managers, 1, ENVIRONMENT, form_cluster=False) as cluster:
         form_managers(cluster)
         daemons = [cluster.daemon(name) for name in cluster.managers]
         with (

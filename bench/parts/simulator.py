@@ -70,6 +70,7 @@ class Simulator:
 
         manager = self.cluster.names[0]
         token = json.loads(self.cluster.on(manager, "join-token", "worker", "--output", "json"))
+        self.manager_port = token["address"].rpartition(":")[2]
         command = [self.program, token["address"], token["token"], *self.arguments]
         self.process = subprocess.Popen(
             self.enter_network[self.machine] + command,
@@ -87,6 +88,13 @@ class Simulator:
         command = [*self.enter_network[machine], "ip", "-batch", "-"]
         lines = "".join(f"route add {route}\n" for route in routes)
         subprocess.run(command, input=lines, text=True, check=True)
+
+    def connections_to(self, manager: str) -> int:
+        """How many nodes are connected to this manager."""
+        address = f"{self.cluster.machine(manager)['address']}:{self.manager_port}"
+        command = [*self.enter_network[self.machine], "ss", "-Htn", "state", "established"]
+        sockets = subprocess.check_output([*command, "dst", address]).splitlines()
+        return min(len(sockets), len(self.powered))
 
     def send(self, command: str) -> Status:
         assert self.process.stdin and self.process.stdout

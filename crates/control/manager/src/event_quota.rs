@@ -10,9 +10,13 @@ use parking_lot::Mutex;
 const BURST: u32 = 1_000;
 /// The time after which another event is allowed.
 const REFILL: Duration = Duration::from_millis(200);
+/// The same for the normal events of all pods together.
+const POD_BURST: u32 = 20_000;
+const POD_REFILL: Duration = Duration::from_millis(20);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Allows a burst, and then one event after each pause.
-pub(crate) struct TokenBucket {
+struct TokenBucket {
     burst: u32,
     refill: Duration,
     /// When all tokens will be back.
@@ -20,12 +24,12 @@ pub(crate) struct TokenBucket {
 }
 
 impl TokenBucket {
-    pub(crate) fn new(burst: u32, refill: Duration, now: Instant) -> Self {
+    fn new(burst: u32, refill: Duration, now: Instant) -> Self {
         Self { burst, refill, full_at: now }
     }
 
     /// Takes a token. False if there is none.
-    pub(crate) fn take(&mut self, now: Instant) -> bool {
+    fn take(&mut self, now: Instant) -> bool {
         let full_at = self.full_at.max(now) + self.refill;
         let has_token = full_at <= now + self.refill * self.burst;
         if has_token {
@@ -55,9 +59,49 @@ impl EventQuota {
     }
 }
 
+/// Limits the normal events of all pods. Each container's start has three, which in a large cluster
+/// would fill the store, and leave warnings no room in the queue.
+pub(crate) struct PodEventQuota {
+    events: TokenBucket,
+    warnings: TokenBucket,
+    dropped: u64,
+}
+
+impl PodEventQuota {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            events: TokenBucket::new(POD_BURST, POD_REFILL, now),
+            warnings: TokenBucket::new(1, WARNING_INTERVAL, now),
+            dropped: 0,
+        }
+    }
+
+    pub(crate) fn allow(&mut self, now: Instant) -> bool {
+        if self.events.take(now) {
+            return true;
+        }
+
+        self.dropped += 1;
+        if self.warnings.take(now) {
+            tracing::warn!(total = self.dropped, "pods have too many normal events; dropped some");
+        }
+        false
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pods_get_a_burst_of_events_and_then_a_steady_rate() {
+        let start = Instant::now();
+        let mut quota = PodEventQuota::new(start);
+        let mut allowed = |now| (0..2 * POD_BURST).filter(|_| quota.allow(now)).count();
+
+        assert_eq!(allowed(start), POD_BURST as usize);
+        assert_eq!(allowed(start + Duration::from_secs(1)), 50);
+    }
 
     #[test]
     fn only_the_node_that_floods_is_limited() {

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::event_quota::TokenBucket;
+use crate::event_quota::PodEventQuota;
 
 /// Most written events that are remembered to count their repetitions. When there are more, all are
 /// forgotten.
@@ -39,16 +39,12 @@ const NORMAL_EVENT_AGE: Duration = Duration::from_secs(1);
 /// of all objects in a period.
 const THROTTLE_PERIOD: Duration = Duration::from_secs(60);
 const THROTTLED_MAX: usize = 1000;
-/// The burst of normal events, and the time after which another is allowed. Each container's start
-/// has three, which in a large cluster would fill the store and the queue. Warnings do not count.
-const NORMAL_BURST: u32 = 20_000;
-const NORMAL_REFILL: Duration = Duration::from_millis(20);
 
 /// Writes events in the background, on a best-effort basis: a failed write is only logged.
 pub struct Recorder {
     queue: mpsc::Sender<QueuedEvent>,
     throttle: Mutex<Throttle>,
-    normal_events: Mutex<TokenBucket>,
+    pod_events: Mutex<PodEventQuota>,
     _writer: AbortOnDropHandle<()>,
 }
 
@@ -120,13 +116,8 @@ impl Recorder {
         let serial = u64::try_from(Timestamp::now().as_nanosecond()).unwrap_or_default();
         let writer = EventWriter { objects, written: HashMap::new(), serial };
         let writer = AbortOnDropHandle::new(tokio::spawn(writer.run(events).boxed()));
-        let bucket = TokenBucket::new(NORMAL_BURST, NORMAL_REFILL, Instant::now().into_std());
-        Self {
-            queue,
-            throttle: Mutex::default(),
-            normal_events: Mutex::new(bucket),
-            _writer: writer,
-        }
+        let pod_events = Mutex::new(PodEventQuota::new(Instant::now().into_std()));
+        Self { queue, throttle: Mutex::default(), pod_events, _writer: writer }
     }
 
     /// Queues an event, unless its component has just recorded one about the object in this way.
@@ -137,11 +128,12 @@ impl Recorder {
         }
     }
 
-    /// Queues an event. Drops it if the queue is full, or if it is one of too many normal events.
+    /// Queues an event. Drops it if the queue is full, or beyond the quota of pods' events.
     pub fn record(&self, regarding: ObjectReference, mut details: EventDetails) {
-        let is_normal = details.kind == EventType::Normal;
-        if is_normal && !self.normal_events.lock().take(Instant::now().into_std()) {
-            return tracing::debug!("there are too many normal events; drop one");
+        let is_routine =
+            details.kind == EventType::Normal && regarding.kind.as_deref() == Some("Pod");
+        if is_routine && !self.pod_events.lock().allow(Instant::now().into_std()) {
+            return;
         }
 
         truncate_message(&mut details.message);

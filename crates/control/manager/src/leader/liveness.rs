@@ -15,7 +15,6 @@ use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::Liveness;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer, PROBE_TIMEOUT, Reachability};
 use pontoon_gossip::GossipStatus;
-use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
@@ -37,8 +36,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const LONG_PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// After a start, nodes that gossip has not mentioned yet count as alive for this long.
 pub const UNKNOWN_GRACE: Duration = Duration::from_secs(10);
-/// Most nodes that one check probes although they are lost already. Gossip reports their return.
-const LOST_PROBES_MAX: usize = 16;
 
 /// Checks the nodes until `stop` is cancelled.
 pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
@@ -57,7 +54,6 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
             biased;
             () = stop.cancelled() => return,
             _ = tick.tick() => true,
-            () = gossip.next_deadline() => false,
             changed = leader.gossip_members.changed() => match changed {
                 Ok(()) => false,
                 Err(_) => return,
@@ -65,7 +61,7 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
         };
 
         let members = leader.gossip_members.borrow_and_update().clone();
-        let changed = gossip.update(&members, leader.slowdown, Instant::now());
+        let changed = gossip.update(&members);
         let nodes = nodes(&leader.view, (!checks_all).then_some(&changed));
         if checks_all {
             heartbeats.update(&nodes, Instant::now());
@@ -131,11 +127,6 @@ impl LivenessCheck<'_> {
             // Any node can spread false gossip about another, so gossip alone only triggers a
             // probe.
             match gossip.status(&node.name) {
-                _ if is_lost && gossip.is_overdue(&node.name) => lost.push(node),
-                // A node that has never answered may be behind a firewall.
-                _ if is_verified && gossip.is_overdue(&node.name) => {
-                    probes.spawn(self.probe_suspect(node).boxed());
-                }
                 Some(GossipStatus::Alive | GossipStatus::Suspect) => {
                     if is_verified || !node.was_lost() {
                         self.set_responding(&node.name);
@@ -160,8 +151,7 @@ impl LivenessCheck<'_> {
             }
         }
 
-        lost.shuffle(&mut rand::rng());
-        for node in lost.into_iter().take(LOST_PROBES_MAX) {
+        for node in verified.take_turns_of_lost(lost) {
             probes.spawn(self.probe_node(node).boxed());
         }
         for node in verified.take_turns(unverified) {
@@ -183,10 +173,7 @@ impl LivenessCheck<'_> {
                     self.set_responding(&node);
                     verified.add(node);
                 }
-                Ok((node, Some(liveness))) => {
-                    verified.names.remove(&node);
-                    set_liveness(self.view, &node, liveness);
-                }
+                Ok((node, Some(liveness))) => set_liveness(self.view, &node, liveness),
                 Ok((node, None)) => {
                     if verified.give_up(&node) {
                         self.set_responding(&node);
@@ -221,15 +208,6 @@ impl LivenessCheck<'_> {
             });
             (name, liveness)
         }
-    }
-
-    /// Probes a node that gossip only suspects. Whether a slow daemon is down, gossip decides.
-    fn probe_suspect(
-        &self,
-        node: &NodeState,
-    ) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
-        self.probe_node(node)
-            .map(|(name, found)| (name, found.filter(|found| *found != Liveness::DaemonDown)))
     }
 
     /// Probes a node. Returns its name and what the probe has found.

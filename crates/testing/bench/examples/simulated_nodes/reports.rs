@@ -72,6 +72,9 @@ impl Reporter {
 
     fn running_status(&self, pod: &AssignedPod, now: &str) -> String {
         let (address, uid) = (self.address, &pod.metadata.uid);
+        // Nothing is sent to the address, so it need not be in the node's range.
+        let [.., high, low] = address.octets();
+        let pod_ip = Ipv4Addr::new(10, high, low, uid.bytes().fold(0, u8::wrapping_add));
         let conditions = POD_CONDITIONS
             .map(|kind| {
                 format!(r#"{{"type":"{kind}","status":"True","lastTransitionTime":"{now}"}}"#)
@@ -88,7 +91,7 @@ impl Reporter {
         let containers = pod.spec.containers.iter().map(container).collect::<Vec<_>>().join(",");
 
         format!(
-            r#"{{"phase":"Running","hostIP":"{address}","podIP":"192.0.2.1","startTime":"{now}",
+            r#"{{"phase":"Running","hostIP":"{address}","podIP":"{pod_ip}","startTime":"{now}",
             "conditions":[{conditions}],"containerStatuses":[{containers}]}}"#
         )
     }

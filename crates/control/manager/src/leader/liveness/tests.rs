@@ -15,7 +15,7 @@ use pontoon_gossip::{GossipMember, MemberMeta};
 use pontoon_store::StoreConfig;
 use rustls::crypto::CryptoProvider;
 
-use super::verified::VERIFICATIONS_MAX;
+use super::verified::{LOST_PROBES_MAX, VERIFICATIONS_MAX};
 use super::*;
 
 /// All nodes: only `n`, with a heartbeat at this second by its own clock.
@@ -96,7 +96,7 @@ fn member(status: GossipStatus) -> GossipMember {
 
 fn gossip(status: GossipStatus) -> GossipNews {
     let mut news = GossipNews::default();
-    news.update(&among(0, status), 1, Instant::now());
+    news.update(&among(0, status));
     news
 }
 
@@ -108,56 +108,27 @@ fn among(others: usize, status: GossipStatus) -> Arc<Vec<GossipMember>> {
 }
 
 #[test]
-fn only_the_suspects_of_a_large_cluster_become_overdue() {
-    for (others, is_large) in [(10, false), (200, true)] {
-        let (mut news, start) = (GossipNews::default(), Instant::now());
-        let mut update = |status, ms| {
-            let changed = news.update(&among(others, status), 2, start + Duration::from_millis(ms));
-            (changed.len(), news.is_overdue("n"))
-        };
+fn only_new_members_and_new_statuses_are_news() {
+    let mut news = GossipNews::default();
+    let mut update = |others, status| Vec::from_iter(news.update(&among(others, status)));
 
-        assert_eq!(update(GossipStatus::Alive, 0), (others + 1, false));
-        assert_eq!(update(GossipStatus::Suspect, 0), (1, false));
-        assert_eq!(update(GossipStatus::Suspect, 1_999), (0, false));
-        assert_eq!(update(GossipStatus::Suspect, 2_000), (usize::from(is_large), is_large));
-        assert_eq!(update(GossipStatus::Suspect, 3_000), (0, is_large));
-        assert_eq!(update(GossipStatus::Alive, 3_000), (1, false));
-    }
+    assert_eq!(update(1, GossipStatus::Alive), ["a000", "n"]);
+    assert_eq!(update(2, GossipStatus::Alive), ["a001"]);
+    assert_eq!(update(2, GossipStatus::Failed), ["n"]);
+    assert!(update(0, GossipStatus::Failed).is_empty());
 }
 
-#[tokio::test]
-async fn an_overdue_suspect_is_lost_if_it_has_answered_before_and_is_gone() {
-    let [ours, foreign] = ["c", "d"].map(|id| CertificateAuthority::create(id).unwrap());
-    let tls_with = |ca| Tls::new(credentials(ca, ca, NodeRole::Worker)).unwrap();
-    // Another server has the node's address.
-    let node = TestNode::start(&tls_with(&foreign)).await;
-    let prober = NodeDialer::new(&tls_with(&ours), AddressSource::Records(node.records.clone()));
-    let view = View::new(pontoon_cache::ClusterSettings::default());
-    let check = LivenessCheck {
-        probe_timeout: PROBE_TIMEOUT,
-        cluster: "c",
-        view: &view,
-        dialer: &NodeDialer::new(&tls_with(&ours), AddressSource::Managers(Arc::default())),
-        prober: &prober,
-        heartbeats: &Heartbeats::default(),
-        started_at: Instant::now(),
-    };
-    let (mut news, mut verified) = (GossipNews::default(), VerifiedNodes::default());
-    for after in [Duration::ZERO, Duration::from_secs(1)] {
-        news.update(&among(200, GossipStatus::Suspect), 1, Instant::now() + after);
-    }
+#[test]
+fn lost_nodes_are_probed_in_turns() {
+    let node = |number| NodeState { name: format!("n{number}"), ..NodeState::default() };
+    let nodes: Vec<NodeState> = (1..3 * LOST_PROBES_MAX).map(node).collect();
+    let mut verified = VerifiedNodes::default();
 
-    check.update_liveness(&only_node(7, None), &news, &mut verified).await;
-    assert_eq!(view.read().liveness("n"), Some(Liveness::Alive), "it has never answered");
+    let turns = [(); 3].map(|()| verified.take_turns_of_lost(nodes.iter().collect()));
 
-    verified.add("n".to_owned());
-    let checks = async {
-        while view.read().liveness("n") != Some(Liveness::Lost) {
-            check.update_liveness(&only_node(7, None), &news, &mut verified).await;
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(Duration::from_secs(20), checks).await.unwrap();
+    assert!(turns.iter().all(|turn| turn.len() == LOST_PROBES_MAX));
+    let probed: BTreeSet<_> = turns.iter().flatten().map(|node| &node.name).collect();
+    assert_eq!(probed.len(), nodes.len());
 }
 
 /// Any node can spread false gossip: that another one is dead, or has another address.

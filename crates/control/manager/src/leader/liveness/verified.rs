@@ -10,6 +10,8 @@ const UNANSWERED_MAX: u32 = 10;
 /// Most certificates that one check verifies. A new leader has to verify those of all nodes, and
 /// thousands of TLS handshakes at once would all time out.
 pub(super) const VERIFICATIONS_MAX: usize = 128;
+/// Most nodes that one check probes although they are lost already.
+pub(super) const LOST_PROBES_MAX: usize = 64;
 
 /// The nodes whose certificates were checked after the last change of the trusted CAs. Gossip uses
 /// another key, so a node that was locked out still seems to be alive for a while.
@@ -22,6 +24,8 @@ pub(super) struct VerifiedNodes {
     unanswered: BTreeMap<String, u32>,
     /// How often each of them was asked.
     attempts: BTreeMap<String, u32>,
+    /// The lost node that was probed last.
+    last_lost: String,
 }
 
 impl VerifiedNodes {
@@ -59,6 +63,19 @@ impl VerifiedNodes {
         for node in &nodes {
             let attempts = self.attempts.entry(node.name.clone()).or_default();
             *attempts = attempts.saturating_add(1);
+        }
+        nodes
+    }
+
+    /// Chooses the lost nodes to probe in one check: those whose names come next.
+    pub(super) fn take_turns_of_lost<'n>(
+        &mut self,
+        mut nodes: Vec<&'n NodeState>,
+    ) -> Vec<&'n NodeState> {
+        if nodes.len() > LOST_PROBES_MAX {
+            nodes.sort_by_key(|&node| (node.name <= self.last_lost, &node.name));
+            nodes.truncate(LOST_PROBES_MAX);
+            self.last_lost.clone_from(&nodes[LOST_PROBES_MAX - 1].name);
         }
         nodes
     }
