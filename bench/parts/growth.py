@@ -10,6 +10,7 @@ The CPU time of an idle window is subtracted.
 import contextlib
 import itertools
 import json
+import math
 import statistics
 import subprocess
 import sys
@@ -201,7 +202,11 @@ class GrowingCluster:
             for number in range(1, change.repeats + 1):
                 change.make()
                 time.sleep(max(0, began + number * interval - time.monotonic()))
-        time.sleep(PAUSE_SECONDS if change else WINDOW_SECONDS)
+
+        # Slow changes prolong the window by whole periods.
+        elapsed = time.monotonic() - began
+        periods = math.ceil((elapsed + PAUSE_SECONDS / 2) / WINDOW_SECONDS)
+        time.sleep(periods * WINDOW_SECONDS - elapsed)
 
         used = Usage(*(new - old for new, old in zip(self.usage(), before, strict=True)))
         return used, time.monotonic() - began

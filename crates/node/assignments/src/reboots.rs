@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Node;
 use pontoon_agent_state::{Assignments, NodeMap, old_and_new};
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::tags;
-use pontoon_gossip::GossipMember;
+use pontoon_gossip::{GossipMember, find_member};
 use pontoon_manager::leader::liveness::LONG_PROBE_TIMEOUT;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -59,10 +59,10 @@ pub(crate) async fn detect(
 ) {
     // The rebooted nodes, each with the last time at which it had not reported since its reboot.
     let mut unreported_at: BTreeMap<String, Instant> = BTreeMap::new();
-    let mut answers = Answers::new();
+    let (mut answers, mut suspects) = (Answers::new(), Suspects::default());
     loop {
         let nodes = assignments.borrow_and_update().nodes.clone();
-        let suspected_reboots = suspected_reboots(&nodes, &gossip_members.borrow_and_update());
+        let suspected_reboots = suspects.update(&nodes, &gossip_members.borrow_and_update());
         // Drop the answers of nodes that have reported since their reboot.
         answers.retain(|name, _| suspected_reboots.iter().any(|suspect| suspect.node == *name));
         let unconfirmed: Vec<&SuspectedReboot> = suspected_reboots
@@ -152,8 +152,46 @@ impl SuspectedReboot {
     }
 }
 
+/// The suspects of the last search, and what was searched.
+#[derive(Default)]
+struct Suspects {
+    nodes: NodeMap,
+    members: Arc<Vec<GossipMember>>,
+    names: NodeNames,
+}
+
+impl Suspects {
+    /// Searches only among the former suspects, and the nodes that have changed.
+    fn update(
+        &mut self,
+        nodes: &NodeMap,
+        members: &Arc<Vec<GossipMember>>,
+    ) -> Vec<SuspectedReboot> {
+        let mut names = BTreeSet::from_iter(&self.names);
+        names.extend(self.nodes.diff(nodes).map(|item| old_and_new(item).0));
+        names.extend(with_new_tags(&self.members, members).iter().map(|member| &member.name));
+        let candidates = names.into_iter().filter_map(|name| find_member(members, name));
+        let suspects = suspected_reboots(nodes, candidates);
+
+        self.names = suspects.iter().map(|suspect| suspect.node.clone()).collect();
+        (self.nodes, self.members) = (nodes.clone(), members.clone());
+        suspects
+    }
+}
+
+/// The part of the `new` list that has all members whose tags are new. It compares only pointers.
+fn with_new_tags<'a>(old: &[GossipMember], new: &'a [GossipMember]) -> &'a [GossipMember] {
+    let is_same = |(old, new): &(&GossipMember, &GossipMember)| Arc::ptr_eq(&old.meta, &new.meta);
+    let rest = &new[old.iter().zip(new).take_while(is_same).count()..];
+    let same_at_end = old.iter().rev().zip(rest.iter().rev()).take_while(is_same).count();
+    &rest[..rest.len() - same_at_end]
+}
+
 /// The nodes that may have rebooted since their last report, according to gossip.
-fn suspected_reboots(nodes: &NodeMap, gossip_members: &[GossipMember]) -> Vec<SuspectedReboot> {
+fn suspected_reboots<'a>(
+    nodes: &NodeMap,
+    gossip_members: impl IntoIterator<Item = &'a GossipMember>,
+) -> Vec<SuspectedReboot> {
     let suspect = |member: &GossipMember| {
         let reported = reported_boot_id(nodes.get(&member.name))?;
         let gossiped = tags::boot_id(member)?;
@@ -163,7 +201,7 @@ fn suspected_reboots(nodes: &NodeMap, gossip_members: &[GossipMember]) -> Vec<Su
             gossiped: gossiped.to_owned(),
         })
     };
-    gossip_members.iter().filter_map(suspect).collect()
+    gossip_members.into_iter().filter_map(suspect).collect()
 }
 
 #[cfg(test)]
@@ -216,6 +254,17 @@ mod tests {
         let names: Vec<&str> =
             suspected_reboots.iter().map(|suspect| suspect.node.as_str()).collect();
         assert_eq!(names, ["rebooted"]);
+    }
+
+    #[test]
+    fn a_suspect_is_found_and_kept_among_members_that_do_not_change() {
+        let all = reported(&[("a", "1"), ("b", "1"), ("c", "1")]);
+        let mut members = ["a", "b", "c"].map(|name| member(name, Some("1")));
+        let mut suspects = Suspects::default();
+        for (index, boot_id, expected) in [(0, "1", 0), (1, "2", 1), (2, "2", 2), (1, "1", 1)] {
+            members[index] = member(&members[index].name, Some(boot_id));
+            assert_eq!(suspects.update(&all.nodes, &Arc::new(members.to_vec())).len(), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -293,6 +293,12 @@ fn a_join_extends_the_overlay_and_the_return_paths() {
             assert!(run(command).contains(expected), "{command}: {}", run(command));
         }
         assert_eq!(table_handle(), before);
+
+        wait_until("joins need not read all routes", async || host.network.has_clear_ranges())
+            .await;
+        run("ip route add 10.244.4.0/25 dev eth0");
+        host.node.defend_ranges(&two_nodes()).await.unwrap();
+        wait_until("they must", async || !host.network.has_clear_ranges()).await;
     });
 }
 

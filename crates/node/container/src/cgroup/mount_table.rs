@@ -29,3 +29,29 @@ impl CgroupMounts {
         (changes == Ok(0)).then_some(self)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
+    use rustix::thread::UnshareFlags;
+
+    use super::*;
+
+    #[test]
+    fn a_mount_outdates_the_table() {
+        if !pontoon_test_support::is_root() {
+            return;
+        }
+        let in_own_namespace = std::thread::spawn(|| {
+            crate::unshare(UnshareFlags::NEWNS).unwrap();
+            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).unwrap();
+
+            // Another test can outdate it, by removing a directory that is a mount point here.
+            let read = |_| CgroupMounts::read("/proc/thread-self/mountinfo").unwrap().if_current();
+            let mounts = (0..100).find_map(read).unwrap();
+            mount_bind("/dev/null", "/dev/null").unwrap();
+            assert!(mounts.if_current().is_none());
+        });
+        in_own_namespace.join().unwrap();
+    }
+}

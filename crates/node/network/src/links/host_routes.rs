@@ -38,7 +38,9 @@ impl Links {
         let own_links: BTreeSet<u32> =
             links.iter().filter(is_ours).map(|link| link.index).collect();
         let is_foreign = |route: &&RouteEntry| {
-            !own_links.contains(&route.link) && !route::is_own_table(route.table)
+            route.table != route::LOCAL
+                && !own_links.contains(&route.link)
+                && !route::is_own_table(route.table)
         };
 
         let mut socket = self.socket();
