@@ -258,7 +258,7 @@ pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<Stack, Comp
     load_ready(name, version, false)
 }
 
-/// The files from which a version has variables or secrets, from its working directory.
+/// The files from which a version has variables or secrets, from its first Compose file.
 ///
 /// # Errors
 /// If its files are invalid.
@@ -267,6 +267,7 @@ pub fn private_files(
     version: &StackVersion,
 ) -> Result<Vec<PathBuf>, ComposeError> {
     let directory = Path::new("/").join(&version.directory);
+    let directory = preview_files::anchor(&directory, &version.compose_files);
     let files = load_files(name, version, false)?.private_files;
     Ok(files.iter().map(|path| relative(path, &directory)).collect())
 }

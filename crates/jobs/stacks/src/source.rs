@@ -92,6 +92,9 @@ pub fn build_of(tree: &SourceTree, wanted: &ImageBuild) -> Result<LocalBuild, St
 /// What each context of a build must ignore to lack these files, and the usual files of variables.
 fn patterns_by_context(wanted: &ImageBuild, files: &[PathBuf]) -> BTreeMap<String, String> {
     let patterns = |context: &Path| {
+        if context.iter().any(|part| part == ".envs") {
+            return "*".to_owned();
+        }
         let inside = files.iter().flat_map(|path| path.strip_prefix(context));
         private_patterns(&Vec::from_iter(inside.map(|path| path.display().to_string())))
     };

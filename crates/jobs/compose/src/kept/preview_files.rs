@@ -31,6 +31,12 @@ pub(super) fn check_shell(version: &StackVersion) -> ComposeResult<()> {
     )))
 }
 
+/// The directory of the first Compose file, which is the same from any working directory.
+pub(super) fn anchor(directory: &Path, compose_files: &[impl AsRef<Path>]) -> PathBuf {
+    let first = compose_files.first().and_then(|file| file.as_ref().parent());
+    directory.join(first.unwrap_or(Path::new("")))
+}
+
 /// The paths that a preview must not get, besides those with the usual names. `None` if the version
 /// may read all files.
 #[must_use]
@@ -39,7 +45,8 @@ pub fn hidden_from_preview(
     version: &StackVersion,
 ) -> Option<Vec<PathBuf>> {
     let preview = version.preview.as_ref().filter(|_| is_preview_of_directory(version))?;
-    Some(preview.parent_files.iter().map(|path| normal(&options.directory.join(path))).collect())
+    let directory = anchor(&options.directory, &options.files);
+    Some(preview.parent_files.iter().map(|path| normal(&directory.join(path))).collect())
 }
 
 pub(super) struct PreviewFiles<'p> {
@@ -76,8 +83,8 @@ impl<'p> PreviewFiles<'p> {
 impl ProjectFiles for PreviewFiles<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         if self.is_hidden(path) {
-            let why = "a preview does not get its parent's variables and secrets; use another \
-                       file, or name a file of variables with --env-file";
+            let why = "a preview does not get its parent's variables and secrets; name a file of \
+                       variables with --env-file, or replace a secret in a second Compose file";
             return Err(io::Error::new(ErrorKind::NotFound, why));
         }
         self.files.read(path)
@@ -122,7 +129,8 @@ mod tests {
         let parent_files = crate::private_files(&StackName::new("default", "a"), &parent).unwrap();
         let preview = Some(Preview { parent_files, ..Preview::default() });
         let version = StackVersion { preview, ..StackVersion::default() };
-        let options = ProjectOptions { directory: "/app".into(), ..ProjectOptions::default() };
+        let files = vec!["app/compose.yaml".into()];
+        let options = ProjectOptions { directory: "/".into(), files, ..ProjectOptions::default() };
         let seen = PreviewFiles::of(&parent, &options, &version);
 
         let is_readable = |path: &&String| seen.read(&Path::new("/").join(path)).is_ok();

@@ -1,6 +1,6 @@
 //! What a manager gets of a project.
 
-use super::Laptop;
+use super::{COMPOSE_FILE, DOCKERFILE, Laptop};
 
 /// The manager shares this disk, so it would find the file by itself.
 pub(super) fn a_file_outside_of_the_project_is_sent_only_if_it_is_named(laptop: &Laptop) {
@@ -14,4 +14,17 @@ pub(super) fn a_file_outside_of_the_project_is_sent_only_if_it_is_named(laptop: 
     let planned = laptop.pontoon("deploy ../blog --dry-run --allow-path ../a.env").expect_ok();
     assert!(planned.out.contains("plan for blog, from compose.yaml, ../a.env"), "{planned:?}");
     assert!(planned.err.contains("variables of this shell: USER"), "{planned:?}");
+}
+
+pub(super) fn a_preview_lacks_the_variable_file_of_its_parent(laptop: &Laptop) {
+    let dockerfile = format!("{DOCKERFILE}COPY live.cfg /www/\n");
+    laptop.write("../wiki/Dockerfile", &dockerfile);
+    laptop.write("../wiki/compose.yaml", &COMPOSE_FILE.replace("shop", "wiki"));
+    laptop.write("../wiki/page", "hello");
+    laptop.write("../wiki/live.cfg", "KEY=live");
+    laptop.pontoon("deploy ../wiki --env-file ../wiki/live.cfg").expect_ok();
+    laptop.pontoon("stack previews wiki --domain p.test").expect_ok();
+
+    let refusal = laptop.pontoon("deploy ../wiki --preview draft").expect_error();
+    assert!(refusal.contains("live.cfg") && refusal.contains("not found"), "{refusal}");
 }
