@@ -15,6 +15,7 @@ use http::{Method, Uri};
 use jiff::Timestamp;
 
 use crate::client::Client;
+use crate::counts::CLIENT_LEFT;
 use crate::pool::Endpoint;
 
 /// The names of the log, and of the one before it.
@@ -26,8 +27,6 @@ const BATCH_BYTES: usize = 64 << 10;
 const BATCHES_QUEUED: usize = 32;
 /// Longer texts of a client are cut.
 const TEXT_BYTES_MAX: usize = 512;
-/// The status of a request whose client has left before the response, as in nginx.
-pub(crate) const CLIENT_LEFT: u16 = 499;
 
 /// The queue of the thread that writes.
 #[derive(Clone)]

@@ -13,8 +13,8 @@ use pontoon_metrics::instruments::Durations;
 use pontoon_routes::table::{RequestHead, Route, RouteTable};
 use serde::{Deserialize, Serialize};
 
-use crate::access_log::CLIENT_LEFT;
-
+/// The status of a request whose client has left before the response, as in nginx.
+pub(crate) const CLIENT_LEFT: u16 = 499;
 /// What requests are counted by. All of it is from the route table, and nothing from a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CountKey {
