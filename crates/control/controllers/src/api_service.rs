@@ -36,12 +36,11 @@ pub(crate) fn keys(change: &CacheChange, _cache: &Cache) -> Vec<Key> {
 /// cluster IP than this controller assigns was created by a user, and is left alone.
 pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
-    let existing_endpoints = cache.get::<Endpoints>(NAMESPACE, NAME);
-    let managers = manager_addresses(cache, existing_endpoints.map(AsRef::as_ref));
-    // Without a known manager there is nothing to write.
-    if managers.is_empty() {
+    if cache.related::<Node>(&Relation::Manager).next().is_none() {
         return plan;
     }
+
+    // The first pods get its address in their environment, so it does not wait for liveness.
     match cache.get::<Service>(NAMESPACE, NAME) {
         None => plan.push(PlanAction::Create {
             resource: resource::SERVICES,
@@ -51,6 +50,13 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         Some(service) if has_cluster_ip(service, cache.settings.api_address()) => {}
         Some(_users_service) => return plan,
     }
+
+    let existing_endpoints = cache.get::<Endpoints>(NAMESPACE, NAME);
+    let managers = manager_addresses(cache, existing_endpoints.map(AsRef::as_ref));
+    if managers.is_empty() {
+        return plan;
+    }
+
     let subsets = Some(vec![subset(managers, cache.settings.api_port)]);
     match existing_endpoints {
         None => plan.push(PlanAction::Create {

@@ -78,3 +78,15 @@ fn a_users_service_is_not_changed() {
         assert_eq!(planned_addresses(&cache), None, "{cluster_ip}");
     }
 }
+
+#[test]
+fn the_service_is_created_before_any_liveness_is_known() {
+    let mut cache = Cache::default();
+    add_manager(&mut cache, "a", "192.0.2.1");
+
+    let key = Key::new(resource::SERVICES, Some("default"), "kubernetes");
+    let plan = reconcile(now(), &key, &cache);
+
+    let [PlanAction::Create { body, .. }] = &plan.actions[..] else { panic!("{plan:?}") };
+    assert_eq!(body["spec"]["clusterIP"], ADDRESS);
+}
