@@ -235,7 +235,14 @@ impl PathKeeper {
                 [&former, &choices].map(|choices| choices.get(node).copied().unwrap_or_default());
             // A cut path tries one address after the other.
             if old != new && !(old.is_unreachable && new.is_unreachable) {
-                info!(node, choice = ?new, "the path to a node has changed");
+                info!(
+                    node,
+                    mtu = new.mtu,
+                    address = new.address.map(tracing::field::display),
+                    direct = new.is_direct,
+                    unreachable = new.is_unreachable,
+                    "the path to a node has changed"
+                );
             }
         }
         publish(&self.network.path_choices, choices)

@@ -84,7 +84,8 @@ pub(crate) async fn detect(
         rebooted.send_if_modified(|current| {
             let is_new = *current != names;
             if is_new {
-                tracing::info!(nodes = ?names, "services skip the pods of rebooted nodes");
+                let nodes = Vec::from_iter(names.iter().map(String::as_str)).join(",");
+                tracing::info!(nodes, "services skip the pods of rebooted nodes");
                 *current = names;
             }
             is_new
