@@ -190,8 +190,8 @@ pub(crate) async fn stable(source: IpAddr) -> Result<IpAddr, RpcError> {
     let IpAddr::V6(temporary) = source else { return Ok(source) };
     let lasting =
         host::host_network()?.ipv6_addresses().await.map_err(|e| RpcError::internal(&e))?;
-    let alike = lasting.iter().filter(|one| one.address.contains(&temporary));
-    let best = alike.map(|one| one.address.addr()).min_by_key(|address| *address != temporary);
+    let alike = lasting.iter().filter(|entry| entry.address.contains(&temporary));
+    let best = alike.map(|entry| entry.address.addr()).min_by_key(|address| *address != temporary);
     Ok(best.map_or(source, IpAddr::V6))
 }
 

@@ -151,7 +151,7 @@ impl NodeNetwork {
 
         let addresses = self.network.addresses().await.ok()?;
         let mut underlay = addresses.iter();
-        let underlay = underlay.find(|one| one.address.addr() == self.config.node_address)?;
+        let underlay = underlay.find(|entry| entry.address.addr() == self.config.node_address)?;
         Some(underlay.mtu.saturating_sub(Vxlan::OVERHEAD))
     }
 }

@@ -97,7 +97,7 @@ impl CachedAssignments {
     /// Keeps only what DNS and service routing need.
     fn of(all: &Assignments) -> Self {
         Self {
-            nodes: all.nodes.values().map(|one| Arc::new(other_node(one))).collect(),
+            nodes: all.nodes.values().map(|node| Arc::new(other_node(node))).collect(),
             services: all
                 .services
                 .values()
@@ -129,16 +129,26 @@ impl CachedAssignments {
         let CachedIngresses { ingresses, gateways, secrets } = self.ingress.unwrap_or_default();
         Assignments {
             serves_ingress,
-            ingresses: ingresses.into_iter().map(|one| (key(&one.metadata), one)).collect(),
-            gateways: gateways.into_iter().map(|one| (one.key(), one)).collect(),
-            ingress_secrets: secrets.into_iter().map(|one| (key(&one.metadata), one)).collect(),
+            ingresses: ingresses
+                .into_iter()
+                .map(|ingress| (key(&ingress.metadata), ingress))
+                .collect(),
+            gateways: gateways.into_iter().map(|gateway| (gateway.key(), gateway)).collect(),
+            ingress_secrets: secrets
+                .into_iter()
+                .map(|secret| (key(&secret.metadata), secret))
+                .collect(),
             remembered: true,
             system: self.system,
             tunnel: self.tunnel,
             node: nodes.get(this_node).cloned(),
             nodes,
-            services: self.services.into_iter().map(|one| (key(&one.metadata), one)).collect(),
-            slices: self.slices.into_iter().map(|one| (key(&one.metadata), one)).collect(),
+            services: self
+                .services
+                .into_iter()
+                .map(|service| (key(&service.metadata), service))
+                .collect(),
+            slices: self.slices.into_iter().map(|slice| (key(&slice.metadata), slice)).collect(),
             ..Assignments::default()
         }
     }

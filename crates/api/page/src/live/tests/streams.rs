@@ -266,9 +266,10 @@ async fn an_observer_awaits_the_counters_of_all_hosts() {
             assert_eq!(observer.is_undecided(&absent), awaits, "{} other hosts", others.len());
         }
 
-        let sampled = observer.problems().unwrap().present.into_iter().filter(|it| it.is_sampled);
+        let sampled =
+            observer.problems().unwrap().present.into_iter().filter(|problem| problem.is_sampled);
         assert_eq!(Vec::from_iter(sampled.map(|it| it.subject.title)), ["down.example"]);
-        assert!(of_history.problems().unwrap().present.iter().all(|it| !it.is_sampled));
+        assert!(of_history.problems().unwrap().present.iter().all(|problem| !problem.is_sampled));
     }
 }
 
@@ -283,7 +284,14 @@ async fn an_app_has_not_recovered_until_its_pods_are_ready() {
         let mut observer = Observer::new(&live.hub.index, Need::Objects);
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
 
-        assert!(observer.problems().unwrap().present.iter().all(|it| it.subject != absent.subject));
+        assert!(
+            observer
+                .problems()
+                .unwrap()
+                .present
+                .iter()
+                .all(|problem| problem.subject != absent.subject)
+        );
         assert_eq!(observer.is_undecided(&absent), is_undecided);
     }
 }
