@@ -2,6 +2,7 @@
 
 mod custom;
 mod indexes;
+mod liveness;
 mod search;
 
 use std::collections::btree_map::Entry;
@@ -23,19 +24,7 @@ use crate::relations::Relation;
 use crate::settings::ClusterSettings;
 use crate::used_names::UsedPodNames;
 use indexes::CacheIndexes;
-
-/// What the leader knows about a node, from gossip, its own checks and the node's reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Liveness {
-    /// The daemon responds and the agent reports.
-    Alive,
-    /// The daemon responds, but the agent has not reported for too long.
-    AgentSilent,
-    /// The machine responds, but the daemon does not. Containers survive that.
-    DaemonDown,
-    /// The machine does not respond, or has no valid certificate of the node.
-    Lost,
-}
+pub use liveness::Liveness;
 
 /// The rules of a time zone.
 #[derive(Clone, Debug)]
@@ -220,47 +209,6 @@ impl Cache {
         changes
     }
 
-    /// Sets a node's liveness, and returns a change if it differs and the node exists.
-    pub fn set_liveness(&mut self, node: &str, liveness: Liveness) -> Option<CacheChange> {
-        let previous = self.liveness.insert(node.to_owned(), liveness);
-        let key = Key::new(resource::NODES, None, node);
-        let entry = self.entry(&key)?;
-        let has_changed = previous != Some(liveness);
-        let (old, new) = (Some(Arc::clone(entry)), Some(Arc::clone(entry)));
-        has_changed.then_some(CacheChange { key, old, new, liveness_changed: true })
-    }
-
-    /// Begins a term of this manager as the leader. Forgets the liveness of the nodes from an
-    /// earlier term: it may be outdated, and nodes would lose their pods because of it.
-    pub fn begin_term(&mut self, term: u64) {
-        self.term = term;
-        self.liveness.clear();
-        self.expired.clear();
-    }
-
-    /// Records whether a node's lease on its pods has certainly ended. Returns a change of the
-    /// node's liveness if that is new and the node exists.
-    pub fn set_expired(&mut self, node: &str, is_expired: bool) -> Option<CacheChange> {
-        let has_changed = if is_expired {
-            self.expired.insert(node.to_owned())
-        } else {
-            self.expired.remove(node)
-        };
-        let key = Key::new(resource::NODES, None, node);
-        let entry = self.entry(&key).filter(|_| has_changed)?;
-        let (old, new) = (Some(Arc::clone(entry)), Some(Arc::clone(entry)));
-        Some(CacheChange { key, old, new, liveness_changed: true })
-    }
-
-    /// Whether a node's lease on its pods has certainly ended.
-    pub fn is_expired(&self, node: &str) -> bool {
-        self.expired.contains(node)
-    }
-
-    pub fn liveness(&self, node: &str) -> Option<Liveness> {
-        self.liveness.get(node).copied()
-    }
-
     /// All objects as if they were just added, for a new leader.
     pub fn changes(&self) -> Vec<CacheChange> {
         self.changes_after(None, usize::MAX)
@@ -417,6 +365,12 @@ impl Cache {
             Some(old) => self.indexes.replace(&key, old, &new),
             None => self.indexes.add(&key, &new),
         }
+
+        if key.is(resource::NODES)
+            && old.as_ref().is_none_or(|old| old.meta().uid != new.meta().uid)
+        {
+            self.forget_failure(&key.name);
+        }
         Some(CacheChange { key, old, new: Some(new), liveness_changed: false })
     }
 
@@ -442,11 +396,6 @@ impl Cache {
         {
             self.used_names.add(controller, &deleted.name);
         }
-    }
-
-    /// Whether the node is known to be lost.
-    pub fn is_lost(&self, node: &str) -> bool {
-        self.liveness(node) == Some(Liveness::Lost)
     }
 
     /// The value of a setting of the cluster.

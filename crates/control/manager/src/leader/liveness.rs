@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::future::{BoxFuture, FutureExt};
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::Liveness;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer, PROBE_TIMEOUT, Reachability};
@@ -100,6 +100,22 @@ struct LivenessCheck<'a> {
     probe_timeout: Duration,
 }
 
+/// What a probe has found.
+struct Finding {
+    node: String,
+    /// Of the Node object when the probe began.
+    uid: Option<String>,
+    liveness: Option<Liveness>,
+}
+
+fn finding(
+    node: &NodeState,
+    probe: impl Future<Output = Option<Liveness>> + Send + 'static,
+) -> BoxFuture<'static, Finding> {
+    let (node, uid) = (node.name.clone(), node.uid.clone());
+    probe.map(|liveness| Finding { node, uid, liveness }).boxed()
+}
+
 /// The state of the nodes with these names in the watch cache; `None`: of all.
 fn nodes(view: &View, names: Option<&BTreeSet<String>>) -> Vec<NodeState> {
     let cache = view.read();
@@ -145,42 +161,43 @@ impl LivenessCheck<'_> {
                     if is_lost {
                         lost.push(node);
                     } else {
-                        probes.spawn(self.probe_node(node).boxed());
+                        probes.spawn(finding(node, self.probe_node(node)));
                     }
                 }
             }
         }
 
         for node in verified.take_turns_of_lost(lost) {
-            probes.spawn(self.probe_node(node).boxed());
+            probes.spawn(finding(node, self.probe_node(node)));
         }
         for node in verified.take_turns(unverified) {
-            probes.spawn(self.verify_node(&node.name).boxed());
+            probes.spawn(finding(node, self.verify_node(&node.name)));
         }
         self.record_results(probes, verified).await;
     }
 
-    async fn record_results(
-        &self,
-        mut probes: JoinSet<(String, Option<Liveness>)>,
-        verified: &mut VerifiedNodes,
-    ) {
+    async fn record_results(&self, mut probes: JoinSet<Finding>, verified: &mut VerifiedNodes) {
         while let Some(result) = probes.join_next().await {
-            match result {
+            // The next check repeats a probe that has panicked.
+            let Ok(Finding { node, uid, liveness }) = result else { continue };
+            if self.view.read().node(&node).is_some_and(|current| current.metadata.uid != uid) {
+                // Another node has taken the name meanwhile.
+                continue;
+            }
+
+            match liveness {
                 // A daemon can answer and yet be missing in gossip, for example after
                 // `--force-new-cluster`.
-                Ok((node, Some(Liveness::Alive))) => {
+                Some(Liveness::Alive) => {
                     self.set_responding(&node);
                     verified.add(node);
                 }
-                Ok((node, Some(liveness))) => set_liveness(self.view, &node, liveness),
-                Ok((node, None)) => {
+                Some(liveness) => set_liveness(self.view, &node, liveness),
+                None => {
                     if verified.give_up(&node) {
                         self.set_responding(&node);
                     }
                 }
-                // The probe has panicked. The next check repeats it.
-                Err(_) => {}
             }
         }
     }
@@ -192,29 +209,25 @@ impl LivenessCheck<'_> {
         set_liveness(self.view, node, liveness);
     }
 
-    /// Checks the certificate of a node that gossip sees alive. Returns the node's name, and that
-    /// it is alive, or lost if a former CA has signed its certificate: then it cannot talk to the
-    /// managers any more. `None` if it did not answer; the next check asks again.
-    fn verify_node(&self, name: &str) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
+    /// Checks the certificate of a node that gossip sees alive. The node is alive, or lost if a
+    /// former CA has signed its certificate: then it cannot talk to the managers any more. `None`
+    /// if it did not answer; the next check asks again.
+    fn verify_node(&self, name: &str) -> impl Future<Output = Option<Liveness>> + use<> {
         let dialer = self.dialer.clone();
         let (name, cluster) = (name.to_owned(), self.cluster.to_owned());
         let check_timeout = 2 * self.probe_timeout;
         async move {
             let check = timeout(check_timeout, dialer.has_other_ca(&name, &cluster));
             let is_locked_out = check.await.ok().and_then(Result::ok);
-            let liveness = is_locked_out.map(|is_locked_out| match is_locked_out {
+            is_locked_out.map(|is_locked_out| match is_locked_out {
                 true => Liveness::Lost,
                 false => Liveness::Alive,
-            });
-            (name, liveness)
+            })
         }
     }
 
-    /// Probes a node. Returns its name and what the probe has found.
-    fn probe_node(
-        &self,
-        node: &NodeState,
-    ) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
+    /// Probes a node that gossip does not see alive.
+    fn probe_node(&self, node: &NodeState) -> impl Future<Output = Option<Liveness>> + use<> {
         let (dialer, name) = (self.prober.clone(), node.name.clone());
         let was_down = node.liveness == Some(Liveness::DaemonDown);
         let connect_timeout = if was_down { LONG_PROBE_TIMEOUT } else { self.probe_timeout };
@@ -224,7 +237,7 @@ impl LivenessCheck<'_> {
             // A lost node whose machine answers again, but not its daemon, has rebooted. Its
             // containers are still gone.
             let has_rebooted = was_lost && liveness == Liveness::DaemonDown;
-            (name, Some(if has_rebooted { Liveness::Lost } else { liveness }))
+            Some(if has_rebooted { Liveness::Lost } else { liveness })
         }
     }
 }

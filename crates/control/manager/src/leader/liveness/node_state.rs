@@ -17,6 +17,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(90);
 #[derive(Default)]
 pub(crate) struct NodeState {
     pub name: String,
+    pub uid: Option<String>,
     /// The result of the last check; `None` before the first one.
     pub liveness: Option<Liveness>,
     /// Whether the Node object says that the node is lost. An earlier leader may have found that.
@@ -34,6 +35,7 @@ impl NodeState {
         let conditions = node.conditions().iter();
         let annotations = node.metadata.annotations.as_ref();
         Some(Self {
+            uid: node.metadata.uid.clone(),
             liveness: liveness(&name),
             is_recorded_lost: node.is_recorded_lost(),
             has_lease: annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY)),

@@ -12,6 +12,8 @@ use pontoon_cluster::testing;
 use pontoon_cluster::testing::credentials;
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls};
 use pontoon_gossip::{GossipMember, MemberMeta};
+use pontoon_model::object::Object;
+use pontoon_model::resource::NODES;
 use pontoon_store::StoreConfig;
 use rustls::crypto::CryptoProvider;
 
@@ -131,6 +133,22 @@ fn lost_nodes_are_probed_in_turns() {
     assert_eq!(probed.len(), nodes.len());
 }
 
+fn liveness_check<'a>(
+    view: &'a View,
+    dialer: &'a NodeDialer,
+    heartbeats: &'a Heartbeats,
+) -> LivenessCheck<'a> {
+    LivenessCheck {
+        probe_timeout: PROBE_TIMEOUT,
+        cluster: "c",
+        view,
+        dialer,
+        prober: dialer,
+        heartbeats,
+        started_at: Instant::now(),
+    }
+}
+
 /// Any node can spread false gossip: that another one is dead, or has another address.
 #[tokio::test]
 async fn a_node_that_responds_at_its_recorded_address_is_alive() {
@@ -139,19 +157,31 @@ async fn a_node_that_responds_at_its_recorded_address_is_alive() {
     let node = TestNode::start(&tls).await;
     let dialer = NodeDialer::new(&tls, AddressSource::Records(node.records.clone()));
     let view = View::new(pontoon_cache::ClusterSettings::default());
-    let check = LivenessCheck {
-        probe_timeout: PROBE_TIMEOUT,
-        cluster: "c",
-        view: &view,
-        dialer: &dialer,
-        prober: &dialer,
-        heartbeats: &Heartbeats::default(),
-        started_at: Instant::now(),
-    };
+    let heartbeats = Heartbeats::default();
+    let check = liveness_check(&view, &dialer, &heartbeats);
     let mut verified = VerifiedNodes::default();
     for status in [GossipStatus::Failed, GossipStatus::Left] {
         check.update_liveness(&only_node(7, None), &gossip(status), &mut verified).await;
         assert_eq!(view.read().liveness("n"), Some(Liveness::Alive), "{status:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_late_probe_does_not_judge_the_next_node_of_that_name() {
+    let ca = CertificateAuthority::create("c").unwrap();
+    let tls = Tls::new(credentials(&ca, &ca, NodeRole::Worker)).unwrap();
+    let dialer = NodeDialer::new(&tls, AddressSource::Reports(Arc::new(|_| None)));
+    let view = View::new(pontoon_cache::ClusterSettings::default());
+    let body = serde_json::json!({"metadata": {"name": "n", "uid": "new"}});
+    view.apply_written(Object::from_value(NODES, body, 1).unwrap());
+    let heartbeats = Heartbeats::default();
+    let check = liveness_check(&view, &dialer, &heartbeats);
+
+    for (probed, expected) in [("old", None), ("new", Some(Liveness::Lost))] {
+        let nodes = only_node(7, None).map(|node| NodeState { uid: Some(probed.into()), ..node });
+        let failed = gossip(GossipStatus::Failed);
+        check.update_liveness(&nodes, &failed, &mut VerifiedNodes::default()).await;
+        assert_eq!(view.read().liveness("n"), expected);
     }
 }
 
@@ -165,15 +195,8 @@ async fn a_node_that_a_ca_rotation_has_locked_out_is_lost_at_once() {
     let node = TestNode::start(&node_tls).await;
     let dialer = NodeDialer::new(&leader_tls, AddressSource::Records(node.records.clone()));
     let view = View::new(pontoon_cache::ClusterSettings::default());
-    let check = LivenessCheck {
-        probe_timeout: PROBE_TIMEOUT,
-        cluster: "c",
-        view: &view,
-        dialer: &dialer,
-        prober: &dialer,
-        heartbeats: &Heartbeats::default(),
-        started_at: Instant::now(),
-    };
+    let heartbeats = Heartbeats::default();
+    let check = liveness_check(&view, &dialer, &heartbeats);
     let mut verified = VerifiedNodes::default();
     // Checks the node until it has this liveness. A busy machine may need several checks.
     let mut wait_for = async |before: Option<Liveness>, expected: Liveness| {
