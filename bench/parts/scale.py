@@ -45,7 +45,7 @@ OPTIONS = {
     "services": (10, "Deployments with a Service; they are rolled out first"),
     "managers": (3, "managers; with 1, the leader is not lost"),
     "memory-gb": (20, "the memory in GiB at which the run is ended"),
-    "seconds": (600, "the time for each phase"),
+    "seconds": (900, "the time for each phase"),
 }
 
 # The seconds that a phase has taken, and what else its row says.

@@ -70,7 +70,8 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         return cache.entries(resource::INGRESSES, None).map(|(key, _)| key.clone()).collect();
     }
     if changes_nodes(change) {
-        return if may_be_shown(change, cache) { outdated_by_nodes(cache) } else { Vec::new() };
+        let is_shown = cache.list::<Ingress>(None).next().is_some() && may_be_shown(change, cache);
+        return if is_shown { outdated_by_nodes(cache) } else { Vec::new() };
     }
     if !change.key.is(resource::INGRESSES) {
         let is_used = change.key.is(resource::SERVICES) || change.key.is(resource::SECRETS);

@@ -197,12 +197,12 @@ impl NodeWatch {
                     changed = self.records.changed(records_from) => {
                         changed?;
                         self.send_records().await?;
-                        records_from = Instant::now() + changes.pause();
+                        records_from = changes.long_pause();
                     }
                     changed = not_before(dns_from, changed(&mut self.source.domain)) => {
                         changed?;
                         self.send_dns_changes().await?;
-                        dns_from = Instant::now() + changes.pause();
+                        dns_from = changes.long_pause();
                     }
                     // The node learns at once that it is up to date. Without tokio's budget this
                     // is not ready, as changes may then only seem to be absent.

@@ -17,8 +17,8 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::volumes::nodes_with_data;
 use tokio::sync::broadcast::error::TryRecvError;
-use tokio::sync::{broadcast, mpsc};
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::{broadcast, mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::node_interests::InterestIndex;
 
@@ -34,6 +34,8 @@ const KEYS_KEPT: usize = 1024;
 const STREAMS_PER_MILLISECOND: usize = 10;
 /// Agents allow for this before they stop a pod that has left its Services.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// What a join changes waits this many pauses, or thousands of joins would leave no time for pods.
+const LONG_PAUSE_FACTOR: u32 = 5;
 
 /// The resources whose objects all nodes may need. A change of any other must not wake the
 /// streams of all nodes.
@@ -62,6 +64,8 @@ pub(super) struct NodeSenders {
     /// By the node's name. A node that connects again may have two for a while.
     own: Mutex<HashMap<String, Vec<mpsc::Sender<Arc<CacheChange>>>>>,
     shared: broadcast::Sender<Arc<CacheChange>>,
+    /// Changes after `shared` got anything but a Node.
+    urgent: watch::Sender<()>,
     /// How many changes of [`LISTED_FOR_ALL`] were sent to `shared`, and the keys of the last ones.
     listed_changes: Mutex<(u64, VecDeque<Key>)>,
     pub(super) interests: InterestIndex,
@@ -79,6 +83,9 @@ pub struct NodeChanges {
     /// The rest of the present batch, with the next change last.
     batch: Vec<Arc<CacheChange>>,
     next_batch: Instant,
+    /// Until this time, Nodes begin no batch. Anything `urgent` takes them along.
+    long_pause_end: Instant,
+    urgent: watch::Receiver<()>,
 }
 
 /// The receiver was too slow, and changes were lost.
@@ -97,6 +104,10 @@ impl NodeChanges {
             }
 
             let shared = async {
+                if Instant::now() < self.long_pause_end {
+                    // The clone keeps the signal unread if this future is dropped.
+                    drop(timeout_at(self.long_pause_end, self.urgent.clone().changed()).await);
+                }
                 if Instant::now() < self.next_batch {
                     sleep_until(self.next_batch).await;
                 }
@@ -111,6 +122,7 @@ impl NodeChanges {
                 first = shared => {
                     self.prepend_shared(vec![first.map_err(|_| Lagged)?])?;
                     self.next_batch = Instant::now() + self.pause();
+                    self.long_pause();
                 }
             }
         }
@@ -123,9 +135,20 @@ impl NodeChanges {
         Duration::from_millis(milliseconds as u64).min(PAUSE_MAX)
     }
 
+    /// Begins a long pause unless one is running, and returns its end. All that waits for this
+    /// shares one message.
+    pub fn long_pause(&mut self) -> Instant {
+        let now = Instant::now();
+        if self.long_pause_end <= now {
+            self.long_pause_end = now + self.pause() * LONG_PAUSE_FACTOR;
+        }
+        self.long_pause_end
+    }
+
     /// Begins the batch with these shared changes and those that wait. Of consecutive states of an
     /// object in a [`sequence`] it gets only the last.
     fn prepend_shared(&mut self, mut changes: Vec<Arc<CacheChange>>) -> Result<(), Lagged> {
+        self.urgent.mark_unchanged();
         while changes.len() < SHARED_BUFFERED {
             match self.shared.try_recv() {
                 Ok(change) => changes.push(change),
@@ -155,6 +178,7 @@ impl Default for NodeSenders {
         Self {
             own: Mutex::default(),
             shared,
+            urgent: watch::Sender::default(),
             listed_changes: Mutex::default(),
             interests: InterestIndex::default(),
         }
@@ -176,6 +200,8 @@ impl NodeSenders {
             shared_sender: self.shared.clone(),
             batch: Vec::new(),
             next_batch: Instant::now(),
+            long_pause_end: Instant::now(),
+            urgent: self.urgent.subscribe(),
         }
     }
 
@@ -228,6 +254,9 @@ impl NodeSenders {
             }
             // Fails without subscribers, which is not an error.
             drop(self.shared.send(Arc::clone(change)));
+            if !key.is(resource::NODES) {
+                self.urgent.send_replace(());
+            }
         }
     }
 

@@ -137,6 +137,24 @@ async fn a_batch_has_the_last_state_of_each_node_and_keeps_the_order_of_a_servic
     assert_eq!(names, ["s1", "s2", "b", "s1"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn nodes_wait_for_a_long_pause_or_another_change() {
+    let mut fixture = fixture();
+    let mut streams = Vec::from_iter((0..100).map(|n| fixture.senders.subscribe(&n.to_string())));
+    let pause = streams[0].pause();
+    let mut after = async |resource, name, pauses| {
+        fixture.put(resource, name, json!({}));
+        tokio::time::advance(pause * pauses).await;
+        let ready = std::iter::from_fn(|| streams[0].next().now_or_never());
+        Vec::from_iter(ready.map(|change| change.unwrap().key.name.clone()))
+    };
+
+    assert_eq!(after(resource::NODES, "a", 0).await, ["a"]);
+    assert!(after(resource::NODES, "b", 2).await.is_empty());
+    assert_eq!(after(resource::SERVICES, "s", 0).await, ["b", "s"]);
+    assert_eq!(after(resource::NODES, "c", LONG_PAUSE_FACTOR).await, ["c"]);
+}
+
 #[test]
 fn only_the_last_changed_keys_are_known() {
     let mut fixture = fixture();
