@@ -76,8 +76,8 @@ pub struct Preview {
     pub password: String,
     /// The variables that it has from its parent's settings.
     pub variables: BTreeMap<String, String>,
-    /// The files with its parent's variables and secrets, from the working directory. Set only
-    /// while a manager reads a directory for the preview.
+    /// The files with its parent's variables and secrets, from the directory of the first Compose
+    /// file. Set only while a manager reads a directory for the preview.
     #[serde(skip)]
     pub parent_files: Vec<PathBuf>,
 }

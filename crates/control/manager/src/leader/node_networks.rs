@@ -41,8 +41,8 @@ fn networks_of_nodes(view: &View) -> Vec<Object> {
     objects.filter(is_on_node).cloned().collect()
 }
 
-/// Deletes those of these networks whose node has no record. A missing Node object is no proof: it
-/// is created after the node has joined, and again if a user deletes it.
+/// Deletes those of these networks whose node has no record. A missing Node object proves nothing:
+/// it is created after the node has joined, and again if a user deletes it.
 async fn delete_orphans(networks: Vec<Object>, records: &ClusterRecords, objects: &Objects) {
     if networks.is_empty() {
         return;

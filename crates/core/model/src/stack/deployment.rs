@@ -1,0 +1,100 @@
+//! One attempt to run a version of a stack.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{LogTail, StackVersion, is_default};
+use crate::stack_plan::DeploymentPlan;
+
+/// The specification of a [`super::StackDeployment`]. Nothing in it can change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeploymentSpec {
+    pub stack: String,
+    pub number: u32,
+    pub user: String,
+    /// The [`super::StackSpec::request`] that this answers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub rollback_to: Option<u32>,
+    pub version: StackVersion,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeploymentStatus {
+    pub phase: DeploymentPhase,
+    /// What it waits for.
+    pub progress: String,
+    /// Why it has failed.
+    pub cause: String,
+    pub finished_at: Option<Timestamp>,
+    /// The image of each service, with its digest if a registry has it.
+    pub images: BTreeMap<String, String>,
+    pub urls: Vec<String>,
+    pub log: LogTail,
+    /// What it has set out to change.
+    #[serde(skip_serializing_if = "is_default")]
+    pub plan: Option<DeploymentPlan>,
+    /// The services as it has left them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub services: Option<Vec<ServiceRecord>>,
+    /// Whether those keep their variables in Secrets, and no older revision has them in plain text.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hides_variables: bool,
+    /// The copies of the volumes from before its steps. `None` unless it has come to run steps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copies: Option<Vec<DataCopy>>,
+}
+
+/// A copy of volumes that were paused together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataCopy {
+    pub name: String,
+    /// The claim of the first volume. Its restore brings back the others, too.
+    pub claim: String,
+    /// The names by which users know the volumes.
+    pub volumes: Vec<String>,
+    pub created: Timestamp,
+}
+
+/// What tells whether a service was changed after its deployment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceRecord {
+    /// The name in Docker, without the namespace.
+    pub name: String,
+    pub image: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicas: Option<u64>,
+    /// Of the rest of its specification.
+    pub digest: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploymentPhase {
+    /// The steps before the rollout run.
+    #[default]
+    Preparing,
+    RollingOut,
+    /// It has failed, and the last good version is restored.
+    RollingBack,
+    Succeeded,
+    /// It has failed, and the last good version runs.
+    RolledBack,
+    /// It has failed, and no good version runs in its place.
+    Failed,
+    /// A newer deployment has ended it.
+    Superseded,
+}
+
+impl DeploymentPhase {
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Preparing | Self::RollingOut | Self::RollingBack)
+    }
+}
