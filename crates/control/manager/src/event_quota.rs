@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use pontoon_model::settings::POD_EVENT_RATE;
 
 /// The burst: enough for a full node that starts all its pods at once, with a few events each.
 const BURST: u32 = 1_000;
 /// The time after which another event is allowed.
 const REFILL: Duration = Duration::from_millis(200);
-/// The same for the normal events of all pods together.
+/// The burst for the normal events of all pods together.
 const POD_BURST: u32 = 20_000;
-const POD_REFILL: Duration = Duration::from_millis(20);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Allows a burst, and then one event after each pause.
@@ -70,9 +70,17 @@ pub(crate) struct PodEventQuota {
 impl PodEventQuota {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            events: TokenBucket::new(POD_BURST, POD_REFILL, now),
+            events: TokenBucket::new(POD_BURST, refill_time(POD_EVENT_RATE.value(None)), now),
             warnings: TokenBucket::new(1, WARNING_INTERVAL, now),
             dropped: 0,
+        }
+    }
+
+    /// Another rate begins with a full burst.
+    pub(crate) fn set_rate(&mut self, per_second: i64, now: Instant) {
+        let refill = refill_time(per_second);
+        if refill != self.events.refill {
+            self.events = TokenBucket::new(POD_BURST, refill, now);
         }
     }
 
@@ -83,10 +91,19 @@ impl PodEventQuota {
 
         self.dropped += 1;
         if self.warnings.take(now) {
-            tracing::warn!(total = self.dropped, "pods have too many normal events; dropped some");
+            tracing::warn!(
+                total = self.dropped,
+                "dropped normal events of pods; the setting pod-event-rate limits them"
+            );
         }
         false
     }
+}
+
+/// The time between two events at this rate. The rate 0 has no limit.
+fn refill_time(per_second: i64) -> Duration {
+    let per_second = u32::try_from(per_second).unwrap_or_default();
+    Duration::from_secs(1).checked_div(per_second).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -97,10 +114,15 @@ mod tests {
     fn pods_get_a_burst_of_events_and_then_a_steady_rate() {
         let start = Instant::now();
         let mut quota = PodEventQuota::new(start);
-        let mut allowed = |now| (0..2 * POD_BURST).filter(|_| quota.allow(now)).count();
+        let mut allowed = |rate, seconds| {
+            let now = start + Duration::from_secs(seconds);
+            quota.set_rate(rate, now);
+            (0..2 * POD_BURST).map(|_| u32::from(quota.allow(now))).sum::<u32>()
+        };
 
-        assert_eq!(allowed(start), POD_BURST as usize);
-        assert_eq!(allowed(start + Duration::from_secs(1)), 50);
+        assert_eq!([allowed(50, 0), allowed(50, 1)], [POD_BURST, 50]);
+        assert_eq!([allowed(200, 2), allowed(200, 3)], [POD_BURST, 200]);
+        assert_eq!(allowed(0, 3), 2 * POD_BURST);
     }
 
     #[test]

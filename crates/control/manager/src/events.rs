@@ -120,6 +120,10 @@ impl Recorder {
         Self { queue, throttle: Mutex::default(), pod_events, _writer: writer }
     }
 
+    pub(crate) fn set_pod_event_rate(&self, per_second: i64) {
+        self.pod_events.lock().set_rate(per_second, Instant::now().into_std());
+    }
+
     /// Queues an event, unless its component has just recorded one about the object in this way.
     pub(crate) fn record_throttled(&self, regarding: ObjectReference, details: EventDetails) {
         let mut throttle = self.throttle.lock();

@@ -1,13 +1,16 @@
 //! The settings of a cluster that administrators can change while it runs. Each is an annotation of
 //! the namespace `kube-system`, so that all managers have the same value.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
-use std::ops::RangeInclusive;
+mod syntax;
 
-use ipnet::{IpNet, Ipv4Net};
-use jiff::{SignedDuration, Span, SpanRelativeTo};
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
 use pontoon_ip_family::Ipv6Prefix;
+
+pub use syntax::{AddressRange, address_ranges, pairs, seconds};
+use syntax::{has_only_certificates, is_https_url, network};
 
 /// The prefix of the annotations.
 pub const ANNOTATION_PREFIX: &str = "settings.pontoon.io/";
@@ -266,8 +269,17 @@ pub const NODE_LEASE_RATE: Setting = Setting {
     range: (0, 10_000),
 };
 
+/// How many normal events of pods a manager writes in a second, after a burst; 0 for no limit.
+pub const POD_EVENT_RATE: Setting = Setting {
+    name: "pod-event-rate",
+    help: "normal events of pods kept each second; 0: all",
+    unit: Unit::Count,
+    default: "50",
+    range: (0, 100_000),
+};
+
 /// All settings.
-pub const ALL: [Setting; 47] = [
+pub const ALL: [Setting; 48] = [
     CLUSTER_CIDR,
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
@@ -303,6 +315,7 @@ pub const ALL: [Setting; 47] = [
     OIDC_SCOPES,
     OIDC_USERNAME_CLAIM,
     OIDC_USERNAME_PREFIX,
+    POD_EVENT_RATE,
     PRE_DEPLOY_COPIES,
     REGISTRY,
     RELAYS,
@@ -343,9 +356,6 @@ const fn text(
     };
     Setting { name, help, unit, default, range }
 }
-
-/// The addresses from one to another of the same family.
-pub type AddressRange = RangeInclusive<IpAddr>;
 
 /// A setting of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -523,55 +533,6 @@ pub fn wider_pod_range(
     (range != current && range.contains(&current)).then_some(range)
 }
 
-fn network(text: &str) -> Option<Ipv4Net> {
-    text.parse().ok().filter(|range: &Ipv4Net| range.trunc() == *range && range.prefix_len() >= 8)
-}
-
-/// Parses a list such as `192.0.2.1, 192.0.2.16/28, 192.0.2.40-192.0.2.49`, which may be empty.
-#[must_use]
-pub fn address_ranges(text: &str) -> Option<Vec<AddressRange>> {
-    let range = |text: &str| {
-        if let Ok(network) = text.parse::<IpNet>() {
-            return Some(network.network()..=network.broadcast());
-        }
-        let (first, last) = text.split_once('-').unwrap_or((text, text));
-        let (first, last): (IpAddr, IpAddr) =
-            (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(first..=last)
-    };
-    text.split(',').map(str::trim).filter(|text| !text.is_empty()).map(range).collect()
-}
-
-/// Parses a list such as `team=web,tier=1`, which may be empty.
-#[must_use]
-pub fn pairs(text: &str) -> Option<Vec<(&str, &str)>> {
-    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
-    items.map(|item| item.split_once('=').filter(|(name, _)| !name.is_empty())).collect()
-}
-
-fn is_https_url(text: &str) -> bool {
-    let Some(rest) = text.strip_prefix("https://") else { return false };
-    let host = rest.split('/').next().unwrap_or_default();
-    let is_allowed = |c: char| c.is_ascii_graphic() && !"?#".contains(c);
-    !host.is_empty() && !host.contains('@') && rest.chars().all(is_allowed)
-}
-
-/// Everybody who may see namespaces can read a setting, so it must not have a key.
-fn has_only_certificates(text: &str) -> bool {
-    let certificates = text.matches("-----BEGIN CERTIFICATE-----").count();
-    certificates > 0 && certificates == text.matches("-----BEGIN").count()
-}
-
-/// Parses a time with units, such as `90s` or `1h30m`; `0` needs none.
-pub fn seconds(text: &str) -> Option<i64> {
-    if text == "0" {
-        return Some(0);
-    }
-    let span: Span = text.parse().ok()?;
-    let time: SignedDuration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    (time.subsec_nanos() == 0).then(|| time.as_secs())
-}
-
 /// What is wrong with the annotation of a setting; `None` for other annotations.
 pub(crate) fn fault(annotation: &str, value: &str) -> Option<String> {
     let name = annotation.strip_prefix(ANNOTATION_PREFIX)?;
@@ -586,8 +547,30 @@ mod tests {
     fn values_are_parsed_and_checked() {
         let first =
             [1, 1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
-        let from_oidc_on =
-            [0, 0, 6, 5, 0, 0, 13, 3, 5, 1, 0, 1, 600, 604_800, 256, 1, 43_200, 5, 1, 2 << 30, 1];
+        let from_oidc_on = [
+            0,
+            0,
+            6,
+            5,
+            0,
+            0,
+            13,
+            3,
+            5,
+            50,
+            1,
+            0,
+            1,
+            600,
+            604_800,
+            256,
+            1,
+            43_200,
+            5,
+            1,
+            2 << 30,
+            1,
+        ];
         let defaults = [&[0][..], &first, &[1 << 30, 1_209_600, 10], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {

@@ -192,7 +192,12 @@ impl Manager {
         context.spawn_until_stop(self.secrets_keys.clone().run(context.client.clone()));
         tasks.spawn(self.view.clone().run(self.objects.clone(), stop.clone()).boxed());
         tasks.spawn(
-            pontoon_manager::store_quota::follow(self.objects.clone(), stop.clone()).boxed(),
+            pontoon_manager::quotas::follow(
+                self.objects.clone(),
+                self.recorder.clone(),
+                stop.clone(),
+            )
+            .boxed(),
         );
         tasks.spawn(self.records.clone().publish_changes(senders, stop.clone()).boxed());
         let contact = self.records.clone().monitor_leader_contact(leader_contact, stop.clone());
