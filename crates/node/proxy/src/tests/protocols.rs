@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -82,8 +82,16 @@ pub(super) async fn connect_tls(
     address: SocketAddr,
     name: &str,
 ) -> std::io::Result<TlsStream<TcpStream>> {
+    connect_tls_for(b"h2", address, name).await
+}
+
+async fn connect_tls_for(
+    protocol: &[u8],
+    address: SocketAddr,
+    name: &str,
+) -> std::io::Result<TlsStream<TcpStream>> {
     let mut config = pontoon_dial::tls::client_config(pontoon_dial::tls::Trust::Any).unwrap();
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = vec![protocol.to_vec()];
     let (name, stream) = (name.to_owned().try_into().unwrap(), TcpStream::connect(address).await?);
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
@@ -94,6 +102,18 @@ async fn send_http2(address: SocketAddr, request: Request<Full<Bytes>>) -> Respo
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
     sender.send_request(request).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_client_may_offer_only_http_1_0() {
+    let proxy = Setup::plain(echo().0, &[]).start();
+    let mut stream = connect_tls_for(b"http/1.0", proxy.https, "a.test").await.unwrap();
+
+    stream.write_all(b"GET / HTTP/1.0\r\nHost: a.test\r\n\r\n").await.unwrap();
+
+    let mut status_line = [0; b"HTTP/1.0 200".len()];
+    stream.read_exact(&mut status_line).await.unwrap();
+    assert!(status_line.ends_with(b" 200"), "{}", status_line.escape_ascii());
 }
 
 #[tokio::test]
