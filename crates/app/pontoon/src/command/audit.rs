@@ -148,7 +148,7 @@ impl AuditPrinter<'_> {
 
 /// One line with these cells. Widths are fixed, because `--follow` prints events as they come.
 fn columns([time, api, address, user, verb, code, request]: [&str; 7]) -> String {
-    format!("{time:<20}  {api:<10}  {address:<15}  {user:<20}  {verb:<8}  {code:<4}  {request}")
+    format!("{time:<20}  {api:<10}  {address:<15}  {user:<20}  {verb:<11}  {code:<4}  {request}")
 }
 
 /// An event on one line.
@@ -210,7 +210,7 @@ mod tests {
         assert!(!is_selected(Some("bob"), None, None));
         assert!(!is_selected(None, Some("get"), None));
         assert!(!is_selected(None, None, Some("2026-01-02T10:00:01Z")));
-        let expected = "2026-01-02T10:00:00Z  kubernetes  192.0.2.1        admin as eve          delete    200   /api/v1/nodes/a";
+        let expected = "2026-01-02T10:00:00Z  kubernetes  192.0.2.1        admin as eve          delete       200   /api/v1/nodes/a";
         assert_eq!(row(&event), expected);
     }
 

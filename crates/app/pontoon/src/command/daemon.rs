@@ -209,7 +209,8 @@ pub(super) fn check_pod_range(requested: Option<&str>, actual: &Value) -> anyhow
         Some((wanted, present)) if present.contains(&wanted) => Ok(()),
         Some((wanted, present)) if wanted.contains(&present) => bail!(
             "--cluster-cidr {wanted}: this node's cluster has {present}; omit --cluster-cidr, and \
-             widen the range with `pontoon settings set cluster-cidr={wanted}`"
+             widen the range with `pontoon settings set cluster-cidr={wanted}`, which cannot be \
+             undone"
         ),
         _ => check_range("--cluster-cidr", requested, actual),
     }

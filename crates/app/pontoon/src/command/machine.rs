@@ -282,10 +282,12 @@ pub(super) async fn start(machines: &Machines, name: &str) -> anyhow::Result<Mac
     )
 }
 
-/// The last line of a log, to complete an error message; empty without one.
+/// The last line of a log, to complete an error message; empty without one. A usage error ends with
+/// hints, so its first line is taken.
 fn end_of_log(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
-    let last_line = text.lines().next_back();
+    let is_usage_error = text.trim_end().ends_with("try '--help'.");
+    let last_line = text.lines().rfind(|line| !is_usage_error || line.starts_with("error:"));
     last_line.map_or_else(String::new, |line| format!("; the end of {}: {line}", log.display()))
 }
 
@@ -334,6 +336,18 @@ pub(super) fn progress(line: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_a_log_names_a_wrong_option() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        for (text, end) in [
+            ("error: earlier\nlast\n", ": last"),
+            ("error: invalid value\n\nFor more information, try '--help'.\n", ": invalid value"),
+        ] {
+            std::fs::write(&log, text).unwrap();
+            assert!(end_of_log(log.path()).ends_with(end), "{text}");
+        }
+    }
 
     #[test]
     fn names_are_checked_before_any_machine_is_created() {

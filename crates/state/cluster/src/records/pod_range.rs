@@ -25,7 +25,7 @@ impl ClusterRecords {
         Err(RpcError::conflict(format!(
             "join: the cluster's range of pods, {range}, has no /{NODE_SUBNET_PREFIX} left for \
              this node; remove a node with `pontoon node rm`, or widen the range with `pontoon \
-             settings set cluster-cidr={wider}`"
+             settings set cluster-cidr={wider}`, which cannot be undone"
         ))
         .with_reason(RpcReason::JoinRefused))
     }
