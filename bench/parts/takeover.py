@@ -115,12 +115,18 @@ def keepalived(cluster: Cluster, program: str, master: str, address: str) -> Ite
         pid.unlink(missing_ok=True)
         vrrp_pid.unlink(missing_ok=True)
         options = ["--dont-fork", "--vrrp", f"--use-file={config}", f"--pid={pid}"]
-        command = inside(cluster, name, program, *options, f"--vrrp_pid={vrrp_pid}")
-        processes.append(subprocess.Popen(command, stderr=subprocess.DEVNULL))
+        options += [f"--vrrp_pid={vrrp_pid}", "--log-console"]
+        command = inside(cluster, name, program, *options)
+        with pid.with_suffix(".log").open("w") as log:
+            processes.append(subprocess.Popen(command, stderr=log))
         pid_files[name] = pid
     try:
         cluster.wait_until(lambda: holders(cluster, address) == [master], "keepalived is up")
         yield
+    except TimeoutError:
+        for name, pid in pid_files.items():
+            print(f"   keepalived on {name}:\n{pid.with_suffix('.log').read_text()}")
+        raise
     finally:
         for name, pid in pid_files.items():
             if name != master and pid.exists():
