@@ -40,8 +40,8 @@ GIB = 1 << 30
 RESERVE_BYTES = 2 * GIB
 OPTIONS = {
     "nodes": (5000, "simulated nodes"),
-    "pods": (100_000, f"pods, in Deployments of {REPLICAS}"),
-    "containers": (5, "containers in each pod"),
+    "pods": (50_000, f"pods, in Deployments of {REPLICAS}"),
+    "containers": (10, "containers in each pod"),
     "services": (10, "Deployments with a Service; they are rolled out first"),
     "managers": (3, "managers; with 1, the leader is not lost"),
     "memory-gb": (20, "the memory in GiB at which the run is ended"),
