@@ -19,7 +19,7 @@ use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
 use pontoon_model::stack::LABEL_STACK;
 use pontoon_model::stack_order::{
-    CommitOrder, DockerfileOrder, NameOrder, PROJECTS_PATH, ProjectOrder, TemplateOrder,
+    CommitOrder, DockerfileOrder, NameOrder, PROJECTS_PATH, ProjectOrder, ScanOrder, TemplateOrder,
     TemplateSourceOrder, UnusedVariablesOrder, VersionOrder,
 };
 use pontoon_rbac::Identity;
@@ -88,6 +88,7 @@ impl Projects {
             "templates" if is_read => Ok(json(&lists::templates(&caller).await?)),
             NameOrder::KIND => self.accept(caller.with_any_stack().await?, request, versions::name),
             VersionOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_project),
+            ScanOrder::KIND => self.accept(caller.with_stack()?, request, versions::scan),
             CommitOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_commit),
             DockerfileOrder::KIND => {
                 self.accept(caller.with_stack()?, request, versions::dockerfile)

@@ -1,5 +1,6 @@
 //! Which files of this computer a cluster may read.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -27,6 +28,10 @@ pub struct ProjectScope {
     pub(crate) is_unconfined: bool,
     /// The project's directory.
     pub(crate) directory: Option<PathBuf>,
+    /// Paths that are open only in this spelling. A directory's files are not included.
+    pub(crate) exact_paths: BTreeSet<String>,
+    /// The user whose settings are the reason for this scope, if it is root's.
+    pub(crate) other_user: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -87,7 +92,7 @@ impl ProjectScope {
     /// The place of a path that the cluster has named. A name that differs from the file's own
     /// spelling is an [`ErrorKind::InvalidFilename`].
     pub(crate) fn locate(&self, path: &str) -> io::Result<PathBuf> {
-        if self.is_unconfined {
+        if self.is_unconfined || self.exact_paths.contains(path) {
             return Ok(path.into());
         }
         if !path.starts_with('/') || path.len() > PATH_BYTES_MAX {
@@ -99,7 +104,7 @@ impl ProjectScope {
         let Some((root, rest)) = roots.min_by_key(|(_, rest)| rest.len()) else {
             return Err(match self.is_missing_env_file(&path) {
                 true => ErrorKind::NotFound.into(),
-                false => outside(&path),
+                false => self.outside(&path),
             });
         };
 
@@ -115,13 +120,28 @@ impl ProjectScope {
     fn check(&self, place: &Path, path: &str) -> io::Result<()> {
         let inside = self.roots.iter().filter_map(|root| place.strip_prefix(&root.place).ok());
         match inside.min_by_key(|rest| rest.as_os_str().len()) {
-            None => Err(outside(path)),
+            None => Err(self.outside(path)),
             Some(rest) if rest.iter().any(is_git) => Err(io::Error::new(
                 ErrorKind::PermissionDenied,
                 "a cluster may not read .git, which can hold passwords; --allow-path allows a file",
             )),
             Some(_) => Ok(()),
         }
+    }
+
+    fn outside(&self, path: &str) -> io::Error {
+        let has_drive = matches!(Path::new(path).components().next(), Some(Component::Prefix(_)));
+        let slash = if has_drive { "" } else { "/" };
+        let option = format!("`--allow-path {slash}{path}`");
+        let why = match &self.other_user {
+            None => format!("the path leads out of the project; to send it, add {option}"),
+            Some(user) => format!(
+                "the path is outside the project, and may come from a variable or option that \
+                 {user} stored in the stack; check `pontoon stack show`, and add {option} only if \
+                 {user} may read it"
+            ),
+        };
+        io::Error::new(ErrorKind::PermissionDenied, why)
     }
 
     /// Compose looks for `.env` beside a file that the user has named.
@@ -174,14 +194,6 @@ fn child(directory: &Path, name: &str) -> io::Result<PathBuf> {
         ),
         None => io::Error::new(ErrorKind::NotFound, "No such file or directory"),
     })
-}
-
-fn outside(path: &str) -> io::Error {
-    let has_drive = matches!(Path::new(path).components().next(), Some(Component::Prefix(_)));
-    let slash = if has_drive { "" } else { "/" };
-    let why =
-        format!("the path leads out of the project; to send it, add `--allow-path {slash}{path}`");
-    io::Error::new(ErrorKind::PermissionDenied, why)
 }
 
 fn is_git(name: &OsStr) -> bool {

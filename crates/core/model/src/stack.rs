@@ -29,6 +29,9 @@ pub const ANNOTATION_FIRST_COMMIT: &str = "pontoon.io/first-commit-grants";
 /// Who has set variables of a stack without holding all grants. Those can name what the files of
 /// others then use. The API server sets it.
 pub const ANNOTATION_VARIABLES_SET_BY: &str = "pontoon.io/variables-set-by";
+/// The last user who changed a stack without holding all grants. The API server sets it and never
+/// removes it, because a rollback or a preview can bring back what that user stored.
+pub const ANNOTATION_LIMITED_WRITER: &str = "pontoon.io/limited-writer";
 /// The user who has last changed a stack's specification. The API server sets it.
 pub const ANNOTATION_CHANGED_BY: &str = "pontoon.io/changed-by";
 /// The label of a deployment with the name of its stack.
@@ -63,6 +66,15 @@ impl Stack {
     #[must_use]
     pub fn preview(&self) -> Option<&Preview> {
         self.spec.version.preview.as_ref()
+    }
+
+    /// A user without access to the nodes who may have set this stack's variables and options.
+    #[must_use]
+    pub fn limited_writer(&self) -> Option<&str> {
+        let annotations = self.metadata.annotations.as_ref()?;
+        // Managers of 0.5.0 set only the second annotation.
+        let names = [ANNOTATION_LIMITED_WRITER, ANNOTATION_VARIABLES_SET_BY];
+        names.into_iter().find_map(|name| annotations.get(name)).map(String::as_str)
     }
 
     /// When it has last had a commit or a deployment, or else was created.

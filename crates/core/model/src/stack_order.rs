@@ -74,6 +74,28 @@ impl ProjectOrder for VersionOrder {
     type Result = BuiltVersion;
 }
 
+/// Asks the manager to read a project as far as it can, without building it. The client learns
+/// from the manager's questions which files the project uses. An invalid project is no error.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct ScanOrder {
+    pub project: ProjectChoice,
+    /// A version with the settings of the command line, and nothing that the stack has stored.
+    pub settings: Value,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ProjectScan {
+    /// The directories that the builds would read.
+    pub build_contexts: Vec<String>,
+}
+
+impl ProjectOrder for ScanOrder {
+    const KIND: &'static str = "scan";
+    type Result = ProjectScan;
+}
+
 /// Asks the manager to fetch and build a branch's newest commit. The result is its version.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]

@@ -82,6 +82,8 @@ pub(crate) struct FileLoader<'l> {
     pub variables: ComposeVariables,
     /// The variables that neither a file nor the shell has set.
     pub unset: BTreeSet<String>,
+    /// Whether those get a placeholder instead.
+    pub fills_unset_variables: bool,
     /// Notices about files that are ignored.
     pub notices: Vec<String>,
     /// The number of included files.
@@ -122,6 +124,7 @@ impl<'l> FileLoader<'l> {
             files,
             variables,
             unset,
+            fills_unset_variables: false,
             notices,
             included: 0,
             budget: Budget::default(),
@@ -185,9 +188,10 @@ impl<'l> FileLoader<'l> {
 
     /// Expands the variables of a Compose file.
     pub(crate) fn expand(&mut self, node: &mut YamlNode) -> ComposeResult<()> {
-        let Self { variables, unset, budget, .. } = self;
+        let Self { variables, unset, fills_unset_variables, budget, .. } = self;
         let find = |name: &str| variables.get(name).map(str::to_owned);
         let mut expander = Expander::new(&find);
+        expander.fills_unset = *fills_unset_variables;
         node.map_texts("", &mut |text| {
             let expanded = expander.expand(text)?;
             budget.spend(expanded.len().saturating_sub(text.len()))?;

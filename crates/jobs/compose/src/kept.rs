@@ -29,6 +29,7 @@ pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, Desired
 pub use self::prepare::{DEPLOYMENT_LABEL, STEP_LABEL};
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::hidden_from_preview;
+use crate::built::ImageBuild;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal, relative};
 use crate::lifetime;
@@ -156,6 +157,24 @@ pub fn snapshot(
         )));
     }
     Ok((stack, kept))
+}
+
+/// Reads the files that a project uses without the variables that its stack has stored, and returns
+/// its builds. An unset variable gets a placeholder, so that it rarely ends the load early.
+///
+/// # Errors
+/// As those of [`crate::load`].
+pub fn scan(
+    name: &StackName,
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+    settings: &StackVersion,
+) -> Result<Vec<ImageBuild>, ComposeError> {
+    let app = is_app(options, files, settings)?.then(|| settings.app.clone().unwrap_or_default());
+    let version = StackVersion { app, ..settings.clone() };
+    let options = ProjectOptions { fills_unset_variables: true, ..options.clone() };
+    let (stack, _) = load_with(name, options, files, &version, false)?;
+    stack.all_builds()
 }
 
 /// Whether settings stand for the project's Compose file.
@@ -304,6 +323,7 @@ fn load_files(
         profiles: version.profiles.clone(),
         env_files: paths(&version.env_files),
         environment: version.environment.clone(),
+        fills_unset_variables: false,
     };
     load_with(name, options, version, version, hides_variables).map(|(stack, _)| stack)
 }

@@ -50,7 +50,7 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    STEP_LABEL, has_compose_file, hidden_from_preview, kept_name, load_kept, private_files,
+    STEP_LABEL, has_compose_file, hidden_from_preview, kept_name, load_kept, private_files, scan,
     snapshot,
 };
 pub use lifetime::Lifetime;

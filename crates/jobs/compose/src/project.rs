@@ -46,6 +46,8 @@ pub struct ProjectOptions {
     pub env_files: Vec<PathBuf>,
     /// The variables of the shell.
     pub environment: BTreeMap<String, String>,
+    /// Whether a variable with neither a value nor a default gets a placeholder.
+    pub fills_unset_variables: bool,
 }
 
 /// The files of a project before they are combined.
@@ -67,6 +69,7 @@ pub(crate) fn load_by(
     options: &ProjectOptions,
     loader: &mut FileLoader<'_>,
 ) -> ComposeResult<Stack> {
+    loader.fills_unset_variables = options.fills_unset_variables;
     let ProjectSource { roots, name } = open(options, loader)?;
     loader.variables.set(VARIABLE_NAME, &name);
     let root = include::combine(roots, loader)?;

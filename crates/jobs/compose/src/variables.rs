@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 const DEPTH_MAX: usize = 16;
 /// The longest string after the expansion.
 const BYTES_MAX: usize = 4 << 20;
+/// Valid in most fields: as a port, a count, a tag or a part of a name.
+const PLACEHOLDER: &str = "1";
 
 /// Gets the name of each variable that a project looks up, whether it is set or not.
 pub type VariableLookups = Arc<Mutex<BTreeSet<String>>>;
@@ -70,11 +72,13 @@ pub(crate) struct Expander<'v> {
     pub unset: BTreeSet<String>,
     /// Whether the last string has got the value of a variable.
     pub has_used_value: bool,
+    /// Whether unset variables expand to [`PLACEHOLDER`] instead, even if they are required.
+    pub fills_unset: bool,
 }
 
 impl<'v> Expander<'v> {
     pub(crate) fn new(find: &'v dyn Fn(&str) -> Option<String>) -> Self {
-        Self { find, unset: BTreeSet::new(), has_used_value: false }
+        Self { find, unset: BTreeSet::new(), has_used_value: false, fills_unset: false }
     }
 
     /// Expands the variables in a string.
@@ -140,6 +144,7 @@ impl<'v> Expander<'v> {
             (Some('-'), None) => self.expand_at(signs.as_str(), depth + 1),
             (Some('+'), Some(_)) => self.expand_at(signs.as_str(), depth + 1),
             (Some('+'), None) => Ok(String::new()),
+            (Some('?'), None) if self.fills_unset => Ok(PLACEHOLDER.to_owned()),
             (Some('?'), None) => {
                 let why = self.expand_at(signs.as_str(), depth + 1)?;
                 let why = if why.is_empty() { "it is required".to_owned() } else { why };
@@ -150,7 +155,7 @@ impl<'v> Expander<'v> {
     }
 
     fn value(&mut self, name: &str) -> String {
-        let value = (self.find)(name);
+        let value = (self.find)(name).or_else(|| self.fills_unset.then(|| PLACEHOLDER.to_owned()));
         if value.is_none() {
             self.unset.insert(name.to_owned());
         }

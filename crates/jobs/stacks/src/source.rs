@@ -143,7 +143,7 @@ impl Source<'_> {
         for mut wanted in builds {
             let service = &wanted.service.clone();
             builder.note(&format!("building {service}"));
-            let recipe = self.complete(&mut wanted, builder).await?;
+            let recipe = self.complete(&mut wanted, &mut |text| builder.note(text)).await?;
             wanted
                 .build
                 .notices
@@ -186,6 +186,26 @@ impl Source<'_> {
         let stack = self.stack.clone();
         let check = move || pontoon_compose::load_kept(&stack, &version).map(|_| version);
         off_runtime(move || check().map_err(|why| why.to_string())).await
+    }
+
+    /// Reads the files that [`Self::build`] would read, and returns the build contexts. It ignores
+    /// errors, which may only be due to the stack's missing variables.
+    pub async fn scan(&self) -> Vec<PathBuf> {
+        let name = self.stack.clone();
+        let settings = self.earlier.clone();
+        let builds = self.with_files(move |options, tree| {
+            pontoon_compose::scan(&name, options, tree, &settings).map_err(|why| why.to_string())
+        });
+
+        let mut contexts = Vec::new();
+        for mut wanted in builds.await.unwrap_or_default() {
+            if self.complete(&mut wanted, &mut |_| ()).await.is_ok()
+                && let Ok(build) = self.prepare(wanted).await
+            {
+                contexts.extend(build.directories.into_values());
+            }
+        }
+        contexts
     }
 
     /// A directory's files of variables may be those of production, so its previews lack them.

@@ -5,8 +5,8 @@
 
 use pontoon_model::grant::{self, ANY, Grant, GrantKind, Grants};
 use pontoon_model::stack::{
-    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, ANNOTATION_VARIABLES_SET_BY,
-    GitSource, Stack, StackName, StackVersion,
+    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, ANNOTATION_LIMITED_WRITER,
+    ANNOTATION_VARIABLES_SET_BY, GitSource, Stack, StackName, StackVersion,
 };
 
 /// In place of the name of who has set variables.
@@ -24,6 +24,10 @@ pub(super) trait Writer {
 
 pub(super) fn not_held(grants: &Grants, writer: &dyn Writer) -> Grants {
     grants.iter().filter(|grant| !writer.holds(grant)).cloned().collect()
+}
+
+fn holds_all_grants(writer: &dyn Writer) -> bool {
+    GrantKind::ALL.iter().all(|kind| writer.holds(&kind.of(ANY)))
 }
 
 /// What a version inherits that can choose among the files and services of its author.
@@ -80,15 +84,21 @@ impl Change<'_> {
         let is_unchanged = self.old.is_some_and(|old| old.spec == new.spec);
         let changed_by = self.annotation(ANNOTATION_CHANGED_BY).filter(|_| is_unchanged);
         let first_commit = self.first_commit(new, other_setter.is_none(), writer);
+        let limited_writer = match is_unchanged || holds_all_grants(writer) {
+            true => self.old.and_then(Stack::limited_writer),
+            false => Some(writer.name()),
+        };
         let annotations = new.metadata.annotations.get_or_insert_default();
         annotations.insert(
             ANNOTATION_CHANGED_BY.to_owned(),
             changed_by.unwrap_or(writer.name()).to_owned(),
         );
         annotations.insert(ANNOTATION_AUTHOR.to_owned(), author);
-        for (name, value) in
-            [(ANNOTATION_FIRST_COMMIT, first_commit), (ANNOTATION_VARIABLES_SET_BY, setter)]
-        {
+        for (name, value) in [
+            (ANNOTATION_FIRST_COMMIT, first_commit),
+            (ANNOTATION_VARIABLES_SET_BY, setter),
+            (ANNOTATION_LIMITED_WRITER, limited_writer.map(str::to_owned)),
+        ] {
             annotations.remove(name);
             annotations.extend(value.map(|value| (name.to_owned(), value)));
         }
@@ -152,11 +162,10 @@ impl Change<'_> {
         let choices = kept_choices(&new.spec.version);
         let earlier = self.annotation(ANNOTATION_VARIABLES_SET_BY);
         let is_same = self.old.is_some_and(|old| kept_choices(&old.spec.version) == choices);
-        let holds_all = || GrantKind::ALL.iter().all(|kind| writer.holds(&kind.of(ANY)));
 
         let setter = match earlier {
             _ if choices == StackVersion::default() => None,
-            _ if is_same || holds_all() => earlier,
+            _ if is_same || holds_all_grants(writer) => earlier,
             Some(earlier) if earlier != writer.name() => Some(SEVERAL_USERS),
             _ => Some(writer.name()),
         };
@@ -318,5 +327,16 @@ mod tests {
             stack.metadata.annotations.clone_from(&of_root.metadata.annotations)
         };
         assert_eq!(first_commit(&write("root", Some(&used), &[], forged).unwrap()), None);
+    }
+
+    #[test]
+    fn a_limited_writer_is_recorded_and_cannot_be_erased() {
+        let of_root = write("root", None, &[], files("a")).unwrap();
+        assert_eq!(of_root.limited_writer(), None);
+
+        let changed = write("ci", Some(&of_root), &[], files("b")).unwrap();
+        let erased = write("ci", Some(&changed), &[], |stack| stack.metadata.annotations = None);
+        let redeployed = write("root", Some(&erased.unwrap()), &[], files("a")).unwrap();
+        assert_eq!(redeployed.limited_writer(), Some("ci"));
     }
 }

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use pontoon_build_wire::wire_path;
 use pontoon_compose::{has_compose_file, kept_name, load_kept, private_files};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{AppSettings, Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_order::{
     BuiltVersion, CommitOrder, DockerfileOrder, GeneratedDockerfile, NameOrder, ONLY_FOR_APPS,
-    UnusedVariablesOrder, VersionOrder,
+    ProjectScan, ScanOrder, UnusedVariablesOrder, VersionOrder,
 };
 use pontoon_stacks::{Generated, Source, build_commit, git_request, off_runtime};
 use serde_json::{Value, json};
@@ -63,6 +64,16 @@ pub(super) async fn of_project(
         Ok(BuiltVersion { version: json!(version), pulled_images: loaded.pulled_images() })
     })
     .await
+}
+
+pub(super) async fn scan(session: Session, order: ScanOrder) -> Result<ProjectScan, String> {
+    let stack = &session.caller.stack;
+    let settings = parse(order.settings)?;
+    let (tree, options) = session.open(order.project).await?;
+    let source = Source { stack, tree: &tree, options: &options, earlier: &settings, commit: "" };
+
+    let contexts = source.scan().await;
+    Ok(ProjectScan { build_contexts: contexts.iter().map(|path| wire_path(path)).collect() })
 }
 
 /// The files with the variables and secrets of a preview's parent. Those of a repository are known

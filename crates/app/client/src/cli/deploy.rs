@@ -92,7 +92,7 @@ pub struct DeployOptions {
     /// Also grant the stack this, such as 'domain=*.example.com' for later commits; repeatable
     #[arg(long, value_name = "KIND=VALUE")]
     pub grant: Vec<Grant>,
-    /// Let a remote cluster read this file or directory outside of the project; repeatable
+    /// Let the cluster read this file or directory outside of the project; repeatable
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template"])]
     pub allow_path: Vec<PathBuf>,
     /// Don't store your `docker login` for the registries of the images in the namespace

@@ -1,6 +1,7 @@
 //! `pontoon deploy`: makes a version of a stack from a directory or an image, or has the stack follow
 //! a branch.
 
+mod files;
 pub(super) mod git;
 mod settings;
 
@@ -11,10 +12,11 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{ProjectOrigin, Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_git::project_name;
-use pontoon_model::stack_order::{ProjectChoice, VersionOrder};
+use pontoon_model::stack_order::VersionOrder;
 use serde_json::json;
 
-use super::project::{self, SharedFiles};
+use self::files::{confine_root, project_of, share};
+use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
 use super::stack::whole::Whole;
@@ -44,7 +46,8 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
     cluster.announce();
 
-    let mut name = name(cluster, &options).await?;
+    let files = &mut SharedFiles::none(cluster);
+    let mut name = name(files, &options).await?;
     if let Some(why) = (STACKS.validate_name)(&name).first() {
         return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
     }
@@ -59,7 +62,7 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let written = match (&options.repository.git, &options.template) {
         (Some(url), _) => git::follow(deployer, &options, url).await?,
         (None, Some(template)) => super::template::deploy(deployer, &options, template).await?,
-        (None, None) => send(deployer, &options).await?,
+        (None, None) => send(deployer, files, &options).await?,
     };
     let Some(stack) = written else { return Ok(()) };
 
@@ -109,50 +112,13 @@ pub(super) fn apply_options(spec: &mut StackSpec, options: &DeployOptions) {
     grants::add(spec, &options.grant);
 }
 
-fn project_of(options: &DeployOptions) -> anyhow::Result<ProjectChoice> {
-    Ok(ProjectChoice {
-        files: settings::paths(&options.file).unwrap_or_default(),
-        env_files: settings::paths(&options.env_file).unwrap_or_default(),
-        profiles: options.profile.clone(),
-        ..project::in_directory(options.project_directory())?
-    })
-}
-
-/// The project, and what the command line names. For an image, the working directory counts as a
-/// project only if the stack has kept env files in it.
-fn share<'c>(
-    cluster: &'c DaemonClient,
-    options: &DeployOptions,
-    has_project: bool,
-) -> anyhow::Result<SharedFiles<'c>> {
-    let directory = options.project_directory();
-    let mut named = [&options.file[..], &options.env_file].concat();
-    if let Some(dockerfile) = &options.app.dockerfile {
-        named.extend([dockerfile.into(), format!("{dockerfile}.dockerignore").into()]);
-    }
-    if !has_project && !options.env_file.is_empty() {
-        // Their values can use its variables.
-        named.push(".env".into());
-    }
-
-    // The manager says which file is missing.
-    let named = named.iter().map(|path| directory.join(path)).filter(|path| path.exists());
-    let others = Vec::from_iter(named.chain(options.allow_path.iter().cloned()));
-    let mut files = SharedFiles::of(cluster, has_project.then_some(directory), &others)?;
-
-    let values = json!({"image": options.app.image, "values": [options.env, options.build_arg]});
-    files.local.mention(&values.to_string());
-    Ok(files)
-}
-
-async fn name(cluster: &DaemonClient, options: &DeployOptions) -> anyhow::Result<String> {
+async fn name(files: &mut SharedFiles<'_>, options: &DeployOptions) -> anyhow::Result<String> {
     let remote = options.repository.git.as_deref().or(options.app.image.as_deref().map(repository));
     Ok(match (options.name.as_ref().or(options.template.as_ref()), remote) {
         (Some(name), _) => name.clone(),
         (None, None) => {
             let project = project_of(options)?;
-            refuse_pipes(options)?;
-            let mut files = share(cluster, options, true)?;
+            share(files, options, true)?;
             files.stack_name(&options.namespace.namespace, project).await?
         }
         (None, Some(url)) => {
@@ -162,20 +128,6 @@ async fn name(cluster: &DaemonClient, options: &DeployOptions) -> anyhow::Result
     })
 }
 
-/// The order for the name would empty a pipe, and the version would lack its content.
-fn refuse_pipes(options: &DeployOptions) -> anyhow::Result<()> {
-    for path in options.file.iter().chain(&options.env_file) {
-        let place = options.project_directory().join(path);
-        let is_special = place.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
-        ensure!(
-            !is_special || path == Path::new("/dev/null"),
-            "{} can be read only once; name the stack with --name",
-            path.display()
-        );
-    }
-    Ok(())
-}
-
 /// The name of an image without its tag and digest.
 fn repository(image: &str) -> &str {
     let name = image.split_once('@').map_or(image, |(name, _)| name);
@@ -183,7 +135,11 @@ fn repository(image: &str) -> &str {
 }
 
 /// Makes a directory or an image the stack's version. `None` after a dry run.
-async fn send(deployer: Deployer<'_>, options: &DeployOptions) -> anyhow::Result<Option<Stack>> {
+async fn send(
+    deployer: Deployer<'_>,
+    files: &mut SharedFiles<'_>,
+    options: &DeployOptions,
+) -> anyhow::Result<Option<Stack>> {
     let client = deployer.client;
     let present = client.find_whole().await?.unwrap_or_default();
     if let Some(git) = &present.known.spec.git {
@@ -193,7 +149,7 @@ async fn send(deployer: Deployer<'_>, options: &DeployOptions) -> anyhow::Result
         ));
     }
 
-    let version = make_version(client, &present.version(), options).await;
+    let version = make_version(client, files, &present, options).await;
     if version.is_err() && options.preview.is_some() && !present.known.spec.version.has_source() {
         let stack = client.id().argument();
         output::note(&format!("the preview stays empty; `pontoon stack rm {stack}` removes it"));
@@ -223,10 +179,13 @@ async fn send(deployer: Deployer<'_>, options: &DeployOptions) -> anyhow::Result
 /// Has the manager read the project with the settings of the present version, and build its images.
 async fn make_version(
     client: StackClient<'_>,
-    present: &Whole<StackVersion>,
+    files: &mut SharedFiles<'_>,
+    stack: &Whole<Stack>,
     options: &DeployOptions,
 ) -> anyhow::Result<Whole<StackVersion>> {
-    let (mut project, mut earlier) = (project_of(options)?, present.known.clone());
+    let present = stack.version();
+    let mut project = project_of(options)?;
+    let mut earlier = present.known.clone();
     settings::update_version(&mut earlier, options);
     settings::inherit(&mut project, &earlier, options)?;
 
@@ -243,7 +202,8 @@ async fn make_version(
         );
     }
     let keeps_env_files = options.env_file.is_empty() && !project.env_files.is_empty();
-    let mut files = share(client.cluster, options, image.is_none() || keeps_env_files)?;
+    share(files, options, image.is_none() || keeps_env_files)?;
+    confine_root(files, client, &stack.known, options, image.is_none()).await?;
     let order = VersionOrder {
         project,
         earlier: present.edited(&earlier),

@@ -44,7 +44,7 @@ async fn generate(
 ) -> anyhow::Result<GeneratedDockerfile> {
     let (directory, namespace) = (&options.directory, &options.namespace.namespace);
     let project = project::in_directory(directory)?;
-    let mut files = SharedFiles::of(cluster, Some(directory), &[])?;
+    let mut files = SharedFiles::of(cluster, directory)?;
     let name = &match &options.name {
         Some(name) => name.clone(),
         None => files.stack_name(namespace, project.clone()).await?,

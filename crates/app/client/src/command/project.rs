@@ -60,25 +60,24 @@ impl<'c> SharedFiles<'c> {
         Self::new(cluster, ProjectScope::default())
     }
 
-    /// A project's directory or repository, and other paths. This node's own daemon may read any
-    /// file, as it could without the client.
-    pub(super) fn of(
-        cluster: &'c DaemonClient,
+    pub(super) fn of(cluster: &'c DaemonClient, project: &Path) -> anyhow::Result<Self> {
+        let mut files = Self::none(cluster);
+        files.share(Some(project), &[])?;
+        Ok(files)
+    }
+
+    /// Opens a project's directory or repository, and other paths, to the next orders. This node's
+    /// own daemon may read any file, as it could without the client.
+    pub(super) fn share(
+        &mut self,
         project: Option<&Path>,
         others: &[PathBuf],
-    ) -> anyhow::Result<Self> {
-        if !cluster.is_remote() {
-            return Ok(Self::new(cluster, ProjectScope::unconfined()));
-        }
-
-        let mut scope = ProjectScope::default();
-        for path in others {
-            scope.allow(path).with_context(|| format!("open {}", path.display()))?;
-        }
-        if let Some(path) = project {
-            scope.allow_project(path).with_context(|| format!("open {}", path.display()))?;
-        }
-        Ok(Self::new(cluster, scope))
+    ) -> anyhow::Result<()> {
+        self.local.set_scope(match self.cluster.is_remote() {
+            true => confined_scope(project, others)?,
+            false => ProjectScope::unconfined(),
+        });
+        Ok(())
     }
 
     pub(super) async fn order<O: ProjectOrder>(
@@ -103,6 +102,20 @@ impl<'c> SharedFiles<'c> {
     }
 }
 
+pub(super) fn confined_scope(
+    project: Option<&Path>,
+    others: &[PathBuf],
+) -> anyhow::Result<ProjectScope> {
+    let mut scope = ProjectScope::default();
+    for path in others {
+        scope.allow(path).with_context(|| format!("open {}", path.display()))?;
+    }
+    if let Some(path) = project {
+        scope.allow_project(path).with_context(|| format!("open {}", path.display()))?;
+    }
+    Ok(scope)
+}
+
 /// The project in a directory, with its default files.
 pub(super) fn in_directory(directory: &Path) -> anyhow::Result<ProjectChoice> {
     let place =
@@ -117,6 +130,6 @@ pub(super) async fn current_stack(
     namespace: &str,
 ) -> anyhow::Result<String> {
     let directory = Path::new(".");
-    let mut files = SharedFiles::of(cluster, Some(directory), &[])?;
+    let mut files = SharedFiles::of(cluster, directory)?;
     files.stack_name(namespace, in_directory(directory)?).await
 }

@@ -92,6 +92,7 @@ fn project(files: ComposeFiles) -> anyhow::Result<ProjectOptions> {
         profiles: files.profile,
         env_files: files.env_file,
         environment: environment(),
+        fills_unset_variables: false,
     })
 }
 

@@ -27,6 +27,10 @@ const OF_OTHER_TOOLS: [&str; 3] = ["node_modules", "site-packages", ".github"];
 #[derive(Default)]
 pub struct LocalProject {
     scope: ProjectScope,
+    /// The paths that the manager has asked for while the scope was unconfined.
+    requested: BTreeSet<String>,
+    /// A pipe can be read only once, but each order needs its content.
+    pipes: BTreeMap<PathBuf, Vec<u8>>,
     pub(super) environment: BTreeMap<String, String>,
     pub(super) logins: DockerLogins,
     pub(super) mentions: Mentions,
@@ -57,6 +61,10 @@ fn spell_path_lists(environment: &mut BTreeMap<String, String>) {
     }
 }
 
+fn ignore_list(context: &str) -> String {
+    format!("{context}/.dockerignore")
+}
+
 impl LocalProject {
     /// A project with the variables of this process, and the user's logins.
     #[must_use]
@@ -74,12 +82,28 @@ impl LocalProject {
             spell_path_lists(&mut environment);
         }
 
-        let mut project =
-            Self { scope, environment, logins: DockerLogins::of_user(), ..Self::default() };
-        if let Some(warning) = project.scope.directory.as_deref().and_then(symlink_warning) {
-            project.warn(&warning);
-        }
+        let mut project = Self { environment, logins: DockerLogins::of_user(), ..Self::default() };
+        project.set_scope(scope);
         project
+    }
+
+    /// Changes what the next orders may read.
+    pub fn set_scope(&mut self, scope: ProjectScope) {
+        if let Some(warning) = scope.directory.as_deref().and_then(symlink_warning) {
+            self.warn(&warning);
+        }
+        self.scope = scope;
+    }
+
+    /// Ends an unconfined scope before an order that has input from `other_user`. Beyond `scope`,
+    /// that order gets only the paths that earlier orders have used, and these build contexts.
+    pub fn confine(&mut self, scope: ProjectScope, build_contexts: &[String], other_user: &str) {
+        self.set_scope(scope);
+        self.scope.other_user = Some(other_user.to_owned());
+        self.scope.exact_paths = std::mem::take(&mut self.requested);
+        for context in build_contexts {
+            self.scope.exact_paths.extend([context.clone(), ignore_list(context)]);
+        }
     }
 
     /// Allows the logins to the registries that the user has named in an option. An order does not
@@ -104,6 +128,9 @@ impl LocalProject {
     /// A name in the wrong case is missing, as in a checkout on Linux. The file may be optional,
     /// so the user is also warned.
     fn locate(&mut self, path: &str) -> io::Result<PathBuf> {
+        if self.scope.is_unconfined {
+            self.requested.insert(path.to_owned());
+        }
         match self.scope.locate(path) {
             Err(error) if error.kind() == ErrorKind::InvalidFilename => {
                 // A manager tries both spellings of this name.
@@ -127,6 +154,9 @@ impl LocalProject {
 
     pub(super) fn read(&mut self, path: &str) -> io::Result<Vec<u8>> {
         let place = self.locate(path)?;
+        if let Some(content) = self.pipes.get(&place) {
+            return Ok(content.clone());
+        }
         let metadata = fs::metadata(&place)?;
         if metadata.is_dir() {
             return Err(ErrorKind::IsADirectory.into());
@@ -140,6 +170,9 @@ impl LocalProject {
 
         let mut content = Vec::new();
         File::open(&place)?.take(FILE_BYTES_MAX).read_to_end(&mut content)?;
+        if !metadata.is_file() {
+            self.pipes.insert(place.clone(), content.clone());
+        }
         if let Some(warning) = crlf_warning(&place, &content) {
             self.warn(&warning);
         }
@@ -213,7 +246,7 @@ impl LocalProject {
             let place = self.directory(&path).map_err(|error| failed(&path, error))?;
             let reads_list = name != MAIN_CONTEXT || ignored.is_none();
             if reads_list && place.join(".dockerignore").exists() {
-                let list = format!("{path}/.dockerignore");
+                let list = ignore_list(&path);
                 self.locate(&list).map_err(|error| failed(&list, error))?;
             }
             directories.insert(name, place);

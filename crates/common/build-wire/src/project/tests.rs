@@ -227,3 +227,46 @@ async fn the_questions_of_an_order_are_limited() {
     .await;
     assert_eq!(result.unwrap_err(), TOO_MUCH);
 }
+
+#[test]
+fn a_confined_project_keeps_only_the_exact_paths_that_it_has_used() {
+    let top = tempfile::tempdir().unwrap();
+    let path = |name: &str| format!("{}/{name}", top.path().display());
+    for directory in ["shop", "context"] {
+        fs::create_dir(path(directory)).unwrap();
+    }
+    for name in ["shop/own", "used", "secret", "context/.env"] {
+        fs::write(path(name), name).unwrap();
+    }
+    std::os::unix::fs::symlink("..", path("shop/up")).unwrap();
+
+    let mut project = LocalProject::new(ProjectScope::unconfined());
+    project.read(&path("used")).unwrap();
+    let mut scope = ProjectScope::default();
+    scope.allow_project(path("shop").as_ref()).unwrap();
+    project.confine(scope, &[path("context")], "dev");
+
+    for name in ["shop/own", "used"] {
+        assert_eq!(project.read(&path(name)).unwrap(), name.as_bytes());
+    }
+    project.names(&path("context")).unwrap();
+    for name in ["secret", "shop/../secret", "shop/up/secret", "context/.env"] {
+        let error = project.read(&path(name)).unwrap_err();
+        assert!(error.to_string().contains("that dev stored"), "{name}: {error}");
+    }
+}
+
+#[test]
+fn each_order_gets_the_content_of_a_pipe() {
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+
+    let (reader, mut writer) = io::pipe().unwrap();
+    writer.write_all(b"A=1").unwrap();
+    drop(writer);
+
+    let mut project = LocalProject::new(ProjectScope::unconfined());
+    for _ in 0..2 {
+        assert_eq!(project.read(&format!("/dev/fd/{}", reader.as_raw_fd())).unwrap(), b"A=1");
+    }
+}

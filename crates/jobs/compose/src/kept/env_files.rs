@@ -86,7 +86,7 @@ impl KeptProject {
             }
         }
 
-        if variables.is_empty() {
+        if variables.is_empty() && !loader.fills_unset_variables {
             return Err(entry.error(format!(
                 "{shown} is missing; add it, or give its variables to the stack with --env or \
                  `pontoon stack set`"

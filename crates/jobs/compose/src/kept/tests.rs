@@ -187,3 +187,17 @@ fn a_service_behind_a_public_one_waits_for_its_exposed_port() {
         assert_eq!(service.spec["Labels"]["pontoon.expected-port"].as_str(), port, "{text}");
     }
 }
+
+#[test]
+fn a_scan_gets_past_the_variables_that_only_the_stack_has() {
+    let text = "services:\n  \
+        db: {image: 'db:$TAG', ports: ['${PORT}:80'], environment: {A: '${KEY:?}'}, env_file: .env}\n  \
+        web: {build: '${SOURCE:-../web}'}";
+    let files = FilesInMemory::new(&[("/srv/shop/compose.yaml", text)]);
+    let options = ProjectOptions { directory: "/srv/shop".into(), ..ProjectOptions::default() };
+    let settings = StackVersion::default();
+
+    assert!(snapshot(&shop(), &options, &files, &settings).is_err());
+    let builds = scan(&shop(), &options, &files, &settings).unwrap();
+    assert_eq!(builds[0].build.context, Path::new("/srv/web"));
+}

@@ -7,7 +7,7 @@ use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
 use pontoon_image::Digest;
 use pontoon_recipe::{ARGUMENT_VARIABLES_HASH, ProjectDirectory, Recipe, SECRET_VARIABLES};
 
-use super::{Source, SourceBuilder};
+use super::Source;
 use crate::source_tree::SourceTree;
 
 /// The recipe of a Dockerfile that the user has kept.
@@ -147,7 +147,7 @@ impl Source<'_> {
     pub(super) async fn complete(
         &self,
         wanted: &mut ImageBuild,
-        builder: &mut (dyn SourceBuilder + Send),
+        note: &mut (dyn FnMut(&str) + Send),
     ) -> Result<String, String> {
         let service = wanted.service.clone();
         let failed = |why: String| format!("build {service}: {why}");
@@ -161,10 +161,10 @@ impl Source<'_> {
             Origin::User => return Ok(String::new()),
             Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, KEPT.to_owned()),
             Origin::Generated(recipe) => {
-                builder.note(&format!("no Dockerfile: found {}", recipe.summary));
+                note(&format!("no Dockerfile: found {}", recipe.summary));
                 wanted.build.notices.extend(recipe.warnings);
                 for file in recipe.env_files.iter().filter(|file| !private.contains(file)) {
-                    builder.note(&format!(
+                    note(&format!(
                         "{file} stays out of the image; its variables apply only by --env-file, or \
                          by `env_file` in a Compose file"
                     ));

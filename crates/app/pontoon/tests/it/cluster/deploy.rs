@@ -62,6 +62,7 @@ scenario!(three_managers: set_up => [
     guests::a_commit_waits_for_approval (after guests::root_gets_what_its_file_needs),
     guests::a_stack_of_docker_is_not_taken_over,
     guests::a_project_has_limits,
+    guests::a_deployers_variables_choose_no_file_of_root,
     guests::the_setting_lifts_grants_but_not_pod_security,
 ]);
 

@@ -7,6 +7,7 @@ use pontoon_model::stack::{ServiceImage, StackName, StackVersion};
 use pontoon_model::stack_previews::Preview;
 
 use super::*;
+use crate::SourceBuilder;
 
 const SERVER: (&str, &str) = ("package.json", r#"{"scripts": {"start": "node a.js"}}"#);
 

@@ -4,6 +4,7 @@
 mod holders;
 mod pusher;
 mod reaches;
+mod root_files;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ pub(super) use self::holders::{
 };
 pub(super) use self::pusher::a_commit_waits_for_approval;
 use self::reaches::{FILES, HARMLESS, OF_NODES, OF_OTHERS, OF_THE_PUBLIC, Reach, TAKEN};
+pub(super) use self::root_files::a_deployers_variables_choose_no_file_of_root;
 use super::{Cluster, QUICK, assert_refused};
 use crate::cluster::kubectl::split_words;
 use crate::world::{CommandOutput, text};
