@@ -177,12 +177,14 @@ pub struct DaemonClient {
     socket: PathBuf,
     /// Gets the requests in place of the socket.
     remote: Option<Arc<RemoteCluster>>,
+    /// How the cluster was chosen, if the command had a choice.
+    chosen_from: Option<Arc<(ClusterSources, ClusterChoice)>>,
 }
 
 impl DaemonClient {
     /// A client of the daemon with this run directory.
     pub fn new(run_dir: &Path) -> Self {
-        Self { socket: run_dir.join(SOCKET), remote: None }
+        Self { socket: run_dir.join(SOCKET), remote: None, chosen_from: None }
     }
 
     /// Connects to the cluster that the options name. By default that is this node's, or on
@@ -191,12 +193,14 @@ impl DaemonClient {
     /// # Errors
     /// If there is no cluster, it cannot be reached, or it is not Pontoon.
     pub async fn choose(global: &Global, choice: &ClusterChoice) -> anyhow::Result<Self> {
-        let (local, is_node) = (Self::new(&global.run_dir), is_node(global));
+        let is_node = is_node(global);
         let sources = ClusterSources {
             owns_node: is_node && computer::is_root(),
             names_daemon: names_daemon(global),
             ..ClusterSources::of_process()
         };
+        let chosen_from = Some(Arc::new((sources.clone(), choice.clone())));
+        let local = Self { chosen_from, ..Self::new(&global.run_dir) };
         if let Some(context) = sources.choose(choice)? {
             let is_implicit = context.login.is_some() && choice.context.is_none();
             let remote = RemoteCluster::connect(context).boxed().await?;
@@ -213,6 +217,12 @@ impl DaemonClient {
         );
         local.connect().await?;
         Ok(local)
+    }
+
+    /// Fails if a project with this `x-context` is meant for another cluster.
+    pub(crate) fn check_pin(&self, pin: &str) -> anyhow::Result<()> {
+        let Some((sources, choice)) = self.chosen_from.as_deref() else { return Ok(()) };
+        sources.check_pin(choice, self.remote.as_deref().map(RemoteCluster::context_name), pin)
     }
 
     /// Names a remote cluster on standard error, once.

@@ -159,6 +159,23 @@ pub fn snapshot(
     Ok((stack, kept))
 }
 
+/// The `x-context` of the Compose files that [`snapshot`] loads with the same arguments. Files that
+/// cannot be parsed have none; the snapshot reports their error.
+#[must_use]
+pub fn pinned_context(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+    earlier: &StackVersion,
+) -> Option<String> {
+    let files: &dyn ProjectFiles = &PreviewFiles::of(files, options, earlier);
+    let mut options = with_earlier_shell(options, files, earlier);
+    if is_app(&options, files, earlier).ok()? {
+        return None;
+    }
+    options.environment.extend(earlier.variables.clone());
+    project::pinned_context(&options, files).ok()?
+}
+
 /// Reads the files that a project uses without the variables that its stack has stored, and returns
 /// its builds. An unset variable gets a placeholder, so that it rarely ends the load early.
 ///
@@ -170,6 +187,7 @@ pub fn scan(
     files: &dyn ProjectFiles,
     settings: &StackVersion,
 ) -> Result<Vec<ImageBuild>, ComposeError> {
+    let files: &dyn ProjectFiles = &PreviewFiles::of(files, options, settings);
     let app = is_app(options, files, settings)?.then(|| settings.app.clone().unwrap_or_default());
     let version = StackVersion { app, ..settings.clone() };
     let options = ProjectOptions { fills_unset_variables: true, ..options.clone() };

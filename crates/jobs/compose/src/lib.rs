@@ -50,8 +50,8 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    STEP_LABEL, has_compose_file, hidden_from_preview, kept_name, load_kept, private_files, scan,
-    snapshot,
+    STEP_LABEL, has_compose_file, hidden_from_preview, kept_name, load_kept, pinned_context,
+    private_files, scan, snapshot,
 };
 pub use lifetime::Lifetime;
 pub use listing::FileListing;

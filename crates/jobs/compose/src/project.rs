@@ -96,6 +96,20 @@ pub fn project_name(
     Ok(open(options, &mut loader)?.name)
 }
 
+/// The top-level `x-context` of the last Compose file that has one.
+pub(crate) fn pinned_context(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+) -> ComposeResult<Option<String>> {
+    let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
+    let roots = open(options, &mut loader)?.roots;
+    Ok(roots.iter().rev().find_map(|root| match &root.map()?.get("x-context")?.value {
+        YamlValue::Text(name) => Some(name.clone()),
+        // Some projects keep an anchor under this name.
+        _ => None,
+    }))
+}
+
 /// Those of these variables that neither the shell nor a file of the project sets.
 pub(crate) fn unset_among(
     candidates: &BTreeMap<String, String>,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
-use pontoon_compose::ProjectOptions;
+use pontoon_compose::{ProjectOptions, pinned_context};
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_model::rehearsal::Outlet;
+use pontoon_model::stack::StackVersion;
 use pontoon_model::stack_order::ProjectChoice;
 use pontoon_stacks::{Checkout, ClientTree, SourceBuilder, SourceTree, build_checkout};
 use serde::de::DeserializeOwned;
@@ -49,10 +50,28 @@ impl Session {
             files: paths(files),
             env_files: paths(env_files),
             profiles,
+            name: Some(self.caller.stack.name.clone()).filter(|name| !name.is_empty()),
             ..ProjectOptions::default()
         };
         let tree = ClientTree::open(self.client.clone()).await?;
         Ok((SourceTree::Client(Arc::new(tree)), options))
+    }
+
+    /// Opens a stack's project. The client first confirms the `x-context` of the files that are
+    /// loaded with the settings of `earlier`.
+    pub(super) async fn open_project(
+        &self,
+        project: ProjectChoice,
+        earlier: &StackVersion,
+    ) -> Result<(SourceTree, ProjectOptions), String> {
+        let (tree, options) = self.open(project).await?;
+        let earlier = earlier.clone();
+        let context =
+            tree.load(&options, move |options, tree| Ok(pinned_context(options, tree, &earlier)));
+        if let Some(name) = context.await? {
+            self.client.confirm_context(name).await.map_err(|error| error.to_string())?;
+        }
+        Ok((tree, options))
     }
 
     /// Fetches a repository. That needs the right to build, as following a branch does.

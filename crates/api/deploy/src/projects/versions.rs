@@ -20,7 +20,7 @@ use super::session::{CheckoutBuilder, ClientBuilder, Session, parse};
 const CHECKED_VARIABLES_MAX: usize = 200;
 
 pub(super) async fn name(session: Session, order: NameOrder) -> Result<String, String> {
-    let (tree, options) = session.open(order.project).await?;
+    let (tree, options) = session.open_project(order.project, &StackVersion::default()).await?;
     tree.load(&options, |options, tree| kept_name(options, tree).map_err(|why| why.to_string()))
         .await
 }
@@ -43,8 +43,7 @@ pub(super) async fn of_project(
         preview.parent_files = files_of_parent(&session, parent).await?;
     }
 
-    let (tree, mut options) = session.open(order.project).await?;
-    options.name = Some(stack.name.clone());
+    let (tree, options) = session.open_project(order.project, &earlier).await?;
     let source = Source {
         stack: &stack,
         tree: &tree,
@@ -69,7 +68,7 @@ pub(super) async fn of_project(
 pub(super) async fn scan(session: Session, order: ScanOrder) -> Result<ProjectScan, String> {
     let stack = &session.caller.stack;
     let settings = parse(order.settings)?;
-    let (tree, options) = session.open(order.project).await?;
+    let (tree, options) = session.open_project(order.project, &settings).await?;
     let source = Source { stack, tree: &tree, options: &options, earlier: &settings, commit: "" };
 
     let contexts = source.scan().await;
@@ -117,7 +116,7 @@ pub(super) async fn dockerfile(
     order: DockerfileOrder,
 ) -> Result<GeneratedDockerfile, String> {
     let (stack, earlier) = (&session.caller.stack, parse(order.earlier)?);
-    let (tree, options) = session.open(order.project).await?;
+    let (tree, options) = session.open_project(order.project, &earlier).await?;
     let source = Source { stack, tree: &tree, options: &options, earlier: &earlier, commit: "" };
     let Generated { dockerfile, ignored, summary, warnings, .. } = source.generate().await?;
 

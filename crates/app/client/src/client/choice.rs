@@ -41,6 +41,35 @@ impl ClusterSources {
 
     /// The context for these options; `None` leaves only this node's daemon.
     pub(super) fn choose(&self, choice: &ClusterChoice) -> anyhow::Result<Option<ClusterContext>> {
+        self.choose_with_pin(choice, || local_pin(choice))
+    }
+
+    /// Fails if the `x-context` that a manager reports leads elsewhere than to the `chosen` context.
+    pub(super) fn check_pin(
+        &self,
+        choice: &ClusterChoice,
+        chosen: Option<&str>,
+        pin: &str,
+    ) -> anyhow::Result<()> {
+        // This pin has made the choice, and any warning about it is already printed.
+        if local_pin(choice).is_ok_and(|known| known.as_deref() == Some(pin)) {
+            return Ok(());
+        }
+        let wanted = self.choose_with_pin(choice, || Ok(Some(pin.to_owned())))?;
+        ensure!(
+            wanted.map(|context| context.name).as_deref() == chosen,
+            "the Compose files have `x-context: {pin}`, but this command is connected to {}; \
+             nothing was changed. Run it again with `--context {pin}`",
+            chosen.unwrap_or("this node")
+        );
+        Ok(())
+    }
+
+    fn choose_with_pin(
+        &self,
+        choice: &ClusterChoice,
+        pin: impl FnOnce() -> anyhow::Result<Option<String>>,
+    ) -> anyhow::Result<Option<ClusterContext>> {
         if let Some(path) = &choice.kubeconfig {
             return context_in(std::slice::from_ref(path), choice.context.as_deref()).map(Some);
         }
@@ -55,7 +84,7 @@ impl ClusterSources {
         if (self.owns_node && !may_leave_node) || (self.names_daemon && self.listed.is_none()) {
             return Ok(None);
         }
-        if let Some(name) = pinned_context(choice.project.as_deref().unwrap_or(Path::new(".")))? {
+        if let Some(name) = pin()? {
             if let Some(context) = self.find(&own, &name)? {
                 return Ok(Some(context));
             }
@@ -98,6 +127,10 @@ impl ClusterSources {
     fn kubectl_files(&self) -> &[PathBuf] {
         self.listed.as_deref().unwrap_or(self.of_kubectl.as_slice())
     }
+}
+
+fn local_pin(choice: &ClusterChoice) -> anyhow::Result<Option<String>> {
+    pinned_context(choice.project.as_deref().unwrap_or(Path::new(".")))
 }
 
 fn context_in(files: &[PathBuf], name: Option<&str>) -> anyhow::Result<ClusterContext> {

@@ -1,5 +1,6 @@
 //! `x-context`, which pins a project to a cluster. It is the only field of a Compose file that the
-//! client reads, since no manager is known before.
+//! client reads, since no manager is known before. This only picks the cluster to connect to: the
+//! manager then reports the pin of the files that it really loads, and the client checks that.
 
 use std::fs::File;
 use std::io::Read;
@@ -21,7 +22,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The context that a project names, given as its Compose file or a directory in it.
 pub(crate) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
-    for path in compose_files(project) {
+    for path in files_of_shell(project).into_iter().chain(compose_files(project)) {
         let action = || format!("read `{FIELD}` in {}", path.display());
         let mut content = Vec::new();
         File::open(&path)
@@ -32,6 +33,15 @@ pub(crate) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
         }
     }
     Ok(None)
+}
+
+/// The existing files that `$COMPOSE_FILE` names for a directory, with the last one first.
+fn files_of_shell(project: &Path) -> Vec<PathBuf> {
+    let listed = std::env::var_os("COMPOSE_FILE").filter(|_| project.is_dir()).unwrap_or_default();
+    let paths = std::env::split_paths(&listed).map(|path| project.join(path));
+    let mut files = Vec::from_iter(paths.filter(|path| path.is_file()));
+    files.reverse();
+    files
 }
 
 /// The nearest Compose files at or above a path, within its repository. An override comes first.

@@ -63,6 +63,10 @@ impl RemoteCluster {
         })
     }
 
+    pub(super) fn context_name(&self) -> &str {
+        &self.context.name
+    }
+
     pub(super) fn announce(&self) {
         self.announcement.call_once(|| {
             output::note(&format!("cluster: {} ({})", self.context.name, self.route));

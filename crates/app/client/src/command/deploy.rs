@@ -15,7 +15,7 @@ use pontoon_model::stack_git::project_name;
 use pontoon_model::stack_order::VersionOrder;
 use serde_json::json;
 
-use self::files::{confine_root, project_of, share};
+use self::files::{confine_root, project_of, scan, share};
 use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
@@ -51,12 +51,18 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     if let Some(why) = (STACKS.validate_name)(&name).first() {
         return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
     }
+    let id = StackName::new(&options.namespace.namespace, &name);
+    let lacks_namespace = lacks_namespace(cluster, &id.namespace).await;
+    if lacks_namespace || options.preview.is_some() {
+        check_context(files, &id, &options).await?;
+    }
     if let Some(preview) = &options.preview {
-        let parent = StackName::new(&options.namespace.namespace, &name);
-        name = previews::open(cluster, &parent, preview, options.plan.dry_run).await?;
+        name = previews::open(cluster, &id, preview, options.plan.dry_run).await?;
     }
     let client = StackClient { cluster, namespace: &options.namespace.namespace, name: &name };
-    create_namespace(client, options.plan.dry_run).await?;
+    if lacks_namespace {
+        create_namespace(client, options.plan.dry_run).await?;
+    }
 
     let deployer = Deployer { client, options: options.plan, output: global.output };
     let written = match (&options.repository.git, &options.template) {
@@ -85,19 +91,28 @@ fn is_dockerfile(path: &Path) -> bool {
     has_part(&["dockerfile", "containerfile"]) && !has_part(&["yaml", "yml", "json"])
 }
 
-/// Creates the stack's namespace if it is missing. Whoever may not look it up learns that later.
+/// Checks the project's `x-context` ahead of the writes that come before its version is made.
+async fn check_context(
+    files: &mut SharedFiles<'_>,
+    stack: &StackName,
+    options: &DeployOptions,
+) -> anyhow::Result<()> {
+    let other_sources = [&options.repository.git, &options.template, &options.app.image];
+    // If the deployment needs a directory that cannot be shared, it says so later.
+    if other_sources.iter().all(|source| source.is_none()) && share(files, options, true).is_ok() {
+        scan(files, stack, options).await?;
+    }
+    Ok(())
+}
+
+/// A user who may not look up the namespace learns later that it is missing.
+async fn lacks_namespace(cluster: &DaemonClient, name: &str) -> bool {
+    let path = format!("{NAMESPACES}/{name}");
+    name != NAMESPACE_DEFAULT && cluster.get(&path).await.is_err_and(|error| is_not_found(&error))
+}
+
 async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::Result<()> {
     let name = client.namespace;
-    if name == NAMESPACE_DEFAULT
-        || !client
-            .cluster
-            .get(&format!("{NAMESPACES}/{name}"))
-            .await
-            .is_err_and(|error| is_not_found(&error))
-    {
-        return Ok(());
-    }
-
     ensure!(!is_dry_run, "a dry run needs its namespace; run `kubectl create namespace {name}`");
     let created = client.cluster.post(NAMESPACES, &json!({"metadata": {"name": name}})).await;
     created.with_context(|| format!("create the namespace {name}"))?;

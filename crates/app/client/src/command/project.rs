@@ -1,5 +1,6 @@
 //! Sends orders about a project to a manager, which asks for the files that it needs.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -53,7 +54,18 @@ pub(super) struct SharedFiles<'c> {
 
 impl<'c> SharedFiles<'c> {
     pub(super) fn new(cluster: &'c DaemonClient, scope: ProjectScope) -> Self {
-        Self { cluster, local: LocalProject::new(scope) }
+        let mut local = LocalProject::new(scope);
+        let client = cluster.clone();
+        let mut accepted = None;
+        local.set_context_check(move |pin| {
+            // Each order reports the pin, and one warning about it is enough.
+            if accepted.as_deref() != Some(pin) {
+                client.check_pin(pin).map_err(|error| io::Error::other(format!("{error:#}")))?;
+                accepted = Some(pin.to_owned());
+            }
+            Ok(())
+        });
+        Self { cluster, local }
     }
 
     pub(super) fn none(cluster: &'c DaemonClient) -> Self {

@@ -48,7 +48,7 @@ struct Session<'a> {
     connection: Connection,
     project: &'a mut LocalProject,
     report: &'a mut (dyn FnMut(ProjectEvent) + Send),
-    /// What has ended the whole order in the middle of a build.
+    /// What has ended the whole order in the middle of an answer.
     ending: Option<io::Error>,
 }
 
@@ -105,6 +105,10 @@ impl Session<'_> {
             Question::List { path, skipped } => json!(self.project.list(&path, &skipped)?),
             Question::Names { path } => json!(self.project.names(&path)?),
             Question::Variables { names } => json!(self.project.variables(names)),
+            Question::Context { name } => {
+                self.ending = self.project.check_context(&name).err();
+                Value::Null
+            }
             Question::Build(files) => self.build(files).await.map(|()| Value::Null)?,
         })
     }

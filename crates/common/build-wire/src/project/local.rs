@@ -23,6 +23,9 @@ const FILE_BYTES_MAX: u64 = (4 << 20) + 1;
 /// Files in these directories name tokens and registries that no deployment needs.
 const OF_OTHER_TOOLS: [&str; 3] = ["node_modules", "site-packages", ".github"];
 
+/// Fails if a project with this `x-context` is meant for another cluster.
+type ContextCheck = Box<dyn FnMut(&str) -> io::Result<()> + Send + Sync>;
+
 /// The files, variables and logins that a client has for a project, and what it has sent of them.
 #[derive(Default)]
 pub struct LocalProject {
@@ -31,6 +34,7 @@ pub struct LocalProject {
     requested: BTreeSet<String>,
     /// A pipe can be read only once, but each order needs its content.
     pipes: BTreeMap<PathBuf, Vec<u8>>,
+    context_check: Option<ContextCheck>,
     pub(super) environment: BTreeMap<String, String>,
     pub(super) logins: DockerLogins,
     pub(super) mentions: Mentions,
@@ -85,6 +89,18 @@ impl LocalProject {
         let mut project = Self { environment, logins: DockerLogins::of_user(), ..Self::default() };
         project.set_scope(scope);
         project
+    }
+
+    /// Ends an order before any build if `check` refuses the `x-context` that the manager finds.
+    pub fn set_context_check(
+        &mut self,
+        check: impl FnMut(&str) -> io::Result<()> + Send + Sync + 'static,
+    ) {
+        self.context_check = Some(Box::new(check));
+    }
+
+    pub(super) fn check_context(&mut self, name: &str) -> io::Result<()> {
+        self.context_check.as_mut().map_or(Ok(()), |check| check(name))
     }
 
     /// Changes what the next orders may read.

@@ -166,6 +166,18 @@ impl ProjectClient {
         parse_answer(&self.fetch(&[Question::Variables { names }]).await?.concat())
     }
 
+    /// Reports the project's `x-context`. Only the client knows whether that is this cluster.
+    ///
+    /// # Errors
+    /// If the client ends the order.
+    pub async fn confirm_context(&self, name: String) -> io::Result<()> {
+        match parse_answer(&self.fetch(&[Question::Context { name }]).await?.concat()) {
+            // A client of 0.5.0 does not know the question.
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
+            answer => answer,
+        }
+    }
+
     /// Waits until a message or a ping could not be written.
     pub async fn closed(&self) {
         self.0.outgoing.closed().await;

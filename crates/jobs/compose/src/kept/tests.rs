@@ -201,3 +201,30 @@ fn a_scan_gets_past_the_variables_that_only_the_stack_has() {
     let builds = scan(&shop(), &options, &files, &settings).unwrap();
     assert_eq!(builds[0].build.context, Path::new("/srv/web"));
 }
+
+#[test]
+fn the_context_is_that_of_the_loaded_files_however_they_were_chosen() {
+    let both = "compose.yaml:staging.yaml";
+    let variables = BTreeMap::from([("COMPOSE_FILE".to_owned(), both.to_owned())]);
+    let env_file = format!("COMPOSE_FILE={both}");
+    let files = FilesInMemory::new(&[
+        ("/shop/compose.yaml", "x-context: prod"),
+        ("/shop/compose.override.yaml", "x-context: &build {context: .}"),
+        ("/shop/staging.yaml", "x-context: staging"),
+        ("/shop/staging.env", &env_file),
+    ]);
+    let plain = ProjectOptions { directory: "/shop".into(), ..ProjectOptions::default() };
+    let new = StackVersion::default();
+    let context = |options: &ProjectOptions, earlier| pinned_context(options, &files, earlier);
+
+    assert_eq!(context(&plain, &new).unwrap(), "prod");
+    for options in [
+        ProjectOptions { files: both.split(':').map(PathBuf::from).collect(), ..plain.clone() },
+        ProjectOptions { environment: variables.clone(), ..plain.clone() },
+        ProjectOptions { env_files: vec!["staging.env".into()], ..plain.clone() },
+    ] {
+        assert_eq!(context(&options, &new).unwrap(), "staging", "{options:?}");
+    }
+    let stored = StackVersion { variables, ..StackVersion::default() };
+    assert_eq!(context(&plain, &stored).unwrap(), "staging");
+}

@@ -90,3 +90,20 @@ fn removing_the_current_context_leads_to_no_other_cluster() {
 
     assert!(chosen(&laptop, &ClusterChoice::default()).contains("pontoon context use"));
 }
+
+#[test]
+fn a_reported_pin_must_lead_to_the_chosen_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let laptop = ClusterSources { listed: None, ..sources(directory.path()) };
+    let choice = ClusterChoice { project: Some(directory.path().into()), ..Default::default() };
+    let error = |pin| laptop.check_pin(&choice, Some("own"), pin).unwrap_err().to_string();
+
+    laptop.check_pin(&choice, Some("own"), "own").unwrap();
+    assert!(error("shared").ends_with("`--context shared`"));
+    assert!(error("unknown").contains("--name unknown"));
+
+    let named = ClusterChoice { context: Some("own".to_owned()), ..choice.clone() };
+    laptop.check_pin(&named, Some("own"), "shared").unwrap();
+    let node = ClusterSources { owns_node: true, ..laptop.clone() };
+    assert!(node.check_pin(&choice, None, "own").is_err());
+}

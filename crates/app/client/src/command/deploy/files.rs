@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use pontoon_model::stack::{Stack, StackName, StackVersion};
 use pontoon_model::stack_order::{ProjectChoice, ProjectScan, ScanOrder};
+use pontoon_model::stack_previews::Preview;
 use serde_json::json;
 
 use super::settings;
@@ -64,6 +65,8 @@ pub(super) async fn scan(
 ) -> anyhow::Result<ProjectScan> {
     let mut settings = StackVersion::default();
     settings::update_version(&mut settings, options);
+    // A preview reads no `.env` unless it is named, so neither does its scan.
+    settings.preview = options.preview.is_some().then(Preview::default);
 
     let order = ScanOrder { project: project_of(options)?, settings: json!(settings) };
     match files.order(stack, &order).await {

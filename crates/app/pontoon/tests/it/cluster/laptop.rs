@@ -26,6 +26,7 @@ scenario!(one_manager: set_up => [
     logins::an_invitation_works_through_the_page (after a_folder_is_deployed_and_entered_over_ssh),
     logins::the_certificate_of_an_invitation_has_its_rights_and_ends_with_it,
     projects::a_file_outside_of_the_project_is_sent_only_if_it_is_named,
+    projects::files_for_another_context_change_nothing,
     foreign::another_kind_of_cluster_gets_no_token,
     entry::a_new_task_has_the_streams_and_the_exit_code_of_its_command (after a_folder_is_deployed_and_entered_over_ssh),
     entry::a_deployer_enters_only_the_tasks_of_stacks (after a_folder_is_deployed_and_entered_over_ssh),

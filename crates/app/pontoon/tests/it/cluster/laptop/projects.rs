@@ -1,6 +1,7 @@
 //! What a manager gets of a project.
 
 use super::{COMPOSE_FILE, DOCKERFILE, Laptop};
+use crate::world::run;
 
 /// The manager shares this disk, so it would find the file by itself.
 pub(super) fn a_file_outside_of_the_project_is_sent_only_if_it_is_named(laptop: &Laptop) {
@@ -27,4 +28,28 @@ pub(super) fn a_preview_lacks_the_variable_file_of_its_parent(laptop: &Laptop) {
 
     let refusal = laptop.pontoon("deploy ../wiki --preview draft").expect_error();
     assert!(refusal.contains("live.cfg") && refusal.contains("not found"), "{refusal}");
+}
+
+pub(super) fn files_for_another_context_change_nothing(laptop: &Laptop) {
+    let both = "compose.yaml:staging.yaml";
+    laptop.write("../pinned/compose.yaml", "services: {web: {build: ., scale: 0}}");
+    laptop.write("../pinned/Dockerfile", "FROM box:1");
+    laptop.write("../pinned/staging.yaml", "x-context: staging");
+
+    let mut from_shell = laptop.command(super::OWNER, "deploy ../pinned");
+    from_shell.env("COMPOSE_FILE", both);
+    let mut results = vec![run(from_shell)];
+    results.push(laptop.pontoon(&format!("deploy ../pinned --env COMPOSE_FILE={both}")));
+    laptop.write("../pinned/.env", &format!("COMPOSE_FILE={both}"));
+    for options in ["", "--name pinned", "--name pinned --namespace pinned"] {
+        results.push(laptop.pontoon(&format!("deploy ../pinned {options}")));
+    }
+
+    for result in results {
+        let error = result.expect_error();
+        assert!(error.contains("`x-context: staging`") && !error.contains("building"), "{error}");
+    }
+    let objects = laptop.world.kubectl("a", &["get", "namespaces,stacks", "-A"]).expect_ok().out;
+    assert!(!objects.contains("pinned"), "{objects}");
+    laptop.pontoon("deploy ../pinned --context my-server --dry-run").expect_ok();
 }
