@@ -62,6 +62,8 @@ pub struct NetworkConfig {
     pub allow_metadata: bool,
     /// Whether pods may send from any address or MAC.
     pub allow_spoofing: bool,
+    /// Networks without nodes, to which pods may send on the overlay's UDP port.
+    pub allow_vxlan_to: Vec<Ipv4Net>,
 }
 
 impl NetworkConfig {
@@ -98,6 +100,7 @@ impl NetworkConfig {
             forward_from: Vec::new(),
             allow_metadata: false,
             allow_spoofing: false,
+            allow_vxlan_to: Vec::new(),
         }
     }
 

@@ -236,7 +236,10 @@ fn forwarding(config: &NetworkConfig) -> ForwardingSettings {
         service_cidr: config.service_cidr,
         // A relay forwards from the tunnel into the tunnel.
         devices: vec![config.bridge.clone(), config.vxlan.clone(), config.tunnel.clone()],
-        overlay: (config.vxlan_port, config.vxlan_id),
+        vxlan_device: config.vxlan.clone(),
+        vxlan_port: config.vxlan_port,
+        vni: config.vxlan_id,
+        vxlan_to: config.allow_vxlan_to.clone(),
         from: config.forward_from.clone(),
         metadata: config.allow_metadata,
     }

@@ -116,6 +116,8 @@ pub struct DaemonConfig {
     pub allow_metadata: bool,
     /// Whether pods may send from any address or MAC.
     pub allow_spoofing: bool,
+    /// Networks without nodes, to which pods may send on the overlay's UDP port.
+    pub allow_vxlan_to: Vec<Ipv4Net>,
     /// Whether containers get writable copies of files from ConfigMaps and Secrets.
     pub writable_config_volumes: bool,
     /// Whether the data of a deleted volume is erased at once.
@@ -413,6 +415,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         forward_from: Vec::new(),
         allow_metadata: false,
         allow_spoofing: false,
+        allow_vxlan_to: Vec::new(),
         writable_config_volumes: false,
         erase_deleted_volumes: false,
         apparmor: true,

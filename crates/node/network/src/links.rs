@@ -25,6 +25,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use host_bridge::set_default_route;
+pub(crate) use segment::VXLAN as SEGMENT_VXLAN;
 
 /// Prefix of our links' aliases; the owner's name follows.
 const ALIAS_PREFIX: &str = "pontoon:";

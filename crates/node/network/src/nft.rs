@@ -4,6 +4,7 @@
 mod balance;
 mod batch;
 mod bridges;
+mod checked_vni;
 mod clamp;
 mod direct;
 mod docker;
@@ -38,6 +39,7 @@ pub(crate) fn is_marker_chain(chain: &str) -> bool {
 }
 
 pub(crate) use bridges::BridgeRules;
+pub(crate) use checked_vni::CheckedVniGuard;
 pub use clamp::{MssClamp, NarrowPaths};
 pub(crate) use direct::DIRECT_MARK;
 pub use direct::DirectBorder;

@@ -266,7 +266,10 @@ pub(crate) fn default_forwarding() -> ForwardingSettings {
         cluster_cidr: cluster_cidr(),
         service_cidr: service_cidr(),
         devices: vec!["br0".to_owned(), "vx0".to_owned()],
-        overlay: (4789, 1),
+        vxlan_device: "vx0".to_owned(),
+        vxlan_port: 4789,
+        vni: 1,
+        vxlan_to: Vec::new(),
         from: Vec::new(),
         metadata: false,
     }

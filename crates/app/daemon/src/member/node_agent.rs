@@ -51,6 +51,7 @@ pub(super) fn create_agent(
     agent.network.forward_from = config.forward_from.clone();
     agent.network.allow_metadata = config.allow_metadata;
     agent.network.allow_spoofing = config.allow_spoofing;
+    agent.network.allow_vxlan_to = config.allow_vxlan_to.clone();
     agent.writable_config_volumes = config.writable_config_volumes;
     agent.ipv6_ports = config.ipv6_ports;
     agent.apparmor = config.apparmor && pontoon_container::apparmor::is_enabled();

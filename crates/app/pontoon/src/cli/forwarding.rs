@@ -18,4 +18,8 @@ pub(crate) struct ForwardingOptions {
     /// can then pose as other pods
     #[arg(long, env = "PONTOON_ALLOW_SPOOFING", hide_env_values = true)]
     pub allow_spoofing: bool,
+    /// Allow pods to send to the overlay's UDP port in this external network; repeatable; it must
+    /// not include any node's address
+    #[arg(long, env = "PONTOON_ALLOW_VXLAN_TO", hide_env_values = true, value_delimiter = ',', value_name = "CIDR", value_parser = parse_network)]
+    pub allow_vxlan_to: Vec<Ipv4Net>,
 }

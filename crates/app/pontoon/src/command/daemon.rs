@@ -102,6 +102,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         forward_from: options.forwarding.forward_from,
         allow_metadata: options.forwarding.allow_metadata,
         allow_spoofing: options.forwarding.allow_spoofing,
+        allow_vxlan_to: options.forwarding.allow_vxlan_to,
         writable_config_volumes: options.writable_config_volumes,
         erase_deleted_volumes: options.erase_deleted_volumes,
         apparmor: !options.no_apparmor,

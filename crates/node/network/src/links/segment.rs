@@ -22,7 +22,7 @@ use std::os::fd::AsFd;
 
 const BRIDGE: &str = "br0";
 /// Kernels before 6.14 refuse this name if the host has a device with it, too.
-const VXLAN: &str = "pontoon-segment";
+pub(crate) const VXLAN: &str = "pontoon-segment";
 /// The routing table for packets that a pod sends from its address in the pod network, and the
 /// priority of the rule that selects it.
 const REPLIES: u32 = 2377;

@@ -1,6 +1,7 @@
 //! The forward guard, a filter for packets that a node forwards, from and to pods.
 
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
+use super::checked_vni;
 use super::direct::DirectBorder;
 use super::element::ElementField;
 use super::filter::{FilterTable, SetMembers};
@@ -25,8 +26,6 @@ pub(super) const HOOK: Hook = Hook {
 /// After NAT, and after the hooks of other programs.
 const LEAVING: Hook =
     Hook { chain: "postrouting", number: libc::NF_INET_POST_ROUTING, priority: 300, ..HOOK };
-/// The lowest VNI of additional networks.
-const FIRST_SEGMENT: u32 = 4096;
 /// The prefix of pods on a node where only bridges have IPv6. No packet has it (RFC 6666).
 const NO_PODS: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0);
 /// Some clouds, such as Azure, have their DNS server at the same address.
@@ -49,8 +48,12 @@ pub struct ForwardingSettings {
     pub service_cidr: Ipv4Net,
     /// The devices by which the cluster's packets arrive: the pods' bridge and the VXLAN device.
     pub devices: Vec<String>,
-    /// The overlay's UDP port and VNI, in this order.
-    pub overlay: (u16, u32),
+    /// The overlay's device, UDP port and VNI.
+    pub vxlan_device: String,
+    pub vxlan_port: u16,
+    pub vni: u32,
+    /// Networks without nodes, to which pods may send on the overlay's port.
+    pub vxlan_to: Vec<Ipv4Net>,
     /// Other networks that may connect to pods and services.
     pub from: Vec<Ipv4Net>,
     /// Whether pods may connect to the cloud's metadata service.
@@ -58,8 +61,8 @@ pub struct ForwardingSettings {
 }
 
 /// The table that drops packets that a node must not forward:
-/// - VXLAN packets of our VNI, and of those from 4096 on, from pods to the outside: once
-///   masqueraded, they would have the address of a node, which other nodes accept;
+/// - packets from pods to the overlay's port outside the cluster: once masqueraded, they would have
+///   the address of a node, which other nodes accept;
 /// - connections of pods to the cloud's metadata service, which are rejected;
 /// - connections from outside the cluster to pods and services, except by a port of this node;
 /// - all other forwarded packets, unless the host forwarded them before there was a node.
@@ -202,6 +205,7 @@ fn add_rules(batch: &mut NftBatch, variant: &RuleVariant, forwarding: &Forwardin
     let ForwardingSettings { cluster_cidr, service_cidr, devices, from, .. } = forwarding;
     let RuleVariant { stack, is_router, .. } = *variant;
     batch.add_hook(HOOK);
+    checked_vni::add_check(batch, &forwarding.vxlan_device, forwarding.vni);
     if let Some(border) = &variant.direct {
         border.add_marks(batch, HOOK.chain, *cluster_cidr);
         border.add_nat_exemptions(batch, *cluster_cidr);
@@ -272,13 +276,16 @@ fn restrict_outgoing(
     forwarding: &ForwardingSettings,
     source: &dyn Fn(&mut RuleWriter<'_>),
 ) {
-    let ForwardingSettings { cluster_cidr, overlay: (port, vni), metadata, .. } = forwarding;
-    for is_segment in [false, true] {
+    let ForwardingSettings { cluster_cidr, vxlan_port, vxlan_to, metadata, .. } = forwarding;
+    // The overlay listens only on IPv4. This rule must not look at the VNI: with `UDP_SEGMENT`, the
+    // packet is split into datagrams with any VNIs after it has passed.
+    if stack == Stack::Ipv4 {
         batch.add_rule(HOOK.chain, |rule| {
             source(rule);
-            rule.if_not_in(PacketEnd::Destination, stack.range(*cluster_cidr)).if_udp_to(*port);
-            let rule =
-                if is_segment { rule.if_vxlan_from(FIRST_SEGMENT) } else { rule.if_vxlan(*vni) };
+            rule.if_udp_to(*vxlan_port).if_not_in(PacketEnd::Destination, *cluster_cidr);
+            for network in vxlan_to {
+                rule.if_not_in(PacketEnd::Destination, *network);
+            }
             rule.verdict(RuleVerdict::Drop);
         });
     }

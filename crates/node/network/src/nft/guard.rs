@@ -1,5 +1,5 @@
 //! Filters for incoming VXLAN packets: those of our VNIs are accepted only from the addresses of
-//! other nodes.
+//! other nodes. They see only the first datagram of a batch; [`super::checked_vni`] covers the rest.
 
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, vxlan_network, vxlan_sender};
@@ -94,6 +94,9 @@ fn add_rules(batch: &mut NftBatch, port: u16, vni: u32, open_at: &[Ipv4Net]) {
             rule.verdict(RuleVerdict::Drop);
         });
     }
+    batch.add_rule(HOOK.chain, |rule| {
+        rule.if_udp_to(port).record_checked_vni();
+    });
     // Members of bridge networks can send from any address.
     batch.add_rule(HOOK.chain, |rule| {
         rule.if_group(PacketEnd::Source, GROUP)

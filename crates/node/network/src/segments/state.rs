@@ -1,9 +1,9 @@
 //! The segments of this node in the kernel: the blocking implementation of [`super::Segments`].
 
 use super::{SegmentPort, SegmentSpec, mounts};
-use crate::links::Links;
+use crate::links::{Links, SEGMENT_VXLAN};
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
-use crate::nft::{GuardedSegment, MemberGuard, SegmentGuard};
+use crate::nft::{CheckedVniGuard, GuardedSegment, MemberGuard, SegmentGuard};
 use crate::{Netns, NetworkError, PeerPaths, Result, ServiceRules};
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
@@ -12,6 +12,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// The names of the nftables tables in a segment's namespace.
+const OVERLAY: &str = "overlay";
 const SERVICES: &str = "services";
 const MEMBERS: &str = "members";
 
@@ -175,6 +176,7 @@ impl SegmentTable {
 pub(super) struct OpenSegment {
     links: Links,
     guard: MemberGuard,
+    vni_guard: CheckedVniGuard,
     services: ServiceRules,
     /// UDP port and VNI; `None` for a network of this node alone.
     overlay: Option<(u16, u32)>,
@@ -197,6 +199,7 @@ impl OpenSegment {
                 paths: PeerPaths::new(),
                 left: BTreeSet::new(),
                 guard: MemberGuard::new(MEMBERS)?,
+                vni_guard: CheckedVniGuard::new(OVERLAY)?,
                 services: ServiceRules::new(SERVICES)?,
                 links,
             })
@@ -211,6 +214,9 @@ impl OpenSegment {
     }
 
     fn ensure(&mut self, spec: &SegmentSpec, host: &mut NetlinkSocket) -> Result<()> {
+        if spec.vni != 0 {
+            self.vni_guard.set(SEGMENT_VXLAN, spec.vni)?;
+        }
         self.links.ensure_segment(spec, host)?;
         self.paths.clone_from(&spec.paths);
         self.links.set_remote_members(&self.remote, &self.paths)?;

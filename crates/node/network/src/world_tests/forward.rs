@@ -1,6 +1,6 @@
 //! Tests of which packets a node forwards between pods, other hosts and the host's networks.
 
-use super::frames::{Datagram, vxlan};
+use super::frames::{keep_order, send_vxlan_batch, vxlan};
 use crate::world::{
     EchoServer, IP_FORWARD, NetworkWorld, OUTSIDE, PORT, TABLE, WorldNode, WorldPod,
     default_forwarding, exchange, is_root_with, open_connection, request, server_name, service,
@@ -31,6 +31,7 @@ async fn pods_cannot_send_vxlan_packets_to_other_nodes() {
     if !is_root() {
         return;
     }
+    keep_order();
     let world = NetworkWorld::new(1).await;
     world.sync(&table([])).await;
     let node = &world.nodes[0];
@@ -39,34 +40,32 @@ async fn pods_cannot_send_vxlan_packets_to_other_nodes() {
     let bind = || UdpSocket::bind((OUTSIDE, 4789)).unwrap();
     let other = world.outside.run(bind).unwrap();
     other.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    let datagram = Datagram {
-        source_mac: [2; 6],
-        destination_mac: [4; 6],
-        source: pod.target(),
-        destination: pod.target(),
-        text: "forged",
-    };
-    let frame = datagram.frame();
-    // Sends packets with our VNIs and one with another program's, and returns the VNIs that arrive.
+    let to = SocketAddrV4::new(OUTSIDE, 4789);
+    // The pod sends our VNI alone, and behind another program's. The node's own packet comes last.
     let received_vnis = || {
-        let socket = udp_socket(&pod.netns, SocketAddrV4::new(OUTSIDE, 4789));
-        // The second one is that of a network besides the cluster's.
-        for vni in [1, 4097, 2] {
-            socket.send(&vxlan(vni, &frame)).unwrap();
-        }
-        let (mut vnis, mut bytes) = (Vec::new(), [0; 128]);
-        while vnis.last() != Some(&2) {
+        udp_socket(&pod.netns, to).send(&vxlan(1, b"frame")).unwrap();
+        send_vxlan_batch(&udp_socket(&pod.netns, to), &[2, 1, 4097], b"frame");
+        udp_socket(&node.netns, to).send(&vxlan(9, b"frame")).unwrap();
+
+        let mut vnis = Vec::new();
+        let mut bytes = [0; 128];
+        while vnis.last() != Some(&9) {
             let (_, from) = other.recv_from(&mut bytes).unwrap();
             assert_eq!(from.ip(), node.underlay, "the packet is masqueraded");
             vnis.push(u32::from_be_bytes([0, bytes[4], bytes[5], bytes[6]]));
         }
         vnis
     };
-    assert_eq!(received_vnis(), [2]);
+    assert_eq!(received_vnis(), [9]);
+
+    let allowed = ForwardingSettings { vxlan_to: vec![OUTSIDE.into()], ..default_forwarding() };
+    node.restrict_forwarding(allowed).await;
+    assert_eq!(received_vnis(), [1, 2, 1, 4097, 9], "to an allowed address");
+
     let guard = node.restrict_forwarding(default_forwarding()).await;
-    assert_eq!(received_vnis(), [2]);
+    assert_eq!(received_vnis(), [9]);
     assert!(guard.remove().await.unwrap() && !guard.remove().await.unwrap());
-    assert_eq!(received_vnis(), [1, 4097, 2], "without the guard");
+    assert_eq!(received_vnis(), [1, 2, 1, 4097, 9], "without the guard");
 }
 
 /// Adds a pod with a node port and a host port. The host outside gets routes to pods and services.

@@ -4,7 +4,7 @@
 use crate::Netns;
 use rustix::net::{AddressFamily, SocketType, netdevice, socket};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd;
 
 type Mac = [u8; 6];
@@ -114,4 +114,17 @@ pub(super) fn send_by(device: &str, from: &Netns, frame: &[u8]) {
         assert_eq!(usize::try_from(sent), Ok(frame.len()), "{}", std::io::Error::last_os_error());
     };
     from.run(send).unwrap();
+}
+
+/// Sends a frame once with each VNI, as a single packet that the kernel splits as late as it can.
+pub(super) fn send_vxlan_batch(socket: &UdpSocket, vnis: &[u32], frame: &[u8]) {
+    const UDP_SEGMENT: libc::c_int = 103;
+    let datagrams = Vec::from_iter(vnis.iter().map(|vni| vxlan(*vni, frame)));
+    let size = libc::c_int::try_from(datagrams[0].len()).unwrap();
+    let value = std::ptr::from_ref(&size).cast();
+    // SAFETY: the socket is open, and the value is an integer of four bytes.
+    let result =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_UDP, UDP_SEGMENT, value, 4) };
+    assert_eq!(result, 0);
+    socket.send(&datagrams.concat()).unwrap();
 }

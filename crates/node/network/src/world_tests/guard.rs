@@ -1,6 +1,6 @@
 //! The overlay guard ([`OverlayGuard`]): VXLAN packets are accepted only from nodes.
 
-use super::frames::{Datagram, vxlan};
+use super::frames::{Datagram, keep_order, send_vxlan_batch, vxlan};
 use crate::world::{NetworkWorld, OUTSIDE, TABLE, WorldPod, udp_socket};
 use crate::{OverlayGuard, Vxlan, mac};
 use imbl::OrdSet;
@@ -152,4 +152,43 @@ async fn the_port_is_open_only_at_the_listen_address() {
     assert_eq!(first_received(), 2);
     guard.remove().await.unwrap();
     assert_eq!(first_received(), 1, "without the guard");
+}
+
+#[tokio::test]
+async fn our_vni_does_not_pass_behind_another_one_in_a_batch() {
+    if !is_root() {
+        return;
+    }
+    keep_order();
+    let world = NetworkWorld::new(2).await;
+    let node = &world.nodes[0];
+    let target = node.add_pod(2).await;
+    let near = node.add_pod(3).await;
+    let far = world.nodes[1].add_pod(2).await;
+    let to = SocketAddrV4::new(target.address, 9000);
+    let listener = target.netns.run(|| UdpSocket::bind(to).unwrap()).unwrap();
+    listener.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+
+    let forged = Datagram {
+        source_mac: OTHER_MAC,
+        destination_mac: mac::of(node.subnet.network()),
+        source: far.target(),
+        destination: to,
+        text: "forged",
+    };
+    let forged_count = || {
+        for sender in [&near.netns, &world.outside] {
+            let socket = udp_socket(sender, SocketAddrV4::new(node.underlay, 4789));
+            send_vxlan_batch(&socket, &[2, VNI], &forged.frame());
+        }
+        udp_socket(&far.netns, to).send(b"end").unwrap();
+        let lengths = std::iter::repeat_with(|| listener.recv(&mut [0; 16]).unwrap());
+        lengths.take_while(|length| *length == forged.text.len()).count()
+    };
+    assert_eq!(forged_count(), 2, "without the guard");
+
+    let create = || OverlayGuard::new(&format!("{TABLE}-overlay"), 4789, VNI).unwrap();
+    let guard = node.netns.run(create).unwrap();
+    guard.admit(OrdSet::unit(world.nodes[1].underlay)).await.unwrap();
+    assert_eq!(forged_count(), 0);
 }

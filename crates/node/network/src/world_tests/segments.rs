@@ -1,7 +1,7 @@
 //! Segments ([`Segments`]): overlay networks across nodes, with pods that are connected while they
 //! run. In the first network `web` the pod `pod1-2` has the address 10.0.1.12, and so on.
 
-use super::frames::{Datagram, keep_order, send_by, vxlan};
+use super::frames::{Datagram, keep_order, send_by, send_vxlan_batch, vxlan};
 use super::narrow_paths::{BULK_PORT, Transfer, narrow, wait_for_loss};
 use super::return_paths::{NODE_PORT, published, set_return_paths};
 use crate::segments::{SegmentPort, SegmentSpec, Segments};
@@ -486,6 +486,17 @@ async fn vxlan_packets_of_a_segment_are_accepted_only_from_nodes_with_members() 
         received_texts(&listener)
     };
     assert_eq!(texts(), [""; 0]);
+
+    // The filter sees only the first VNI of a batch. The overlay's guard records which that was.
+    let send_batch =
+        || send_vxlan_batch(&udp_socket(&world.outside, overlay), &[2, VNI], &datagram.frame());
+    send_batch();
+    assert_eq!(texts(), ["forged"], "without the record");
+    let guard = world.nodes[0].netns.run(|| crate::OverlayGuard::new("overlay", 4789, 1).unwrap());
+    guard.unwrap().admit(imbl::OrdSet::new()).await.unwrap();
+    send_batch();
+    assert_eq!(texts(), [""; 0]);
+
     // A host that becomes a node with a member.
     let node = world.nodes[1].underlay;
     let members = [(member(far), node), (Ipv4Addr::new(10, 0, 1, 99), OUTSIDE)];
