@@ -26,6 +26,7 @@ mod next_task;
 mod pod_events;
 mod probes;
 mod pulls;
+mod registration;
 mod resize;
 mod run_files;
 mod sandbox;
@@ -247,6 +248,8 @@ impl PodWorker {
         let dirs = PodDirs::new(&shared.config.data_dir, &shared.config.run_dir, &id.uid);
         let snapshot = Arc::new(Mutex::new(None));
         let probe_counts = shared.probe_counts.add_pod(&update.pod);
+        let recovered_state = recovered.as_ref().map(|recovered| &recovered.state);
+        let networks = PodNetworks::new(id.uid.clone(), shared.clone(), recovered_state);
         let (mut state, sandbox) =
             recovered.map(|recovered| (recovered.state, recovered.sandbox)).unwrap_or_default();
         state.holds_address = state.ip.is_some();
@@ -269,7 +272,7 @@ impl PodWorker {
             pod_events: pod_events.clone(),
             reported_status: update.pod.status.clone(),
             saved_record: None,
-            networks: PodNetworks::new(id.uid.clone(), shared.clone()),
+            networks,
             relays: Relays::new(id.clone(), shared.clone(), pod_events.clone()),
             snapshot: snapshot.clone(),
             resizer: Resizer::new(shared.clone(), recorder.clone()),

@@ -15,6 +15,7 @@ use pontoon_network::Netns;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::PodWorker;
+use super::registration::PodRegistration;
 use crate::pod::state::{PodState, SandboxState, after};
 use crate::runtime::SandboxHandle;
 use crate::shared::WorkerContext;
@@ -28,8 +29,8 @@ pub(super) struct PodNetworks {
     shared: Arc<WorkerContext>,
     /// Connects a new sandbox to the pod network. No program may start before that.
     attaching: Option<AbortOnDropHandle<Result<(), PodNetworkError>>>,
-    /// `None` for an ordinary pod.
-    announced: Option<NetworkPod>,
+    /// `None` before the first attempt to create a sandbox, and after the pod has ended.
+    pub(super) registration: Option<PodRegistration>,
     /// When the running pod must be connected again; `None` if it is connected.
     due: Option<Timestamp>,
     /// The number of successive failures, for their back-off.
@@ -37,8 +38,25 @@ pub(super) struct PodNetworks {
 }
 
 impl PodNetworks {
-    pub(super) fn new(uid: String, shared: Arc<WorkerContext>) -> Self {
-        Self { uid, shared, attaching: None, announced: None, due: None, failures: 0 }
+    /// `recovered` is the pod's state under an earlier daemon.
+    pub(super) fn new(
+        uid: String,
+        shared: Arc<WorkerContext>,
+        recovered: Option<&PodState>,
+    ) -> Self {
+        let registration =
+            recovered.map(|state| PodRegistration::recovered(uid.clone(), shared.clone(), state));
+        Self { uid, shared, attaching: None, registration, due: None, failures: 0 }
+    }
+
+    /// The registration of a pod that has a sandbox, or is about to get one.
+    pub(super) fn register(&mut self) -> &mut PodRegistration {
+        let new = || PodRegistration::new(self.uid.clone(), self.shared.clone());
+        self.registration.get_or_insert_with(new)
+    }
+
+    fn announced(&self) -> Option<&NetworkPod> {
+        self.registration.as_ref()?.announced()
     }
 
     /// Begins to connect a new sandbox to the pod network.
@@ -58,24 +76,12 @@ impl PodNetworks {
         attached.unwrap_or_else(|fault| Err(PodNetworkError::Fault(fault.to_string())))
     }
 
-    /// Announces the pod's networks, so that the node sets them up while the sandbox is created.
-    /// Returns whether they have changed.
-    pub(super) fn announce(&mut self, pod: &Pod, state: &mut PodState) -> bool {
-        let newest = NetworkPod::of(pod, state.ip, &mut state.interfaces);
-        let is_changed = newest != self.announced;
-        if is_changed {
-            self.shared.networks.join(&self.uid, newest.clone());
-            self.announced = newest;
-        }
-        is_changed
-    }
-
     /// Connects a new sandbox to the announced networks.
     pub(super) async fn connect(
         &mut self,
         sandbox: &dyn SandboxHandle,
     ) -> Result<(), PodNetworkError> {
-        if self.announced.is_some() {
+        if self.has_networks() {
             self.shared.networks.connect(&self.uid, sandbox.netns()).await?;
         }
         (self.due, self.failures) = (None, 0);
@@ -84,30 +90,35 @@ impl PodNetworks {
 
     /// Takes over the networks of a pod that an earlier daemon has connected.
     pub(super) fn adopt(&mut self, pod: &Pod, state: &mut PodState) {
-        if self.announce(pod, state) {
+        let registration = self.register();
+        registration.adopt_address(state.ip);
+        if registration.announce(pod, state) {
             self.due = Some(Timestamp::MIN);
         }
     }
 
     /// Whether the pod has additional networks, in which other pods find it by its names.
     pub(super) fn has_networks(&self) -> bool {
-        self.announced.is_some()
+        self.announced().is_some()
     }
 
     /// The address that the pod's own name has in its `hosts` file: as in Docker, the one in its
     /// first network.
     pub(super) fn addresses_in_hosts(&self, state: &PodState) -> Vec<Ipv4Addr> {
-        let announced = self.announced.as_ref();
+        let announced = self.announced();
         let bridges = announced.iter().flat_map(|pod| pod.bridges()).map(|one| one.address);
         let overlays = announced.iter().flat_map(|pod| &pod.attachments).map(|one| one.address);
         let all: Vec<Ipv4Addr> = bridges.chain(overlays).collect();
         if all.is_empty() { state.ip.into_iter().collect() } else { all }
     }
 
-    /// Withdraws the pod from its networks, before another pod can get its address.
-    pub(super) async fn leave(&mut self) {
-        (self.announced, self.due, self.failures) = (None, None, 0);
-        self.shared.networks.leave(&self.uid).await;
+    /// Releases everything that is registered for the pod.
+    pub(super) async fn release(&mut self) {
+        self.due = None;
+        self.failures = 0;
+        if let Some(registration) = self.registration.take() {
+            registration.release().await;
+        }
     }
 }
 
@@ -115,7 +126,8 @@ impl PodWorker {
     /// Follows a change of the pod's annotations.
     pub(super) fn change_networks(&mut self) {
         let address_before = self.networks.addresses_in_hosts(&self.state);
-        let is_changed = self.networks.announce(&self.pod, &mut self.state);
+        let Some(registration) = &mut self.networks.registration else { return };
+        let is_changed = registration.announce(&self.pod, &mut self.state);
         if !is_changed || self.state.sandbox != SandboxState::Ready {
             return;
         }

@@ -123,7 +123,7 @@ impl PodWorker {
     async fn try_prepare(&mut self) -> Result<(), SandboxError> {
         let has_address = !uses_host_network(&self.pod) && !has_no_network(&self.pod);
         self.state.ip = match has_address {
-            true => Some(self.shared.pod_network.allocate(&self.id.uid)?),
+            true => Some(self.networks.register().allocate_address()?),
             false => None,
         };
         self.state.ipv6 = PodIpv6::new(self.shared.pod_network.ipv6(), self.state.ip);
@@ -138,7 +138,7 @@ impl PodWorker {
             self.save_record();
         }
         check_ipv6_ports(&self.pod, &self.state).await?;
-        self.networks.announce(&self.pod, &mut self.state);
+        self.networks.register().announce(&self.pod, &mut self.state);
         self.set_volumes_aside().await?;
         let volumes = self.set_up_volumes().await?;
         self.volumes.own_claims(&volumes).await?;
@@ -168,9 +168,10 @@ impl PodWorker {
 
     /// Publishes the pod's host ports, or withdraws them if it has no sandbox.
     pub(super) fn publish_ports(&self) {
+        let Some(registration) = &self.networks.registration else { return };
         let is_ready = self.state.sandbox == SandboxState::Ready && self.sandbox.is_some();
         let ports = if is_ready { host_ports(&self.pod, &self.state) } else { Vec::new() };
-        self.shared.set_ports(&self.id.uid, ports);
+        registration.publish_ports(ports);
     }
 
     /// Removes the sandbox of a pod that has ended. Retries until that succeeds.
@@ -194,7 +195,6 @@ impl PodWorker {
         self.volumes.forget();
         self.tokens.clear();
         self.state.sandbox = SandboxState::Absent;
-        self.publish_ports();
         if is_terminal(&self.pod, &self.state) {
             // The pod's object may exist for a long time.
             self.volumes.remove_volumes(&self.resolve_volumes(&self.pod)).await;
@@ -203,12 +203,8 @@ impl PodWorker {
 
     /// Disconnects the pod and releases its address. No process may use the address any more.
     pub(super) async fn disconnect(&mut self) {
-        if std::mem::take(&mut self.state.holds_address) {
-            self.networks.leave().await;
-            self.shared.pod_network.detach(&self.id.uid).await;
-        } else if is_docker_container(&self.pod) {
-            self.networks.leave().await;
-        }
+        self.state.holds_address = false;
+        self.networks.release().await;
     }
 
     /// Removes the remains of an earlier sandbox of this pod. Retries until the removal succeeds.

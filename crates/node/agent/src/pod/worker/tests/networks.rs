@@ -230,3 +230,26 @@ async fn interfaces_keep_their_names_under_a_restarted_daemon() {
         .expect("the pod is adopted");
     assert_eq!(fixture.calls()[before..], ["join u-1", "connect u-1 net-2:eth2"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_has_ended_does_not_join_its_networks_again() {
+    let job_in = |networks: &[u8]| {
+        let mut job = pod_in(networks);
+        job.spec.as_mut().unwrap().restart_policy = Some("Never".to_owned());
+        job
+    };
+    let mut fixture = WorkerFixture::new();
+    let handle = fixture.start(&job_in(&[1]));
+    fixture.until_started("a.0").await;
+    fixture.exit(&handle, "a.0", 0);
+    fixture.until_called("detach u-1").await;
+    assert!(fixture.calls().contains(&"leave u-1".to_owned()));
+
+    let mut changed = job_in(&[2]);
+    let deleted_at = serde_json::from_value(json!(fixture.now())).unwrap();
+    changed.metadata.deletion_timestamp = Some(deleted_at);
+    fixture.update(&handle, &changed);
+    fixture.until_removed().await;
+    assert!(fixture.networks.pods.lock().is_empty());
+    assert_eq!(fixture.calls().iter().filter(|call| *call == "join u-1").count(), 1);
+}
