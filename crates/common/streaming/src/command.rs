@@ -155,8 +155,8 @@ async fn open_channels(
     let stderr = requested.stderr.then(|| channels.writer(STDERR));
     let writer = channels.writer(ERROR);
     // Clients wait for the first message before they send anything. So it is sent at once, without
-    // data.
-    stdout.as_ref().or(stderr.as_ref()).unwrap_or(&writer).send(&[]).await?;
+    // data. A client that has sent its input without waiting may be gone already.
+    drop(stdout.as_ref().or(stderr.as_ref()).unwrap_or(&writer).send(&[]).await);
     let WebSocketChannels { connection, .. } = channels;
     let result = CommandResult { writer, sends_status: protocol.sends_status, connection };
     Ok(CommandClient { stdin, stdout, stderr, sizes, result })
@@ -203,7 +203,8 @@ async fn open_streams(
 }
 
 impl CommandResult {
-    /// Returns when the client has disconnected.
+    /// Returns when the client has disconnected. Its stdin can still be read to the end, as long as
+    /// this is not dropped.
     pub async fn disconnected(&self) {
         self.connection.ended().await;
     }

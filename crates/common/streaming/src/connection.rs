@@ -20,7 +20,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_hours(4);
 pub(crate) struct ClientConnection {
     /// Cancelled to end the connection once everything is sent.
     ending: CancellationToken,
-    /// Cancelled when the connection has ended.
+    /// Cancelled when the client has disconnected. Its last input may still be unread.
     ended: CancellationToken,
     _task: AbortOnDropHandle<()>,
 }
@@ -38,8 +38,13 @@ impl ClientConnection {
         let ended_guard = ended.clone().drop_guard();
         // After the last data the client closes the connection. Closing it here, with unread data,
         // would reset it, and the client could lose the end.
-        let write_and_wait = async {
-            write.await?;
+        let disconnected = ended.clone();
+        let write_and_wait = async move {
+            // Reading goes on, so that the input which has arrived is still delivered.
+            if let Err(error) = write.await {
+                tracing::debug!(%error, "cannot write to a client");
+                disconnected.cancel();
+            }
             std::future::pending::<io::Result<()>>().await
         };
         let serving = async move {

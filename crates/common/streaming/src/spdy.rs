@@ -231,7 +231,11 @@ impl FrameReceiver {
                 Ok(())
             }
             // The ids of a client's pings are odd.
-            ControlFrame::Ping(id) if id % 2 == 1 => self.reply(&ControlFrame::Ping(id)).await,
+            ControlFrame::Ping(id) if id % 2 == 1 => {
+                // If the client has disconnected, more of its input may follow the ping.
+                drop(self.reply(&ControlFrame::Ping(id)).await);
+                Ok(())
+            }
             // The server sends no pings and opens no streams.
             ControlFrame::Ping(_)
             | ControlFrame::SynReply { .. }

@@ -4,6 +4,8 @@
 //! nobody has authorized, behind it. So nothing of the client is forwarded before the other side
 //! has switched to the protocol that the client asked for.
 
+mod relay;
+
 use bytes::Bytes;
 use futures::FutureExt;
 use http::header::{
@@ -142,9 +144,7 @@ impl UpgradedConnection {
         let forward = async {
             let server = hyper::upgrade::on(response).await?;
             let client = client.await?;
-            let (mut server, mut client) = (TokioIo::new(server), TokioIo::new(client));
-            let copied = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-            if let Err(error) = copied {
+            if let Err(error) = relay::relay(TokioIo::new(client), TokioIo::new(server)).await {
                 tracing::debug!(%error, "forwarding an upgraded connection failed");
             }
             Ok::<(), hyper::Error>(())

@@ -228,3 +228,24 @@ fn the_first_versions_send_only_errors() {
     assert_eq!(text("", &json!({"status": "Success"})), [None, None]);
     assert_eq!(text("v4.channel.k8s.io", &failed), sent(&failed.to_string()));
 }
+
+#[tokio::test]
+async fn all_input_is_delivered_after_the_client_has_left() {
+    for count in [1, 50] {
+        let (ours, theirs) = tokio::io::duplex(64 * 1024);
+        let mut client = WebSocketStream::from_raw_socket(ours, Role::Client, None).await;
+        for number in 0..count {
+            client.send(Message::binary(vec![STDIN, number])).await.unwrap();
+        }
+        drop(client);
+
+        let opened = version(WEBSOCKET, "v4.channel.k8s.io").open(Box::new(theirs), ALL).await;
+        let CommandClient { stdin, result, .. } = opened.unwrap();
+        result.disconnected().await;
+        let mut stdin = stdin.unwrap();
+        for number in 0..count {
+            assert_eq!(stdin.next().await.as_deref(), Some(&[number][..]));
+        }
+        assert_eq!(stdin.next().await, None);
+    }
+}

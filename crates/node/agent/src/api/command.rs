@@ -1,7 +1,10 @@
 //! `exec` and `attach`: connects the streams of a client with those of a command or container.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, maybe_done};
 use http::{Request, Response, StatusCode};
 use pontoon_container::{
     AttachedStreams, ExecInput, ExecOutput, ExecSession, ProgramExit, ProgramFailure, Resizer,
@@ -14,6 +17,7 @@ use pontoon_streaming::{
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
@@ -23,6 +27,23 @@ use crate::access::{AccessError, AttachedClient};
 use crate::agent::Agent;
 use crate::agent::one_off::{OneOffFailure, OneOffRun};
 
+/// How long a terminal, and an attached container, may take the input of a client that has left.
+const TERMINAL_INPUT_TIMEOUT: Duration = Duration::from_secs(1);
+const ATTACH_INPUT_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// What happens to a program when its client disconnects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnDisconnect {
+    /// It gets the rest of its input and runs to its end, as in containerd.
+    Finish,
+    /// Its terminal is closed, so it gets SIGHUP.
+    HangUp,
+    /// It gets the rest of its input, and does not depend on the session.
+    Detach,
+    /// It is stopped at once.
+    Stop,
+}
+
 /// The streams and the exit of the program to which a client is connected.
 struct CommandSession {
     streams: AttachedStreams,
@@ -31,19 +52,28 @@ struct CommandSession {
     exit: BoxFuture<'static, Value>,
     /// Whether the session also ends when the client closes its stdin.
     ends_with_stdin: bool,
+    on_disconnect: OnDisconnect,
 }
 
 impl From<ExecSession> for CommandSession {
     fn from(session: ExecSession) -> Self {
         let ExecSession { stdin, stdout, stderr, resize, exit } = session;
+        let on_disconnect =
+            if resize.is_some() { OnDisconnect::HangUp } else { OnDisconnect::Finish };
         let streams = AttachedStreams { stdin, stdout, stderr, resize };
-        Self { streams, exit: exit.wait().map(exit_status).boxed(), ends_with_stdin: false }
+        let exit = exit.wait().map(exit_status).boxed();
+        Self { streams, exit, ends_with_stdin: false, on_disconnect }
     }
 }
 
 impl From<AttachedClient> for CommandSession {
     fn from(AttachedClient { streams, ends_with_stdin }: AttachedClient) -> Self {
-        Self { streams, exit: async { success() }.boxed(), ends_with_stdin }
+        Self {
+            streams,
+            exit: async { success() }.boxed(),
+            ends_with_stdin,
+            on_disconnect: OnDisconnect::Detach,
+        }
     }
 }
 
@@ -51,7 +81,12 @@ impl From<(OneOffRun, AttachedStreams)> for CommandSession {
     fn from((run, streams): (OneOffRun, AttachedStreams)) -> Self {
         let exit =
             async move { run.exit_code().await.map_or_else(one_off_failure, status_of_code) };
-        Self { streams, exit: exit.boxed(), ends_with_stdin: false }
+        Self {
+            streams,
+            exit: exit.boxed(),
+            ends_with_stdin: false,
+            on_disconnect: OnDisconnect::Stop,
+        }
     }
 }
 
@@ -125,31 +160,63 @@ async fn handle<B>(
     switching_protocols(response)
 }
 
-/// Copies the streams until the session ends, or the client disconnects.
-async fn serve(client: CommandClient, session: CommandSession) {
-    let CommandClient { stdin: input, stdout, stderr, sizes, result } = client;
-    let CommandSession { streams, exit, ends_with_stdin } = session;
-    let AttachedStreams { stdin, stdout: output, stderr: errors, resize } = streams;
-    let _sizes_task = AbortOnDropHandle::new(tokio::spawn(copy_sizes(sizes, resize).boxed()));
+/// Runs a session to its end.
+async fn serve(mut client: CommandClient, mut session: CommandSession) {
+    let on_disconnect = session.on_disconnect;
+    // This copy keeps the command alive after its streams are closed.
+    let exit = session.exit.shared();
+    session.exit = exit.clone().boxed();
+
+    if let Some(status) = copy_streams(&mut client, session).await {
+        finish([client.stdout, client.stderr], client.result, &status).await;
+    } else if on_disconnect == OnDisconnect::HangUp {
+        drop(client);
+        exit.await;
+    }
+}
+
+/// Copies the streams, and closes those of the program. Returns the status for the client, or `None`
+/// if the program is to go on without its streams, or to stop.
+async fn copy_streams(client: &mut CommandClient, session: CommandSession) -> Option<Value> {
+    let CommandSession { streams, exit, ends_with_stdin, on_disconnect } = session;
+    let AttachedStreams { stdin, stdout, stderr, resize } = streams;
+    let resizing = copy_sizes(client.sizes.take(), resize);
+    let _sizes_task = AbortOnDropHandle::new(tokio::spawn(resizing.boxed()));
+    let mut input = pin!(maybe_done(copy_input(client.stdin.take(), stdin)));
+
     let completion = async {
         let (status, ..) = tokio::join!(
             exit,
-            copy_output(output, stdout.as_ref()),
-            copy_output(errors, stderr.as_ref())
+            copy_output(stdout, client.stdout.as_ref()),
+            copy_output(stderr, client.stderr.as_ref())
         );
         status
     };
-    let detachment = async {
-        if !(copy_input(input, stdin).await && ends_with_stdin) {
-            std::future::pending::<()>().await;
+    let departure = async {
+        tokio::select! {
+            () = &mut input => {}
+            () = client.result.disconnected() => {}
         }
+        if ends_with_stdin && input.as_mut().output_mut().is_some_and(|is_closed| *is_closed) {
+            return Some(success());
+        }
+
+        client.result.disconnected().await;
+        match on_disconnect {
+            OnDisconnect::Finish => {
+                input.await;
+                std::future::pending().await
+            }
+            OnDisconnect::HangUp => drop(timeout(TERMINAL_INPUT_TIMEOUT, input).await),
+            OnDisconnect::Detach => drop(timeout(ATTACH_INPUT_TIMEOUT, input).await),
+            OnDisconnect::Stop => {}
+        }
+        None
     };
-    let status = tokio::select! {
-        status = completion => status,
-        () = detachment => success(),
-        () = result.disconnected() => return,
-    };
-    finish([stdout, stderr], result, &status).await;
+    tokio::select! {
+        status = completion => Some(status),
+        status = departure => status,
+    }
 }
 
 /// Sends the result. Clients wait for the end of the output before they read it.
@@ -160,17 +227,17 @@ async fn finish(outputs: [Option<ChannelWriter>; 2], result: CommandResult, stat
     result.finish(status).await;
 }
 
-/// Sends the output of a program. Output that the client has not requested is discarded, because a
-/// full pipe would block the program.
-async fn copy_output(output: Option<ExecOutput>, client: Option<&ChannelWriter>) {
+/// Sends the output of a program. Without a client it is discarded, because a full pipe would block
+/// the program, and a closed one would kill it.
+async fn copy_output(output: Option<ExecOutput>, mut client: Option<&ChannelWriter>) {
     let Some(mut output) = output else { return };
     let mut buffer = vec![0; BLOCK_BYTES];
     // A read error ends the stream.
     while let Ok(length @ 1..) = output.read(&mut buffer).await {
-        if let Some(client) = client
-            && client.send(&buffer[..length]).await.is_err()
+        if let Some(writer) = client
+            && writer.send(&buffer[..length]).await.is_err()
         {
-            return;
+            client = None;
         }
     }
 }

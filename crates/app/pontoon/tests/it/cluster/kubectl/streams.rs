@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use super::clients::Background;
@@ -62,6 +63,55 @@ pub(super) fn exec_works_over_spdy(kubectl: &Kubectl) {
     assert!(echoed.out == input, "{} bytes of {}", echoed.out.len(), input.len());
     let failing = command(kubectl, "exec box -c main -- sh -c 'exit 7'", StreamProtocol::Spdy);
     assert_eq!(run_with_input(failing, "").code, Some(7));
+}
+
+/// Runs a script in the pod `box`, over a WebSocket that the test writes itself.
+fn open_exec(kubectl: &Kubectl, script: &str, has_terminal: bool) -> UnixStream {
+    let script = pontoon_http::percent::encode(script);
+    let mut socket = UnixStream::connect(kubectl.world.run_dir("a").join("pontoon.sock")).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    socket.set_write_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let request = format!(
+        "GET /api/v1/namespaces/default/pods/box/exec?container=main&command=sh&command=-c\
+         &command={script}&stdin=true&stdout=true&tty={has_terminal} HTTP/1.1\r\nHost: a\r\n\
+         Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+         Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+         Sec-WebSocket-Protocol: v4.channel.k8s.io\r\n\r\n"
+    );
+    socket.write_all(request.as_bytes()).unwrap();
+
+    let mut status = [0; 12];
+    socket.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 101");
+    socket
+}
+
+fn wait_for_file(kubectl: &Kubectl, path: &str) -> String {
+    wait_until(&format!("{path} is written"), || {
+        let read = kubectl.run_with_input(&format!("exec box -c main -- cat {path}"), "");
+        Some(read.out).filter(|text| text.ends_with('\n'))
+    })
+}
+
+pub(super) fn a_command_gets_its_input_after_the_client_has_left(kubectl: &Kubectl) {
+    // It reads only once the client is gone, and first writes more than a pipe holds.
+    let script = "until [ -e /go ]; do sleep 0.1; done; busybox seq 99999 && busybox wc -c >/count";
+    let mut socket = open_exec(kubectl, script, false);
+    // A binary message with a zero mask: the channel of stdin, and 10,000 bytes.
+    let message = [&[0x82, 0xfe][..], &10_001_u16.to_be_bytes(), &[0; 5], &[b'x'; 10_000]].concat();
+    socket.write_all(&message.repeat(15)).unwrap();
+    drop(socket);
+
+    kubectl.run("exec box -c main -- sh -c ': >/go'");
+    assert_eq!(wait_for_file(kubectl, "/count"), "150000\n");
+}
+
+pub(super) fn a_terminal_is_hung_up_when_the_client_leaves(kubectl: &Kubectl) {
+    let script = "trap 'echo hangup >/signal; exit' HUP; echo >/ready; while :; do sleep 0.1; done";
+    let socket = open_exec(kubectl, script, true);
+    wait_for_file(kubectl, "/ready");
+    drop(socket);
+    assert_eq!(wait_for_file(kubectl, "/signal"), "hangup\n");
 }
 
 /// Needs the server in the container `bound`, which has the volume `data` on port 80.
