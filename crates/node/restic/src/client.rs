@@ -2,6 +2,7 @@
 
 mod nested;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -26,7 +27,9 @@ use crate::loan::Signer;
 use crate::protocol::{Answer, Event, Job, Task, line};
 use crate::repository::Repository;
 use crate::requests::{Backup, Restore, Subset};
-use crate::results::{Checked, Opened, Progress, Pruned, Restored, Saved, SavedFiles, Snapshot};
+use crate::results::{
+    Checked, Opened, PackMark, Progress, Pruned, Restored, Saved, SavedFiles, Snapshot,
+};
 use crate::settings::Settings;
 use crate::stream::Stream;
 
@@ -129,6 +132,20 @@ impl Client {
     /// what can be restored of them, and removes those whose own files cannot be read.
     pub fn accept_damage(mut self, snapshots: Vec<String>) -> Self {
         self.settings.accepted_damage = snapshots;
+        self
+    }
+
+    /// Makes a prune fail before it removes anything, unless it can read all of these snapshots.
+    /// The ids are as a root lists them, and their nested repositories are never removed.
+    pub fn require_snapshots(mut self, snapshots: Vec<String>) -> Self {
+        self.settings.required_snapshots = snapshots;
+        self
+    }
+
+    /// Lets a prune remove or rewrite only the packs that an earlier one has returned in
+    /// [`Pruned::marked`], and only if both find the same data in them unused.
+    pub fn remove_only(mut self, marked: BTreeSet<PackMark>) -> Self {
+        self.settings.removable_packs = Some(marked);
         self
     }
 

@@ -28,6 +28,9 @@ pub(crate) fn run(
 ) -> Result<Value> {
     let meter = Arc::new(Meter::new(caller));
     meter.begin(Phase::Opening, None);
+    let store = &mut store.clone();
+    store.settings.verifies_changes =
+        matches!(task, Task::Prune | Task::PruneInPlace | Task::Repair(_));
     let open = || keys::open(store, &meter, repository).map(Arc::new);
     let open_for = |snapshot: &str| match split_snapshot_id(snapshot) {
         (_, Some(name)) if repository.nested.is_none() => {

@@ -62,7 +62,7 @@ pub use crate::repository::{Credentials, Nested, Repository, Secret};
 pub use crate::requests::{Backup, Restore, Source, Subset};
 pub use crate::restore::LEFT_OUT_MAX;
 pub use crate::results::{
-    Checked, DamagedSnapshot, FileKind, Opened, Phase, Progress, Pruned, Restored, Saved,
+    Checked, DamagedSnapshot, FileKind, Opened, PackMark, Phase, Progress, Pruned, Restored, Saved,
     SavedFile, SavedFiles, Snapshot, split_snapshot_id,
 };
 pub use crate::storage::Lender;

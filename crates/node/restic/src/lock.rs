@@ -174,11 +174,12 @@ impl Fence {
     /// Removes an index, and puts it back if the lock was lost: a backup may have read it.
     pub(crate) fn withdraw(&self, kind: Kind, id: Id) -> Result<()> {
         let (store, _change) = (&self.session.store, self.change.lock());
-        let Some(content) = store.read(kind, id)? else { return self.check() };
+        // It is removed even if it is not found, since that response may be wrong.
+        let content = store.read(kind, id)?;
         self.check()?;
         store.remove(kind, id)?;
         self.check().inspect_err(|error| {
-            if error.reason == Reason::Locked {
+            if let Some(content) = content.filter(|_| error.reason == Reason::Locked) {
                 store.storage.write(&kind.path(id), content).ok();
             }
         })

@@ -5,6 +5,7 @@
 
 mod catalog;
 mod plan;
+mod prune;
 mod rewrite;
 mod survey;
 mod usage;
@@ -15,11 +16,12 @@ use std::sync::Arc;
 use rustic_core::Id;
 
 use self::catalog::{Pack, Verdict};
+pub(crate) use self::prune::prune;
 use self::survey::Survey;
 use crate::error::{Error, Reason, Result, shortened};
 use crate::lock::{Access, Lock};
 use crate::requests::Subset;
-use crate::results::{Checked, DamagedSnapshot, Phase, Pruned};
+use crate::results::{Checked, Phase};
 use crate::session::Session;
 use crate::store::Kind;
 
@@ -30,48 +32,6 @@ pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()>
     // The lock only spares a running prune or `restic check` a snapshot that vanishes.
     let _lock = Lock::acquire_if_possible(session)?;
     ids.into_iter().try_for_each(|id| session.store.remove(Kind::Snapshot, id))
-}
-
-/// Removes unused packs, and rewrites up to `repack_bytes` from those that are partly used.
-pub(crate) fn prune(session: &Arc<Session>, repack_bytes: u64) -> Result<Pruned> {
-    let (lock, store) = (Lock::acquire(session, Access::Exclusive)?, &session.store);
-    session.meter.begin(Phase::Pruning, None);
-    let survey = Survey::take(session, |_| false)?;
-    refuse_new_damage(&survey, &store.settings.accepted_damage)?;
-
-    // Had the lock been lost, the packs of a running backup would look abandoned. They go first,
-    // because a full target needs their room.
-    lock.fence.check()?;
-    let packs = &survey.catalog.packs;
-    let is_abandoned = |pack: &Pack| !pack.is_indexed && pack.blobs.is_empty();
-    for pack in packs.iter().filter(|pack| is_abandoned(pack)) {
-        store.remove(Kind::Pack, pack.id)?;
-    }
-
-    let kept = plan::kept_packs(packs, &survey.used, repack_bytes, store.settings.pack_bytes);
-    rewrite::keep_only(session, &lock.fence, &survey, &kept)?;
-
-    // No index names these packs any more, so no later backup can come to need them.
-    for (pack, is_kept) in packs.iter().zip(kept) {
-        if !is_kept && !is_abandoned(pack) {
-            store.remove(Kind::Pack, pack.id)?;
-        }
-    }
-    survey.unreadable_snapshots.iter().try_for_each(|id| store.remove(Kind::Snapshot, *id))?;
-    store.retry(|storage| storage.sweep())?;
-
-    let size = store.list(Kind::Pack)?.iter().map(|(_, pack)| pack.size).sum();
-    Ok(Pruned { freed: survey.catalog.size().saturating_sub(size), size })
-}
-
-/// The files below a lost directory look unused, and the directory may yet come back.
-fn refuse_new_damage(survey: &Survey<'_>, accepted: &[String]) -> Result<()> {
-    let is_new = |snapshot: &&DamagedSnapshot| !accepted.contains(&snapshot.id);
-    let snapshot = survey.damaged.iter().find(is_new);
-    let loss = snapshot.map(|snapshot| format!("the snapshot {:.8} is incomplete", snapshot.id));
-
-    let finding = survey.catalog.faults.first().cloned().or(loss);
-    finding.map_or(Ok(()), |finding| Err(Error::damaged(finding)))
 }
 
 pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Checked> {
@@ -86,7 +46,7 @@ pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Chec
 
     let bad_packs = catalog.packs.iter().filter(|pack| pack.is_misindexed);
     Ok(Checked {
-        snapshots,
+        snapshots: snapshots.len() as u64,
         size: catalog.size(),
         read: session.meter.bytes(),
         bad_packs: bad_packs.map(|pack| pack.id.to_hex().as_str().to_owned()).collect(),

@@ -120,7 +120,11 @@ pub(crate) fn by_repository(snapshots: &[String]) -> BTreeMap<Option<&str>, Vec<
 
 /// Removes the repositories of which prunes have left nothing but the config and the keys.
 pub(crate) fn remove_empty(root: &Session) -> Result<()> {
+    let required = by_repository(&root.store.settings.required_snapshots);
     for name in names(root)? {
+        if required.contains_key(&Some(name.as_str())) {
+            continue;
+        }
         let store = enter(root, &name)?.store;
         let mut files = store.retry(|storage| storage.list("", EMPTY_FILES_MAX))?;
         let is_empty = files.iter().all(|file| {
@@ -129,7 +133,10 @@ pub(crate) fn remove_empty(root: &Session) -> Result<()> {
             (is_frame || file.size == 0) && is_old
         });
 
-        if is_empty && files.len() < EMPTY_FILES_MAX {
+        // A listing that ends after the config looks empty, too.
+        let has_snapshot =
+            || store.list(Kind::Snapshot).map(|all| all.iter().any(|(_, file)| file.size > 0));
+        if is_empty && files.len() < EMPTY_FILES_MAX && !has_snapshot()? {
             // The config goes first: a lender looks for it before it writes a snapshot.
             files.sort_by_key(|file| file.path != CONFIG);
             files.iter().try_for_each(|file| store.retry(|storage| storage.remove(&file.path)))?;

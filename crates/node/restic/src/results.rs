@@ -1,5 +1,6 @@
 //! What callers are told.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -99,13 +100,19 @@ pub struct SavedFiles {
     pub omitted: u64,
 }
 
+/// Identifies a pack together with the blobs in it that a prune has found to be in use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PackMark(pub(crate) u64);
+
 /// The result of a prune.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pruned {
     /// By how many bytes the repository's data shrank.
     pub freed: u64,
     /// The size of the data that is left.
     pub size: u64,
+    /// The packs that are left for a later prune: see [`crate::Client::remove_only`].
+    pub marked: BTreeSet<PackMark>,
 }
 
 /// The result of a check.

@@ -1,9 +1,12 @@
 //! How a job works, as opposed to what it does.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::results::PackMark;
 
 /// [`crate::Client`] describes the fields that callers can set. Only tests change the others.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -16,6 +19,10 @@ pub(crate) struct Settings {
     pub(crate) room: Option<u64>,
     pub(crate) skips_damaged: bool,
     pub(crate) accepted_damage: Vec<String>,
+    pub(crate) required_snapshots: Vec<String>,
+    pub(crate) removable_packs: Option<BTreeSet<PackMark>>,
+    /// Whether each change of a pack or an index file is read back. Set for jobs that remove data.
+    pub(crate) verifies_changes: bool,
     /// A file that changed more recently may change again without a new time. The clock of file
     /// systems is coarse, and a write through `mmap` sets the time only when it makes a clean page
     /// dirty. By default the kernel cleans pages after 35 seconds at most.
@@ -39,6 +46,9 @@ impl Default for Settings {
             room: None,
             skips_damaged: false,
             accepted_damage: Vec::new(),
+            required_snapshots: Vec::new(),
+            removable_packs: None,
+            verifies_changes: false,
             settle_time: Duration::from_mins(1),
             pack_bytes: 8 << 20,
             key_cost: 1 << 15,

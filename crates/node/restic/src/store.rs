@@ -15,6 +15,8 @@ use crate::settings::Settings;
 use crate::storage::{Listed, Storage};
 
 const RETRIES: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(10));
+/// How much of the end of a file is read back, to see that the target has all of it.
+const VERIFIED_BYTES: usize = 32;
 
 #[derive(Clone)]
 pub(crate) struct Store {
@@ -74,15 +76,40 @@ impl Store {
     }
 
     pub(crate) fn write(&self, kind: Kind, id: Id, content: &Bytes) -> Result<()> {
-        self.retry(|storage| storage.write(&kind.path(id), content.clone()))
+        let path = kind.path(id);
+        let is_verified =
+            self.settings.verifies_changes && matches!(kind, Kind::Pack | Kind::Index);
+        self.retry(|storage| {
+            storage.write(&path, content.clone())?;
+            let start = content.len().saturating_sub(VERIFIED_BYTES);
+            let end = Some(start as u64..content.len() as u64);
+            if is_verified && storage.read(&path, end)? != Some(content.slice(start..)) {
+                return Err(not_applied("write", &path));
+            }
+            Ok(())
+        })
     }
 
     pub(crate) fn remove(&self, kind: Kind, id: Id) -> Result<()> {
-        self.retry(|storage| storage.remove(&kind.path(id)))
+        let path = kind.path(id);
+        // An index file that stays would name packs that are removed next.
+        let is_verified = self.settings.verifies_changes && kind == Kind::Index;
+        self.retry(|storage| {
+            storage.remove(&path)?;
+            if is_verified && storage.read(&path, Some(0..1))?.is_some() {
+                return Err(not_applied("removal", &path));
+            }
+            Ok(())
+        })
     }
 
     /// Tries once to remove a file that does no harm if it stays, also after a halt.
     pub(crate) fn discard(&self, kind: Kind, id: Id) {
         self.storage.remove(&kind.path(id)).ok();
     }
+}
+
+fn not_applied(change: &str, path: &str) -> Error {
+    let message = format!("the target has confirmed the {change} of {path}, but not applied it");
+    Error::new(Reason::Unreachable, message)
 }

@@ -1,6 +1,7 @@
 //! Tests of whole jobs, which run in threads on a repository in a directory.
 
 mod buckets;
+mod false_responses;
 mod faults;
 mod forgeries;
 mod locks;
@@ -168,7 +169,15 @@ impl Site {
         caller: Arc<dyn Caller>,
     ) -> Result<T> {
         let storage = storage::connect(&self.repository, Duration::from_mins(1))?;
-        let storage = Arc::new(Hooked(storage, hook));
+        self.run_on(Arc::new(Hooked(storage, hook)), task, caller)
+    }
+
+    fn run_on<T: DeserializeOwned>(
+        &self,
+        storage: Arc<dyn Storage>,
+        task: &Task,
+        caller: Arc<dyn Caller>,
+    ) -> Result<T> {
         let store = Store { storage, halt: Arc::default(), settings: self.settings.clone() };
         job::run(&self.repository, task, &store, caller)
             .map(|it| serde_json::from_value(it).unwrap())

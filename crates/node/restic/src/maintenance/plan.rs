@@ -36,12 +36,13 @@ impl Load {
     }
 }
 
-/// Whether each pack stays. Up to `budget` bytes of the other packs have to be written again.
+/// Whether each pack stays in the index. Up to `budget` bytes of the others have to be written again.
 pub(super) fn kept_packs(
     packs: &[Pack],
     used: &HashSet<BlobKey>,
     mut budget: u64,
     full_size: usize,
+    may_remove: impl Fn(&Pack) -> bool,
 ) -> Vec<bool> {
     let mut loads = needed_packs(packs, used);
     loads.sort_by_key(Load::needed_permille);
@@ -53,7 +54,8 @@ pub(super) fn kept_packs(
     let can_merge = |load: &Load| is_small(load) && !is_crowded(load);
     let merges = loads.iter().filter(|load| can_merge(load)).count() >= SMALL_PACKS_MIN;
 
-    let mut kept = vec![false; packs.len()];
+    let mut kept = Vec::from_iter(packs.iter().map(|pack| pack.is_indexed && !may_remove(pack)));
+    loads.retain(|load| !kept[load.number]);
     for load in &loads {
         let is_wasteful = load.unused > 0 && unused > allowed;
         if (is_wasteful || (merges && can_merge(load))) && load.needed <= budget {
@@ -106,7 +108,7 @@ mod tests {
         let packs: Vec<Pack> = layout.split(' ').map(pack).collect();
         let used = (b'A'..=b'Z').map(|letter| blob(letter).key()).collect();
 
-        let chosen = layout.split(' ').zip(kept_packs(&packs, &used, budget, 800));
+        let chosen = layout.split(' ').zip(kept_packs(&packs, &used, budget, 800, |_| true));
         Vec::from_iter(chosen.filter_map(|(pack, is_kept)| is_kept.then_some(pack))).join(" ")
     }
 

@@ -29,7 +29,8 @@ pub(super) struct Survey<'a> {
     /// The blobs of the catalog.
     pub(super) blobs: Blobs<'a>,
     pub(super) used: HashSet<BlobKey>,
-    pub(super) snapshots: u64,
+    /// The snapshots whose files were read.
+    pub(super) snapshots: HashSet<Id>,
     pub(super) unreadable_snapshots: Vec<Id>,
     /// The snapshots that no repair makes whole, with the unreadable ones.
     pub(super) damaged: Vec<DamagedSnapshot>,
@@ -67,7 +68,7 @@ impl<'a> Survey<'a> {
         }
         damaged.extend(unreadable_snapshots.iter().map(|id| describe(id, Vec::new())));
 
-        let snapshots = files.len() as u64;
+        let snapshots = files.iter().map(|(id, _)| *id).collect();
         Ok(Self { catalog, blobs, used: usage.used, snapshots, unreadable_snapshots, damaged })
     }
 }

@@ -14,7 +14,7 @@ fn client(site: &Site, repository: &Repository) -> Client {
 }
 
 /// The repositories `a` and `b` each have a snapshot whose file `name` has their name.
-async fn root_with_two() -> (Site, Client) {
+pub(super) async fn root_with_two() -> (Site, Client) {
     let mut site = Site::without_repository();
     site.repository.is_root = true;
     assert!(site.run::<Opened>(Task::Init).unwrap().is_root);
