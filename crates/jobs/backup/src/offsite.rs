@@ -5,6 +5,7 @@ mod clones;
 mod commands;
 mod coordinator;
 mod damage;
+mod inventory;
 mod isolation;
 mod jobs;
 mod maintenance;
@@ -23,8 +24,8 @@ mod setup;
 pub(crate) mod staging;
 mod state;
 mod status;
+mod vanished;
 mod verify;
-mod witnesses;
 
 pub use clones::sweep::run as sweep_clones;
 pub use coordinator::BackupCoordinator;

@@ -19,6 +19,7 @@ use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
 use super::plan::{Job, Plan, RecordPlace};
 use super::requests::{JobError, client};
+use super::vanished::Listing;
 use crate::restore_cluster::is_rehearsal;
 
 /// A regular check reads one of so many parts of the data, and another one each week.
@@ -184,18 +185,19 @@ impl BackupCoordinator {
         occasion: &Occasion,
     ) -> Result<Checked, JobError> {
         let objects = &self.volumes.objects;
-        let root = client(&read_repository(objects).await?, occasion.is_awaited, &occasion.report);
+        let target = read_repository(objects).await?;
+        let root = client(&target, occasion.is_awaited, &occasion.report);
         let repairs = !(self.settings().await?.is_off && is_rehearsal(objects).await?);
 
-        let listed_at = Timestamp::now();
-        let snapshots = TaggedSnapshot::among(root.snapshots().await?);
-        let mut vanished = self.vanished(&snapshots, listed_at).await?;
+        let inventory = self.inventory(&target).await?;
+        let Listing { snapshots, vanished, .. } = Listing::take(&root, &inventory).await?;
+        let mut vanished = Vec::from_iter(vanished.iter().map(|id| describe_vanished(id)));
         let mut findings = self.check_each(&root, reads_all, repairs, occasion).await?;
         vanished.retain(|lost| findings.damaged.iter().all(|found| found.id != lost.id));
 
         let (before, now) = (self.known_damage().await?, Timestamp::now());
         if !before.had_found(&vanished, Timestamp::MAX) {
-            let fault = "snapshots have vanished, perhaps many more; see `pontoon backup ls`";
+            let fault = "snapshots have vanished; see `pontoon backup ls`";
             findings.faults.insert(0, fault.to_owned());
         }
         findings.damaged.extend(vanished);
@@ -248,6 +250,11 @@ impl BackupCoordinator {
         }
         Ok(!hit.is_empty())
     }
+}
+
+fn describe_vanished(id: &str) -> DamagedSnapshot {
+    let (id, repository) = split_snapshot_id(id);
+    DamagedSnapshot { id: id.to_owned(), paths: Vec::from_iter(repository.map(str::to_owned)) }
 }
 
 fn next_step(repairs: bool, is_newest_hit: bool) -> &'static str {

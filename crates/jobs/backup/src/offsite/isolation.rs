@@ -40,7 +40,7 @@ impl BackupCoordinator {
             return self.follow_job(node, &request, report).await;
         };
         let loan = Box::pin(self.lend(node, repository, need)).await?;
-        *repository = loan.repository.clone();
+        let target = std::mem::replace(repository, loan.repository.clone());
 
         let limit = if loan.lender.is_some() { LOAN_TIME_MAX } else { Duration::MAX };
         let late = |_| JobError::new(FailureKind::Node, format!("node {node} needs over 48 hours"));
@@ -53,6 +53,10 @@ impl BackupCoordinator {
             let message = format!("node {node} has reported a backup that it has not made");
             let published = lender.published();
             outcome.snapshot = Some(published.ok_or(JobError::new(FailureKind::Node, message))?);
+        }
+        if let Some(snapshot) = outcome.snapshot.as_deref().filter(|_| is_saved) {
+            let nested = loan.repository.nested.as_ref().map(|nested| nested.name.as_str());
+            self.record_snapshot(&target, snapshot, nested).await;
         }
         Ok(outcome)
     }

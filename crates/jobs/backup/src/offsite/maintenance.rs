@@ -1,6 +1,6 @@
 //! Removes the backups that are no longer kept.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
@@ -9,15 +9,18 @@ use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::FailureKind;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_restic::{Client, Reason};
 use pontoon_store::Read;
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_layout::TaggedSnapshot;
 use serde::Serialize;
 
 use super::coordinator::BackupCoordinator;
+use super::damage::KnownDamage;
+use super::inventory::{Inventory, UnusedPacks};
 use super::jobs::Occasion;
 use super::requests::{JobError, client};
-use super::retention::{Owner, expired, missing};
+use super::retention::{Owner, expired, missing, own_snapshots};
+use super::vanished::Listing;
 
 /// The ConfigMap with [`Owner::missing`]. Without it, the days count anew.
 const MISSING_NAME: &str = "pontoon-backup-deleted";
@@ -43,33 +46,18 @@ impl BackupCoordinator {
         let repository = read_repository(&self.volumes.objects).await?;
         let client = client(&repository, occasion.is_awaited, &occasion.report);
 
-        // The snapshots first: a claim that is created in between must not count as deleted.
-        let (damage, listed_at) = (self.known_damage().await?, Timestamp::now());
-        let snapshots = TaggedSnapshot::among(client.snapshots().await?);
-        if self.vanished(&snapshots, listed_at).await?.iter().any(|lost| !damage.has(&lost.id)) {
-            let message = "snapshots have vanished from the target; run `pontoon backup check`";
-            return Err(JobError::new(FailureKind::Damaged, message));
-        }
-
-        let (mut owner, now) = (self.owner().await?, pontoon_clock::expiry_time());
-        let found = missing(&snapshots, &owner, now);
-        if found != owner.missing {
-            self.write_times(MISSING_NAME, &found).await?;
-            owner.missing = found;
-        }
-
-        let forgotten = damage.spare_intact(&snapshots, |all| expired(all, &owner, now));
-        self.note_witnesses(&snapshots, &forgotten).await?;
-        if !forgotten.is_empty() {
-            client.forget(&forgotten).await?;
-        }
+        let inventory = self.inventory(&repository).await?;
+        inventory.remove_former().await?;
+        let damage = self.known_damage().await?;
+        let forgotten = self.forget_expired(&client, &inventory, &damage).await?;
 
         // Also without forgotten snapshots, because interrupted backups leave data behind.
         let target = repository.target.to_string();
-        let mut total = Pruned { forgotten: forgotten.len(), freed: 0, size: 0, target };
+        let mut total = Pruned { forgotten, freed: 0, size: 0, target };
         let mut failure = None;
         for repository in client.repositories().await? {
-            match repository.accept_damage(damage.ids()).prune().await {
+            let repository = repository.accept_damage(damage.ids());
+            match prune_repository(repository, &inventory, occasion).await? {
                 Ok(pruned) => {
                     total.freed += pruned.freed;
                     total.size += pruned.size;
@@ -79,8 +67,51 @@ impl BackupCoordinator {
             }
         }
 
-        client.remove_empty_nested().await?;
+        let required = Vec::from_iter(inventory.snapshots().await?);
+        client.require_snapshots(required).remove_empty_nested().await?;
         failure.map_or(Ok(total), |error| Err(error.into()))
+    }
+
+    /// Applies the retention, and leaves exactly the retained snapshots in the inventory. Returns
+    /// how many it has removed.
+    async fn forget_expired(
+        &self,
+        root: &Client,
+        inventory: &Inventory,
+        damage: &KnownDamage,
+    ) -> Result<usize, JobError> {
+        // The snapshots first: a claim that is created in between must not count as deleted.
+        let Listing { snapshots, known, vanished } = Listing::take(root, inventory).await?;
+        let (lost, unconfirmed): (Vec<_>, Vec<_>) =
+            vanished.into_iter().partition(|id| damage.has(id));
+        inventory.remove_snapshots(&lost).await?;
+        if let Some(first) = unconfirmed.first() {
+            let message = format!(
+                "snapshots have vanished from the target ({} in all, such as {first:.8}), so nothing \
+                 was pruned; run `pontoon backup check`",
+                unconfirmed.len()
+            );
+            return Err(JobError::new(FailureKind::Damaged, message));
+        }
+
+        let mut owner = self.owner().await?;
+        let now = pontoon_clock::expiry_time();
+        let found = missing(&snapshots, &owner, now);
+        if found != owner.missing {
+            self.write_times(MISSING_NAME, &found).await?;
+            owner.missing = found;
+        }
+
+        let forgotten = damage.spare_intact(&snapshots, |all| expired(all, &owner, now));
+        let settled = BTreeSet::from_iter(known.iter().chain(&forgotten));
+        let own = own_snapshots(&snapshots, &owner, now).into_iter().map(|own| &own.snapshot.id);
+        let unrecorded = Vec::from_iter(own.filter(|id| !settled.contains(id)).cloned());
+        inventory.add_snapshots(&unrecorded).await?;
+        inventory.remove_snapshots(&forgotten).await?;
+        if !forgotten.is_empty() {
+            root.forget(&forgotten).await?;
+        }
+        Ok(forgotten.len())
     }
 
     /// Read from the store and not from the view, which may lag.
@@ -129,4 +160,36 @@ impl BackupCoordinator {
         };
         Ok(())
     }
+}
+
+/// Prunes one repository. The outer error is the store's, and the inner one the repository's.
+async fn prune_repository(
+    mut client: Client,
+    inventory: &Inventory,
+    occasion: &Occasion,
+) -> Result<Result<pontoon_restic::Pruned, pontoon_restic::Error>, RpcError> {
+    let name = client.nested_name().unwrap_or_default().to_owned();
+    let now = Timestamp::now();
+    let earlier = inventory.unused_packs(&name).await?;
+    let is_due = occasion.is_awaited || earlier.are_due(now);
+    // Nobody watches a scheduled prune, so it removes only what an earlier one has found unused.
+    if !occasion.is_awaited {
+        client = client.remove_only(if is_due { earlier.marks } else { BTreeSet::new() });
+    }
+
+    let required = inventory.snapshots_in(&name).await?;
+    let mut result = client.clone().require_snapshots(required.clone()).prune().await;
+    if result.as_ref().is_err_and(|error| error.reason == Reason::Damaged) {
+        // Another prune may have forgotten a snapshot while this one waited for its lock.
+        let current = inventory.snapshots_in(&name).await?;
+        if current != required {
+            result = client.require_snapshots(current).prune().await;
+        }
+    }
+
+    if let Some(pruned) = result.as_ref().ok().filter(|_| is_due) {
+        let unused = UnusedPacks { found: now, marks: pruned.marked.clone() };
+        inventory.set_unused_packs(&name, &unused).await?;
+    }
+    Ok(result)
 }

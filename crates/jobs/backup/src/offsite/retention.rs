@@ -119,7 +119,7 @@ pub(super) fn expired(all: &[TaggedSnapshot], owner: &Owner, now: Timestamp) -> 
 
 /// The snapshots of this writer, and those of the writers that it has succeeded. A cluster that was
 /// restored as a drill has the ID of one that lives on, and must leave its snapshots alone.
-fn own_snapshots<'a>(
+pub(super) fn own_snapshots<'a>(
     all: &'a [TaggedSnapshot],
     owner: &Owner,
     now: Timestamp,

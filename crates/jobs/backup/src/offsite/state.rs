@@ -38,7 +38,9 @@ impl BackupCoordinator {
         let sources = vec![Source::new(staging.path(), CLUSTER_PATH)];
         let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
         let client = job.client(&self.data_dir, &occasion.report);
-        Ok(client.backup(&backup, None).await?.into())
+        let saved = client.backup(&backup, None).await?;
+        self.record_snapshot(&job.repository, &saved.snapshot.id, None).await;
+        Ok(saved.into())
     }
 
     async fn describe_cluster(&self) -> Result<ClusterDescription, JobError> {
@@ -129,6 +131,8 @@ impl BackupCoordinator {
             layout.map_err(|error| JobError::new(FailureKind::Node, error_chain(&error)))?;
         let sources = vec![Source::new(layout.path(), IMAGES_PATH)];
         let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
-        Ok(client.backup(&backup, None).await?.into())
+        let saved = client.backup(&backup, None).await?;
+        self.record_snapshot(&job.repository, &saved.snapshot.id, None).await;
+        Ok(saved.into())
     }
 }

@@ -273,6 +273,17 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
     assert_contains(&backup(kubectl, &["prune"]).expect_error(), "snapshots have vanished");
     fs::rename(&away, &snapshots).unwrap();
     restic(kubectl, &["check", "--read-data"]);
+
+    // A snapshot that no prune has seen yet is missed, too, until a check has confirmed its loss.
+    let lost = save_volumes(kubectl);
+    save_volumes(kubectl);
+    let before = packs(kubectl);
+    fs::remove_file(snapshots.join(&lost)).unwrap();
+    assert_contains(&backup(kubectl, &["prune"]).expect_error(), &lost[..8]);
+    assert_contains(&backup(kubectl, &["check"]).expect_error(), "snapshots have vanished");
+    assert_eq!(packs(kubectl), before);
+    backup(kubectl, &["check"]).expect_ok();
+    backup(kubectl, &["prune"]).expect_ok();
 }
 
 fn packs(kubectl: &Kubectl) -> Vec<PathBuf> {

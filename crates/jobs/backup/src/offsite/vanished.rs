@@ -1,0 +1,104 @@
+//! Finds snapshots that have vanished from the target. To a prune they look forgotten, so it would
+//! remove their data. A snapshot enters the [`Inventory`] when it is written, and leaves it when the
+//! retention removes it or a check has confirmed its loss.
+
+use std::collections::BTreeSet;
+
+use pontoon_apiserver::DeleteOptions;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::resource::CONFIG_MAPS;
+use pontoon_restic::{Client, Repository};
+use pontoon_volumes::backup_layout::TaggedSnapshot;
+
+use super::coordinator::BackupCoordinator;
+use super::inventory::Inventory;
+use super::requests::JobError;
+
+/// The ConfigMap in which a prune of 0.5.0 notes the newest `WRITER/SNAPSHOT` of each repository.
+const OLDER_RECORD_NAME: &str = "pontoon-backup-kept";
+const ID_DIGITS: usize = 64;
+
+/// The target's snapshots, compared with the inventory.
+pub(super) struct Listing {
+    pub snapshots: Vec<TaggedSnapshot>,
+    /// What the inventory had before the target was asked.
+    pub known: BTreeSet<String>,
+    /// The snapshots that must exist, but are missing or unreadable.
+    pub vanished: Vec<String>,
+}
+
+impl BackupCoordinator {
+    pub(super) async fn inventory(&self, target: &Repository) -> Result<Inventory, JobError> {
+        let writer = self.writer().await?;
+        let store = self.volumes.objects.store().clone();
+        let inventory = Inventory::new(store, &writer, target.id.as_deref().unwrap_or_default());
+        self.import_older_record(&inventory, &writer).await?;
+        Ok(inventory)
+    }
+
+    /// Records a new snapshot. A failure does not fail its backup: the next prune adds it, too.
+    pub(super) async fn record_snapshot(
+        &self,
+        target: &Repository,
+        id: &str,
+        nested: Option<&str>,
+    ) {
+        // The ID may come from a worker.
+        if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return;
+        }
+        let ids = [nested.map_or_else(|| id.to_owned(), |name| format!("{id}@{name}"))];
+        let recording = async { Ok(self.inventory(target).await?.add_snapshots(&ids).await?) };
+        if let Err(JobError { message, .. }) = Box::pin(recording).await {
+            tracing::warn!(snapshot = id, error = message, "cannot record a new snapshot");
+        }
+    }
+
+    /// If a manager of 0.5.0 has pruned last, its record replaces the inventory. During an upgrade
+    /// or after a rollback, that manager removes snapshots without updating the inventory.
+    async fn import_older_record(
+        &self,
+        inventory: &Inventory,
+        writer: &str,
+    ) -> Result<(), RpcError> {
+        let mut noted = self.read_times(OLDER_RECORD_NAME).await?;
+        if noted.is_empty() {
+            return Ok(());
+        }
+        // Earlier settings may have had another target.
+        let since = self.settings().await?.since;
+        noted.retain(|_, time| *time >= since);
+        let own = noted.keys().filter_map(|key| key.strip_prefix(writer)?.strip_prefix('/'));
+        let own = Vec::from_iter(own.map(str::to_owned));
+
+        inventory.remove_snapshots(&Vec::from_iter(inventory.snapshots().await?)).await?;
+        inventory.add_snapshots(&own).await?;
+
+        let options = DeleteOptions::default();
+        let objects = &self.volumes.objects;
+        match objects.delete(CONFIG_MAPS, Some(NAMESPACE_SYSTEM), OLDER_RECORD_NAME, &options).await
+        {
+            Err(status) if !status.is_not_found() => Err(status.into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Listing {
+    pub(super) async fn take(root: &Client, inventory: &Inventory) -> Result<Self, JobError> {
+        // Other jobs add and remove snapshots meanwhile. Only those that the inventory has both
+        // before and after the listing must be in it.
+        let known = inventory.snapshots().await?;
+        let listed = root.snapshots().await?;
+        let mut vanished = &inventory.snapshots().await? & &known;
+        for snapshot in &listed {
+            vanished.remove(&snapshot.id);
+        }
+        Ok(Self {
+            snapshots: TaggedSnapshot::among(listed),
+            known,
+            vanished: Vec::from_iter(vanished),
+        })
+    }
+}
