@@ -1,6 +1,7 @@
 //! Decides whether the node needs the tunnel, and runs it.
 
 mod offers;
+mod relays;
 mod trial;
 
 use std::collections::BTreeSet;
@@ -50,6 +51,7 @@ impl TunnelKeeper {
         let (mut pods, mut state) = (networks.pods(), tunnel.state());
         let (mut tried, mut offers) = (trial.peers(), Offers::default());
         let expire_trials = trial.run(assignments.clone());
+        let peers_source = assignments.clone();
 
         let decide = async {
             loop {
@@ -77,6 +79,12 @@ impl TunnelKeeper {
                 let state = state.borrow_and_update();
                 problems
                     .set(ProblemKind::Tunnel, state.problem.clone().filter(|_| !state.is_trial));
+
+                let peers = Arc::clone(&peers_source.borrow().tunnel);
+                let warning = state.status.as_ref().and_then(|status| {
+                    relays::worker_warning(&config.node_name, &status.links, &peers)
+                });
+                problems.set(ProblemKind::WorkerRelay, warning);
             }
         };
         tokio::select! {

@@ -33,6 +33,8 @@ pub enum ProblemKind {
     Routes,
     /// A narrow path to another node is cured only in part.
     NarrowPath,
+    /// A worker relays this node's traffic past NAT, and can read it.
+    WorkerRelay,
     /// The host's firewall drops pods' packets.
     Firewall,
     /// The firewall cannot be checked, or drops only a peer that is not probed.
@@ -86,7 +88,11 @@ impl ProblemKind {
         self.is_protection()
             || matches!(
                 self,
-                Self::DrbdModule | Self::Replication | Self::Routes | Self::NarrowPath
+                Self::DrbdModule
+                    | Self::Replication
+                    | Self::Routes
+                    | Self::NarrowPath
+                    | Self::WorkerRelay
             )
             || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(

@@ -155,6 +155,7 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::DrbdModule => Ailment::HostLimited,
         Kind::Routes => Ailment::RouteConflict,
         Kind::NarrowPath => Ailment::NarrowPath,
+        Kind::WorkerRelay => Ailment::RelayedByWorker,
         Kind::Replication => Ailment::ReplicationAtRisk,
         Kind::Leftovers => Ailment::CleanupFailing,
         Kind::Ipv6 => Ailment::Ipv6Unavailable,

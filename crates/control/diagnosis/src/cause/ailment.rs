@@ -38,6 +38,7 @@ pub enum Ailment {
     NetworkIncomplete,
     RouteConflict,
     NarrowPath,
+    RelayedByWorker,
     Ipv6Unavailable,
     NamesUnavailable,
     IngressUnavailable,
@@ -144,7 +145,9 @@ impl Ailment {
             Self::CleanupFailing => (Daemon, Failing, Topic::Cleanup),
             Self::NetworkUnavailable => (Agent, Warning, Topic::Network),
             Self::NetworkIncomplete => (Daemon, Failing, Topic::Network),
-            Self::RouteConflict | Self::NarrowPath => (Daemon, Warning, Topic::Network),
+            Self::RouteConflict | Self::NarrowPath | Self::RelayedByWorker => {
+                (Daemon, Warning, Topic::Network)
+            }
             Self::Ipv6Unavailable => (Agent, Failing, Topic::Network),
             Self::NamesUnavailable => (Agent, Failing, Topic::Dns),
             Self::IngressUnavailable => (Agent, Warning, Topic::Ingress),
@@ -198,6 +201,7 @@ impl Ailment {
             Self::NetworkIncomplete => "Network incomplete",
             Self::RouteConflict => "Routes conflict",
             Self::NarrowPath => "Narrow path",
+            Self::RelayedByWorker => "Relayed by a worker",
             Self::Ipv6Unavailable => "No IPv6",
             Self::NamesUnavailable => "No DNS",
             Self::IngressUnavailable => "Not serving sites",
@@ -250,6 +254,7 @@ impl Ailment {
             Self::NetworkIncomplete => "A part of the pods' network does not work",
             Self::RouteConflict => "Another network uses the cluster's addresses",
             Self::NarrowPath => "Some large packets to another node are lost",
+            Self::RelayedByWorker => "Encryption between nodes is not end to end",
             Self::Ipv6Unavailable => "Pods get no IPv6",
             Self::NamesUnavailable => "Pods cannot look up names",
             Self::IngressUnavailable => "The node does not serve Ingresses",

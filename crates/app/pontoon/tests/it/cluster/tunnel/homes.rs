@@ -254,6 +254,13 @@ fn the_relay_is_replaced(sites: &Sites) {
         mesh.shell(&relay, cut).expect_ok();
         sites.wait_for_path(other.copied());
         mesh.shell(&relay, "nft delete table ip cut").expect_ok();
+
+        wait_until("there is a warning exactly if the worker relays", || {
+            let is_worker = mesh.tunnel(HOMES[0])["links"][HOMES[1]]["relay"] == "cloud2";
+            let problems = mesh.world.pontoon(MANAGER, &["problems", "--output", "json"]).out;
+            (problems.contains("worker cloud2 relays the traffic to home2") == is_worker)
+                .then_some(())
+        });
     });
 }
 
