@@ -1,8 +1,9 @@
 //! Test support: requirements of tests, such as root or a program; a user namespace to run a test
-//! in; free ports; a fake gRPC server and a fake filesystem. If a requirement is missing, the test
-//! is skipped with a message; in CI it fails, so that CI never passes without having run every
-//! test.
+//! in; free ports; fuzz targets; a fake gRPC server and a fake filesystem. If a requirement is
+//! missing, the test is skipped with a message; in CI it fails, so that CI never passes without
+//! having run every test.
 
+pub mod fuzz;
 #[cfg(feature = "grpc-health")]
 mod grpc_health;
 mod ports;

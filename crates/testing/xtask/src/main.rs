@@ -3,9 +3,12 @@
 mod budget;
 mod command;
 mod cost;
+mod fuzz;
 mod lab;
 mod lint;
 mod notices;
+mod packages;
+mod programs;
 mod report;
 mod size;
 mod test;
@@ -41,6 +44,8 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    /// Run the parsers on generated inputs, guided by coverage
+    Fuzz(fuzz::Options),
     /// Check formatting, lints, types and licences
     Lint {
         /// The checks to run [default: all]
@@ -90,6 +95,7 @@ fn run(task: Task) -> Result<()> {
             lab::run(workspace, report, &args);
             Ok(())
         }),
+        Task::Fuzz(options) => fuzz::run(&options),
         Task::Lint { checks } => in_build_dir("lint", checks.is_empty(), |workspace, report| {
             lint::run(workspace, report, &checks)
         }),

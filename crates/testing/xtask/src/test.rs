@@ -6,8 +6,6 @@
 mod cgroup_v2;
 mod doc_examples;
 mod libraries;
-mod packages;
-mod programs;
 mod runner;
 mod units;
 
@@ -16,14 +14,14 @@ use std::process::Command;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 
-use self::packages::Package;
-use self::programs::TestProgram;
 use self::runner::{Output, Runner};
 use crate::budget::Part;
+use crate::packages::Package;
+use crate::programs::TestProgram;
 use crate::report::Report;
 use crate::threads::side_by_side;
 use crate::workspace::Workspace;
-use crate::{size, tools};
+use crate::{packages, programs, size, tools};
 
 /// Which tests to run.
 #[derive(Args)]

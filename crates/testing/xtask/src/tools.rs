@@ -14,6 +14,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result};
 
+pub(crate) use self::debian::unpack_libfuzzer;
 use crate::command::{self, CommandExt, quote};
 use crate::report::Report;
 use crate::workspace::Workspace;

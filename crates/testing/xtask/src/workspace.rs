@@ -145,6 +145,11 @@ impl BuildDir {
         self.target().join("tools")
     }
 
+    /// Has a directory for each fuzz target.
+    pub(crate) fn fuzz(&self) -> PathBuf {
+        self.0.join("fuzz")
+    }
+
     /// The file with the times of the latest runs.
     pub(crate) fn times(&self) -> PathBuf {
         self.0.join("times.txt")

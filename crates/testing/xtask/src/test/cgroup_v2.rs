@@ -6,8 +6,8 @@ use std::env::consts::ARCH;
 use anyhow::{Context, ensure};
 
 use super::libraries::is_selected;
-use super::programs::TestProgram;
 use super::runner::{Output, Runner};
+use crate::programs::TestProgram;
 use crate::{command, lab};
 
 const NAME: &str = "lab::runtime";

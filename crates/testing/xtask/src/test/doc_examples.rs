@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result};
 
-use super::packages::Package;
+use crate::packages::Package;
 use crate::workspace::Workspace;
 
 /// The languages of the code blocks that rustdoc leaves alone. It takes any other for Rust.

@@ -1,7 +1,7 @@
 //! Programs from Debian's packages, which are unpacked below the target directory. Installing them
 //! would start their servers. The release is fixed, and with it their upstream versions.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
@@ -9,6 +9,7 @@ use super::{link, wrap};
 use crate::command::{self, CommandExt, quote};
 use crate::workspace::Workspace;
 
+const UNPACK_SCRIPT: &str = "crates/app/pontoon/tests/clients/unpack-debian";
 const DEBIAN12_PACKAGES: [&str; 30] = [
     "busybox-static",
     "docker-registry",
@@ -77,7 +78,7 @@ pub(super) fn unpack_debian11(workspace: &Workspace, bin: &Path) -> Result<()> {
 pub(super) fn unpack_debian12(workspace: &Workspace, bin: &Path) -> Result<()> {
     let dir = workspace.tools("debian12");
     announce("Debian 12", &dir)?;
-    let script = workspace.root.join("crates/app/pontoon/tests/clients/unpack-debian");
+    let script = workspace.root.join(UNPACK_SCRIPT);
     workspace.command(script).arg("bookworm").arg(&dir).args(DEBIAN12_PACKAGES).read()?;
     let root = dir.join("root");
     for program in PLAIN_PROGRAMS {
@@ -102,6 +103,17 @@ pub(super) fn unpack_debian12(workspace: &Workspace, bin: &Path) -> Result<()> {
     let modules = root.join("usr/lib/python3/dist-packages");
     let script = format!("PYTHONPATH={} exec python3 -B -m aiosmtpd \"$@\"", quote(&modules));
     wrap(&modules.join("aiosmtpd"), bin, &script)
+}
+
+/// Returns the path of libFuzzer's static library.
+pub(crate) fn unpack_libfuzzer(workspace: &Workspace) -> Result<PathBuf> {
+    let dir = workspace.tools("libfuzzer");
+    announce("Debian 12", &dir)?;
+    let script = workspace.root.join(UNPACK_SCRIPT);
+    workspace.command(script).arg("bookworm").arg(&dir).arg("libclang-rt-19-dev").read()?;
+
+    let library = format!("libclang_rt.fuzzer_no_main-{}.a", std::env::consts::ARCH);
+    Ok(dir.join("root/usr/lib/llvm-19/lib/clang/19/lib/linux").join(library))
 }
 
 /// Makes images of real servers, such as nginx and PostgreSQL.

@@ -8,14 +8,15 @@ use serde_json::Value;
 use crate::command::CommandExt;
 use crate::workspace::{FEATURES_PACKAGE, Workspace};
 
-pub(super) struct Package {
-    pub(super) name: String,
-    pub(super) directory: PathBuf,
-    pub(super) has_library: bool,
+#[derive(Clone)]
+pub(crate) struct Package {
+    pub(crate) name: String,
+    pub(crate) directory: PathBuf,
+    pub(crate) has_library: bool,
 }
 
 /// The packages with these names or folder names. Without any name, all packages.
-pub(super) fn select(workspace: &Workspace, names: &[String]) -> Result<Vec<Package>> {
+pub(crate) fn select(workspace: &Workspace, names: &[String]) -> Result<Vec<Package>> {
     let json =
         workspace.command("cargo").args(["metadata", "--no-deps", "--format-version=1"]).read()?;
     let metadata: Value = serde_json::from_str(&json).context("cannot parse cargo's metadata")?;
@@ -32,7 +33,7 @@ pub(super) fn select(workspace: &Workspace, names: &[String]) -> Result<Vec<Pack
 }
 
 /// The arguments of `cargo test` for these packages.
-pub(super) fn cargo_test<'a>(packages: impl IntoIterator<Item = &'a Package>) -> Vec<String> {
+pub(crate) fn cargo_test<'a>(packages: impl IntoIterator<Item = &'a Package>) -> Vec<String> {
     let names = packages.into_iter().map(|package| package.name.as_str()).chain([FEATURES_PACKAGE]);
     let options = names.map(|name| format!("--package={name}"));
     ["test", "--locked"].map(str::to_owned).into_iter().chain(options).collect()

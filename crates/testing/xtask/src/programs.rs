@@ -6,37 +6,37 @@ use std::process::Stdio;
 use anyhow::Result;
 use serde_json::Value;
 
-use super::packages::{self, Package};
 use crate::command::CommandExt;
+use crate::packages::{self, Package};
 use crate::workspace::Workspace;
 
 /// What `cargo test` has built.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Built {
-    pub(super) tests: Vec<TestProgram>,
+pub(crate) struct Built {
+    pub(crate) tests: Vec<TestProgram>,
     /// The `pontoon` executable that the cluster tests run.
-    pub(super) product: Option<PathBuf>,
+    pub(crate) product: Option<PathBuf>,
 }
 
 /// The unit tests of a crate, or one program of its `tests` directory.
 #[derive(Debug, PartialEq)]
-pub(super) struct TestProgram {
+pub(crate) struct TestProgram {
     /// The name of its target in cargo, such as `pontoon_model` or `it`.
-    pub(super) name: String,
-    pub(super) executable: PathBuf,
+    pub(crate) name: String,
+    pub(crate) executable: PathBuf,
     /// Tests expect to run in the directory of their package.
-    pub(super) directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
 impl TestProgram {
     /// Whether these are the tests of whole clusters.
-    pub(super) fn starts_clusters(&self) -> bool {
+    pub(crate) fn starts_clusters(&self) -> bool {
         self.name == "it"
     }
 }
 
 /// `target` is cargo's option for one kind of test program. Examples are left to clippy.
-pub(super) fn build(
+pub(crate) fn build(
     workspace: &Workspace,
     packages: &[Package],
     target: Option<String>,
@@ -54,7 +54,8 @@ pub(super) fn build(
     Ok(parse_messages(&cargo.stderr(Stdio::inherit()).read()?))
 }
 
-fn parse_messages(messages: &str) -> Built {
+/// Reads the messages of `cargo test --no-run`.
+pub(crate) fn parse_messages(messages: &str) -> Built {
     let mut built = Built::default();
     for message in messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
         let (Some(name), Some(executable), Some(directory)) = (
