@@ -11,7 +11,6 @@ use std::sync::Arc;
 use futures::TryFutureExt;
 use http::{Request, StatusCode, Version};
 use hyper::body::{Body, Incoming};
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pontoon_routes::table::Route;
@@ -21,10 +20,9 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::body::ClientBody;
 use crate::client::{Activity, Client};
-use crate::edge::{Edge, Requests};
+use crate::edge::{Edge, Requests, http1_server};
 use crate::headers::{address_value, is_last_request, is_trusted};
 use crate::interim::Recipient;
-use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::served::OF_INGRESSES;
 use crate::socket::Socket;
 use crate::worker::Worker;
@@ -179,11 +177,8 @@ async fn serve_http1(
             }
         })
     });
-    let mut builder = http1::Builder::new();
-    builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
-    builder.max_headers(HEADERS_MAX).preserve_header_case(true);
     let stream = TokioIo::new(Edge::new(stream, requests));
-    let mut connection = pin!(builder.serve_connection(stream, service).with_upgrades());
+    let mut connection = pin!(http1_server().serve_connection(stream, service).with_upgrades());
     let serving = poll_fn(|cx| {
         if client.activity.poll_close(cx) {
             connection.as_mut().graceful_shutdown();

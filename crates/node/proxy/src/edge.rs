@@ -4,6 +4,8 @@
 //! Ordinary bytes are looked at where the library reads them, and are not copied. The library still
 //! parses and judges all of them, so the edge has no say in where a message ends.
 
+#[cfg(test)]
+mod driver;
 mod exchanges;
 mod frames;
 mod requests;
@@ -15,9 +17,9 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-pub(crate) use exchanges::{Exchanges, NextRequest};
+pub(crate) use exchanges::{Exchanges, NextRequest, http1_client};
 pub(crate) use frames::Frames;
-pub(crate) use requests::Requests;
+pub(crate) use requests::{Requests, http1_server};
 
 /// What becomes of the next bytes that have arrived.
 pub(crate) enum Step {

@@ -28,9 +28,9 @@ use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
 use crate::driver::Driver;
-use crate::edge::{Edge, Exchanges, NextRequest};
+use crate::edge::{Edge, Exchanges, NextRequest, http1_client};
 use crate::interim;
-use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
+use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX};
 use crate::served::Shared;
 use crate::socket::Socket;
 use crate::stall::Stall;
@@ -489,16 +489,10 @@ impl Endpoint {
             executor.execute(connection);
             return Ok(Sender::Http2(Rc::new(sender)));
         }
-        let mut builder = http1::Builder::new();
-        builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
-        builder.max_headers(HEADERS_MAX).preserve_header_case(true).writev(true);
-        // The client gets each header in its correct form, or not at all.
-        builder.allow_spaces_after_header_name_in_responses(true);
-        builder.allow_obsolete_multiline_headers_in_responses(true);
-        builder.ignore_invalid_headers_in_responses(true);
         let (exchanges, next) = Exchanges::new();
         let stream = TokioIo::new(Edge::new(stream, exchanges));
-        let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
+        let (sender, connection) =
+            http1_client().handshake(stream).await.map_err(io::Error::other)?;
         let (driver, task) = Driver::new(connection.with_upgrades().map(drop).boxed_local());
         executor.execute(task);
         Ok(Sender::Http1 { sender, next, interim: interim::Responses::default(), driver })

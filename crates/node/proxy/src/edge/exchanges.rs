@@ -1,16 +1,32 @@
 //! The edge of a connection with HTTP/1 to a backend. It puts the client's bytes back into request
 //! lines, keeps the head of the current request, and mends status lines.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hyper::client::conn::http1;
 use parking_lot::Mutex;
 
 use super::{Mender, Step, first_line};
-use crate::limits::HEAD_BYTES_MAX;
+use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::target;
 
 const PROTOCOL: &[u8] = b"HTTP/";
+
+/// The settings of hyper behind this edge.
+pub(crate) fn http1_client() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
+    builder.max_headers(HEADERS_MAX).preserve_header_case(true).writev(true);
+    // The client gets each header in its correct form, or not at all.
+    builder.allow_spaces_after_header_name_in_responses(true);
+    builder.allow_obsolete_multiline_headers_in_responses(true);
+    builder.ignore_invalid_headers_in_responses(true);
+    builder
+}
 
 pub(crate) struct Exchanges {
     state: State,

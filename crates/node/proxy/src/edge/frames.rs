@@ -4,6 +4,9 @@
 //! The client may add the path to the table of HPACK (RFC 7541), and refer to it later. The number
 //! is never longer than the path, so the table of `h2` keeps all entries that the client's has.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::Range;

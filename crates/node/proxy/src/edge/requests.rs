@@ -4,15 +4,27 @@
 //! To find the heads, it follows the framing of valid requests. hyper refuses all others, and then
 //! closes the connection.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::Response;
+use hyper::server::conn::http1;
 use parking_lot::Mutex;
 
 use super::{Mender, Step, first_line};
-use crate::limits::HEAD_BYTES_MAX;
+use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::target;
+
+/// The settings of hyper behind this edge.
+pub(crate) fn http1_server() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
+    builder.max_headers(HEADERS_MAX).preserve_header_case(true);
+    builder
+}
 
 pub(crate) struct Requests {
     state: State,
