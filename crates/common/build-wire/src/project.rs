@@ -2,6 +2,8 @@
 //! needs of the project. The answers come in the order of the questions.
 
 pub(crate) mod client;
+#[cfg(test)]
+mod fuzz;
 pub(crate) mod local;
 pub(crate) mod manager;
 mod relay;

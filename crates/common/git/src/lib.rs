@@ -7,6 +7,8 @@ mod budget;
 mod checkout;
 mod error;
 mod fetch;
+#[cfg(test)]
+mod fuzz;
 mod lfs;
 mod local;
 mod location;

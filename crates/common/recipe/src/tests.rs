@@ -1,5 +1,6 @@
 //! Projects in memory, and what they get. Each Dockerfile is also planned as a builder would.
 
+mod fuzz;
 mod node;
 mod python;
 

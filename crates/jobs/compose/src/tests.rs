@@ -3,6 +3,7 @@
 
 mod deployment;
 mod fields;
+mod fuzz;
 mod importing;
 mod mock_engine;
 mod projects;

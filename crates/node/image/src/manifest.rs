@@ -1,6 +1,9 @@
 //! Manifests, indexes and configurations: parses them with size limits, and selects the manifest
 //! for a platform.
 
+#[cfg(test)]
+mod fuzz;
+
 use serde::{Deserialize, Serialize};
 
 use crate::config::ImageConfiguration;

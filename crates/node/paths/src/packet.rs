@@ -1,6 +1,9 @@
 //! Probes as packets of IPv4. Each is one that a kernel answers by itself. Each has an identifier or
 //! a port of its own, so firewalls judge it as a new connection.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::net::Ipv4Addr;
 
 /// The lowest identifier of a probe, which is also its source port.

@@ -24,6 +24,8 @@ mod cipher;
 mod client;
 mod entry;
 mod error;
+#[cfg(test)]
+mod fuzz;
 mod halt;
 mod index;
 mod job;

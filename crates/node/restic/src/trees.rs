@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::packer::{Packer, TREE_START};
 
 /// The nodes of one tree.
-struct Nodes {
+pub(crate) struct Nodes {
     id: Id,
     json: Vec<u8>,
     ranges: vec::IntoIter<Range<usize>>,
@@ -26,14 +26,17 @@ struct Nodes {
 
 impl Nodes {
     fn of(blobs: &Blobs<'_>, directory: &Node) -> Result<Self> {
+        let id = directory.subtree.ok_or_else(|| Error::damaged("a directory has no tree"))?;
+        Self::parse(id, blobs.read(BlobType::Tree, id)?)
+    }
+
+    pub(crate) fn parse(id: Id, json: Vec<u8>) -> Result<Self> {
         #[derive(Deserialize)]
         struct Tree<'a> {
             #[serde(borrow)]
             nodes: Option<Vec<&'a RawValue>>,
         }
 
-        let id = directory.subtree.ok_or_else(|| Error::damaged("a directory has no tree"))?;
-        let json = blobs.read(BlobType::Tree, id)?;
         let tree: Tree<'_> = serde_json::from_slice(&json).map_err(|why| malformed(id, why))?;
         let range = |node: &RawValue| {
             let start = node.get().as_ptr().addr() - json.as_ptr().addr();
@@ -43,7 +46,7 @@ impl Nodes {
         Ok(Self { id, json, ranges: ranges.into_iter() })
     }
 
-    fn next(&mut self) -> Result<Option<Node>> {
+    pub(crate) fn next(&mut self) -> Result<Option<Node>> {
         let node = self.ranges.next().map(|range| serde_json::from_slice(&self.json[range]));
         node.transpose().map_err(|why| malformed(self.id, why))
     }

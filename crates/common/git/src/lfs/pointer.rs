@@ -14,7 +14,7 @@ const VERSIONS: [&str; 3] = [
 ];
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct Pointer {
+pub(crate) struct Pointer {
     /// The SHA-256 of the content, in hexadecimal.
     pub(super) oid: String,
     pub(super) size: u64,
@@ -26,7 +26,7 @@ pub(crate) fn is_one(content: &[u8]) -> bool {
 }
 
 impl Pointer {
-    pub(super) fn parse(content: &[u8]) -> Result<Self, Failure> {
+    pub(crate) fn parse(content: &[u8]) -> Result<Self, Failure> {
         let text = String::from_utf8_lossy(content);
         let value = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key));
         if value("ext-").is_some() {

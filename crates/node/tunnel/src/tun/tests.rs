@@ -1,5 +1,7 @@
 //! Splitting restores the packets that were merged, and no others are merged.
 
+mod fuzz;
+
 use pontoon_network::tun_offloads::HEADER_BYTES;
 use tun_rs::{VirtioNetHdr, checksum};
 
