@@ -6,6 +6,7 @@ mod pod_traffic;
 mod protocol_6;
 mod protocol_7;
 mod protocol_8;
+mod protocol_9;
 mod upgrade;
 
 use std::fs;
@@ -22,6 +23,8 @@ use crate::world::{CommandOutput, World, binary, machines, wait_until};
 const NODE: &str = "n1";
 /// Where the data directory was. It exists only in the machine's mount namespace.
 const DATA_DIR: &str = "/var/lib/pontoon-compat/data1";
+/// The directory beside it that a stack of 0.5.0 mounts.
+const PHOTOS_DIR: &str = "/var/lib/pontoon-compat/photos";
 /// The variables with which a manager serves etcd's API to [`etcdctl`].
 const LOCAL_ETCD: [(&str, &str); 2] =
     [("PONTOON_ETCD_LISTEN", "127.0.0.1"), ("PONTOON_ETCD_INSECURE", "true")];
@@ -93,7 +96,7 @@ fn start_with_private_data_dir(world: &World) {
     let script = format!(
         "mkdir upper work
          mount -t overlay -o lowerdir=/var/lib,upperdir=upper,workdir=work overlay /var/lib
-         mkdir -p {DATA_DIR}
+         mkdir -p {DATA_DIR} {PHOTOS_DIR}
          mount --bind unused {DATA_DIR}
          exec \"$0\" \"$@\""
     );

@@ -36,7 +36,7 @@ const RELEASE: Release = Release {
 const ARCHIVED_LOG: &str = "log-archive/default/notes_web/notes-web-b42c1a-dxmzb65hss-2b6np/\
                             1798684660297881867.notes-web-b42c1a";
 
-scenario!(data_directory: open_data_directory => [
+scenario!(data_directory: || open_data_directory(&RELEASE, ARCHIVED_LOG) => [
     secret_and_consul_key,
     secrets_are_encrypted,
     field_manager,
@@ -81,7 +81,7 @@ scenario!(backup: || restore_backup(&RELEASE) => [
     the_store_is_intact_and_writable,
 ]);
 
-scenario!(repository: restore_repository => [
+scenario!(repository: || restore_repository(&RELEASE) => [
     secret_and_consul_key,
     secrets_are_encrypted,
     field_manager,
@@ -102,21 +102,21 @@ scenario!(repository: restore_repository => [
     the_store_is_intact_and_writable,
 ]);
 
-fn open_data_directory() -> Option<Server> {
+pub(super) fn open_data_directory(release: &'static Release, archived_log: &str) -> Option<Server> {
     let world = original_server(|dir| {
-        unpack_data_directory(&RELEASE, dir);
+        unpack_data_directory(release, dir);
         // The retention of a log begins with its last write.
-        File::open(dir.join(ARCHIVED_LOG)).unwrap().set_modified(SystemTime::now()).unwrap();
+        File::open(dir.join(archived_log)).unwrap().set_modified(SystemTime::now()).unwrap();
     })?;
-    Some(Server { world, release: &RELEASE })
+    Some(Server { world, release })
 }
 
 /// Restores the cluster on an empty server, with nothing but the repository and its password.
-fn restore_repository() -> Option<Server> {
+pub(super) fn restore_repository(release: &'static Release) -> Option<Server> {
     let world = server_at_original_address(|_| {})?;
     let repository = world.machine_dir(NODE).join("repository");
     fs::create_dir(&repository).unwrap();
-    unpack("0.4.0.restic", &repository);
+    unpack(&format!("{}.restic", release.version), &repository);
     wait_until("the daemon responds", || world.is_up(NODE).then_some(()));
 
     let mut restore = Command::new(binary());
@@ -124,10 +124,10 @@ fn restore_repository() -> Option<Server> {
     run(restore.args(["--advertise-addr", "10.91.0.1"]).env("RESTIC_PASSWORD", "compat"));
 
     world.wait_for_nodes(NODE, 1);
-    Some(Server { world, release: &RELEASE })
+    Some(Server { world, release })
 }
 
-fn settings_and_channel(world: &World) {
+pub(super) fn settings_and_channel(world: &World) {
     let named = |list: &Value, name: &str| {
         let item = list.as_array().unwrap().iter().find(|item| item["name"] == name);
         item.unwrap_or_else(|| panic!("no {name} in {list}")).clone()
@@ -139,7 +139,7 @@ fn settings_and_channel(world: &World) {
     assert_eq!(named(&channels["channels"], "ops")["type"], "webhook");
 }
 
-fn deployments_of_the_stack(world: &World) {
+pub(super) fn deployments_of_the_stack(world: &World) {
     let history = world.json(NODE, &["stack", "history", "notes"]);
 
     let deployments = history["deployments"].as_array().unwrap().iter();
@@ -147,7 +147,7 @@ fn deployments_of_the_stack(world: &World) {
     assert_eq!(phases, [json!([1, "Succeeded"]), json!([2, "Succeeded"])], "{history}");
 }
 
-fn archived_log(world: &World) {
+pub(super) fn archived_log(world: &World) {
     let search = ["logs", "notes", "--since", "2026-12-31T00:00Z", "--grep", "mode old"];
     wait_until("the search finds the line of the deleted task", || {
         world.pontoon(NODE, &search).out.contains("mode old").then_some(())
