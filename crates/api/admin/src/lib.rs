@@ -11,6 +11,7 @@ mod caller;
 mod certificates;
 mod channels;
 mod cluster;
+mod counts;
 mod daemon;
 mod encryption;
 mod history;

@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, paths,
-    restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
+    backups, ca, certificates, cluster, counts, encryption, images, ingress, listeners, nodes,
+    paths, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -109,6 +109,7 @@ async fn route(
             shared::route(daemon, &Identity::admin(), parts, boxed(body)).await
         }
         (&Method::GET, ["status"]) => status::show(daemon).await.map(|v| json(&v)),
+        (&Method::GET, ["debug", "counts"]) => counts::show(daemon).await.map(|v| json(&v)),
         (&Method::POST, ["init"]) => cluster::init(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["join"]) => cluster::join(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["leave"]) => cluster::leave(daemon, body).await.map(|v| json(&v)),

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use pontoon_metrics::maps::Counted;
 use pontoon_model::status::Status;
 
 /// The limits of one client.
@@ -46,12 +46,12 @@ type ClientKey = (Arc<str>, Option<IpAddr>);
 /// The requests in flight by client. Clients without any are not stored.
 pub(crate) struct RequestsInFlight {
     limits: ClientLimits,
-    counts: Mutex<HashMap<ClientKey, RequestCounts>>,
+    counts: Counted<HashMap<ClientKey, RequestCounts>>,
 }
 
 impl RequestsInFlight {
     pub(crate) fn new(limits: ClientLimits) -> Arc<RequestsInFlight> {
-        Arc::new(RequestsInFlight { limits, counts: Mutex::default() })
+        Arc::new(RequestsInFlight { limits, counts: Counted::default() })
     }
 
     /// Counts a request until the guard is dropped; 429 over the limit.

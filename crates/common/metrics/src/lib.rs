@@ -3,6 +3,7 @@
 pub mod health;
 pub mod hosts;
 pub mod instruments;
+pub mod maps;
 pub mod process;
 pub mod registry;
 pub mod ring;

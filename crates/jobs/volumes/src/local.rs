@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Peers;
+use pontoon_metrics::maps::Counted;
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_restic::RemoteSigner;
 use pontoon_tree::{
@@ -63,10 +64,10 @@ pub struct LocalVolumes {
     /// The claims for which a tree is incoming.
     busy: Mutex<HashSet<(ClaimName, IncomingTree)>>,
     /// The ways to the managers that sign requests to the backups, by the ids of their loans.
-    pub(crate) signers: Mutex<HashMap<String, Weak<RemoteSigner>>>,
-    tickets: Mutex<HashMap<String, Ticket>>,
+    pub(crate) signers: Counted<HashMap<String, Weak<RemoteSigner>>>,
+    tickets: Counted<HashMap<String, Ticket>>,
     /// The pods that are paused for copies, by the id of the pause.
-    paused: Mutex<HashMap<String, PausedPods>>,
+    paused: Counted<HashMap<String, PausedPods>>,
 }
 
 /// The permission of another node to read a tree.
@@ -122,9 +123,9 @@ impl LocalVolumes {
             stop,
             has_removals: Notify::new(),
             busy: Mutex::default(),
-            signers: Mutex::default(),
-            tickets: Mutex::default(),
-            paused: Mutex::default(),
+            signers: Counted::default(),
+            tickets: Counted::default(),
+            paused: Counted::default(),
         })
     }
 

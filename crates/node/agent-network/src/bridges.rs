@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use pontoon_discovery::dns::NetworkNames;
+use pontoon_metrics::maps::Counted;
 use pontoon_network::bridges::{BridgePort, BridgeSet, HostBridge, HostBridges, PodAccess};
 use pontoon_network::{HostPortForward, Netns, NetworkError, ServiceRules, ServiceTable};
 use tokio::sync::watch;
@@ -37,7 +38,7 @@ pub(crate) struct NodeBridges {
     /// `None` until they are set.
     wanted: watch::Sender<Option<Vec<Bridge>>>,
     /// By the pods' uids.
-    members: Mutex<BTreeMap<String, DockerNetworking>>,
+    members: Counted<BTreeMap<String, DockerNetworking>>,
     written: tokio::sync::Mutex<Written>,
 }
 
@@ -59,7 +60,7 @@ impl NodeBridges {
             port_rules: ServiceRules::new(&table)?,
             firewall: BridgeFirewall::new(&network.config().table, &table)?,
             wanted: watch::Sender::new(None),
-            members: Mutex::default(),
+            members: Counted::default(),
             written: tokio::sync::Mutex::default(),
             network,
             table,

@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, FutureExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use pontoon_discovery::dns::{
     ClusterZone, DnsClient, DnsServer, EmbeddedResolver, Resolver, SocketSource,
 };
+use pontoon_metrics::maps::Counted;
 use pontoon_network::{NameServerSockets, Netns, NetworkError};
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
@@ -32,7 +33,7 @@ pub(crate) struct DockerNetworks {
     /// Created for the first container.
     resolver: OnceLock<Arc<Resolver>>,
     /// Docker's pods by their uids.
-    pods: Mutex<BTreeMap<String, DockerPod>>,
+    pods: Counted<BTreeMap<String, DockerPod>>,
 }
 
 struct DockerPod {
@@ -55,7 +56,14 @@ impl DockerNetworks {
         zone: watch::Receiver<Arc<ClusterZone>>,
     ) -> Self {
         bridges.forget_members();
-        Self { config, overlays, bridges, zone, resolver: OnceLock::new(), pods: Mutex::default() }
+        Self {
+            config,
+            overlays,
+            bridges,
+            zone,
+            resolver: OnceLock::new(),
+            pods: Counted::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, DockerPod>> {

@@ -11,7 +11,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
+use pontoon_metrics::maps::{Counted, Entries};
 use pontoon_model::tunnel;
 use pontoon_network::{
     DirectRoutes, ForwardGuard, ForwardingSettings, HostForwarding, MssClamp, NarrowPaths, Network,
@@ -45,7 +46,7 @@ pub(crate) struct NodeNetwork {
     pub(crate) firewall: HostFirewall,
     watch: NetworkWatch,
     config: NetworkConfig,
-    state: Mutex<PodAddresses>,
+    state: Counted<PodAddresses>,
     /// Whether pods can be connected.
     up: watch::Sender<bool>,
     /// Notified at each resync, for the table of the NetworkPolicies.
@@ -74,6 +75,13 @@ struct PodAddresses {
     former: Vec<(String, Ipv4Addr)>,
     /// The bridge ports of the connected pods.
     bridge_ports: BridgePorts,
+}
+
+impl Entries for PodAddresses {
+    fn entries(&self) -> usize {
+        let allocated = self.ipam.as_ref().map_or(0, |ipam| ipam.owners().len());
+        allocated + self.namespaces.len() + self.recovered.len() + self.bridge_ports.len()
+    }
 }
 
 impl NodeNetwork {
@@ -109,7 +117,7 @@ impl NodeNetwork {
             path_choices: watch::Sender::default(),
             direct_candidates: watch::Sender::default(),
             config,
-            state: Mutex::default(),
+            state: Counted::default(),
             up: watch::Sender::new(false),
             resynced: Notify::new(),
         })

@@ -9,6 +9,7 @@ use ipnet::Ipv4Net;
 use pontoon_agent_state::{Assignments, ProblemKind, Problems, ReportQueue};
 use pontoon_ip_family::IpFamily;
 use pontoon_metrics::hosts::HostSteps;
+use pontoon_metrics::maps::counted_channel;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use pontoon_proxy::ProxyPaths;
 use pontoon_tunnel::{Tunnel, TunnelState};
@@ -103,7 +104,7 @@ impl Networking {
     /// Prepares the tasks that follow these assignments.
     pub fn prepare(&self, assignments: watch::Receiver<Arc<Assignments>>) -> NetworkRun {
         let config = self.network.config();
-        let (zone, pod_ports) = (empty_zone(config), watch::Sender::default());
+        let (zone, pod_ports) = (empty_zone(config), counted_channel());
         let overlays =
             Arc::new(NodeNetworks::new(config.clone(), self.segments.clone(), assignments.clone()));
         let policies = PolicyEnforcer::new(

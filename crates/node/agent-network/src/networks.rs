@@ -19,6 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::NetworkZones;
 use pontoon_ip_family::Ipv6Prefix;
+use pontoon_metrics::maps::{Counted, counted_channel};
 use pontoon_model::networks::NetworkAttachment;
 use pontoon_network::{Netns, NetworkError};
 use tokio::sync::{Notify, watch};
@@ -50,7 +51,7 @@ pub(crate) struct NodeNetworks {
     assignments: watch::Receiver<Arc<Assignments>>,
     pods: watch::Sender<NetworkPods>,
     segments: watch::Sender<SegmentStates>,
-    connections: Mutex<BTreeMap<String, PodConnections>>,
+    connections: Counted<BTreeMap<String, PodConnections>>,
     /// The restrictions in the kernel; `None` if they are unknown, as after an error.
     guard: tokio::sync::Mutex<Option<PodRestrictions>>,
     guarded_nodes: Mutex<NodeSet<Ipv4Addr>>,
@@ -104,9 +105,9 @@ impl NodeNetworks {
             config,
             driver,
             assignments,
-            pods: watch::Sender::default(),
+            pods: counted_channel(),
             segments: watch::Sender::default(),
-            connections: Mutex::default(),
+            connections: Counted::default(),
             guard: tokio::sync::Mutex::default(),
             guarded_nodes: Mutex::default(),
             zones: watch::Sender::default(),

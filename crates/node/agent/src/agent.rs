@@ -39,6 +39,7 @@ use pontoon_devices::DeviceManager;
 use pontoon_drbd::Replicas;
 use pontoon_image::ImageStore;
 use pontoon_logs::LogArchive;
+use pontoon_metrics::maps::{Counted, counted_channel};
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_mounts::{PodDirs, VolumeManager};
 use pontoon_network::Network;
@@ -122,7 +123,7 @@ struct AgentInner {
     probe_counts: ProbeCounts,
     sampler: sampling::Sampler,
     /// The pod workers by their pods' uids.
-    pods: Mutex<HashMap<String, PodHandle>>,
+    pods: Counted<HashMap<String, PodHandle>>,
     /// Whether `pods` includes the pods of an earlier daemon.
     adopted: AtomicBool,
     /// How many pods of an earlier daemon have no sandbox, until the assignments have come.
@@ -184,7 +185,7 @@ impl Agent {
                 waiting_clients: Arc::default(),
                 probe_counts: ProbeCounts::default(),
                 sampler: sampling::Sampler::default(),
-                pods: Mutex::default(),
+                pods: Counted::default(),
                 adopted: AtomicBool::new(false),
                 stopped_pods: AtomicUsize::new(0),
                 shutdowns: AtomicUsize::new(0),
@@ -316,7 +317,7 @@ impl Agent {
             devices: inner.devices.clone(),
             log_archive: inner.log_archive.clone(),
             probe_counts: inner.probe_counts.clone(),
-            ledger: watch::Sender::default(),
+            ledger: counted_channel(),
             waiting_clients: inner.waiting_clients.clone(),
             find_container: self.container_finder(),
             clock: Box::new(Timestamp::now),

@@ -4,14 +4,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use pontoon_cache::Key;
+use pontoon_metrics::maps::Counted;
 
 /// For each node, the number of its interested streams. A node that reconnects may have two.
 type InterestedNodes = HashMap<Arc<str>, usize>;
 
 #[derive(Clone, Default)]
-pub(super) struct InterestIndex(Arc<Mutex<HashMap<Key, InterestedNodes>>>);
+pub(super) struct InterestIndex(Arc<Counted<HashMap<Key, InterestedNodes>>>);
 
 /// The objects whose changes a node gets for as long as this exists.
 pub struct NodeInterests {

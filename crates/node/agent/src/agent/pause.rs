@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_container::PauseTimer;
+use pontoon_metrics::maps::Counted;
 use pontoon_model::binds::is_bind_name;
 use pontoon_model::volumes::claim_names;
 use pontoon_mounts::users;
@@ -41,7 +42,7 @@ impl UsedVolumes {
 /// must notice that even if a third has paused the pod again.
 #[derive(Default)]
 pub(super) struct Pauses {
-    tokens: Mutex<BTreeMap<String, Arc<()>>>,
+    tokens: Counted<BTreeMap<String, Arc<()>>>,
     /// Those of all [`PausedPods`].
     limits: Mutex<Vec<Weak<Limit>>>,
 }

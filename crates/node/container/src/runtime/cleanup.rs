@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use pontoon_files::remove_tree;
+use pontoon_metrics::maps::Counted;
 
 use super::{SandboxRuntime, hierarchies};
 use crate::error::{ContainerError, Result};
@@ -18,7 +19,7 @@ pub(super) struct Leftovers {
     /// with the same id for the dead one.
     removal_lock: tokio::sync::Mutex<()>,
     /// The reasons by sandbox id.
-    reasons: Mutex<BTreeMap<String, String>>,
+    reasons: Counted<BTreeMap<String, String>>,
 }
 
 impl Leftovers {

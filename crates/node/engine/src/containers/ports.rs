@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
+use pontoon_metrics::maps::Counted;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_ports::{self, is_ipv6};
 
@@ -26,7 +27,7 @@ type AllocatedPorts = BTreeMap<PrivatePort, Vec<IpAddr>>;
 /// The host ports of containers that are starting, by container id. The agent does not know their
 /// pods yet, and other containers may start at the same time.
 #[derive(Default)]
-pub(super) struct StartingPorts(Mutex<BTreeMap<String, AllocatedPorts>>);
+pub(super) struct StartingPorts(Counted<BTreeMap<String, AllocatedPorts>>);
 
 impl StartingPorts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, AllocatedPorts>> {

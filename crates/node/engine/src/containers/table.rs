@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent::{Agent, ContainerDirectory};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_files::{remove_tree, write_private};
+use pontoon_metrics::maps::Counted;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, NAMESPACE_DEFAULT};
 use pontoon_mounts::NamedVolumes;
 use tokio::sync::watch;
@@ -150,11 +151,11 @@ pub struct ContainerTable {
     /// What could not be read when the daemon started: the directories of containers, or the
     /// directory of all. Nobody knows which volumes these containers use.
     unread: Vec<PathBuf>,
-    containers: Mutex<BTreeMap<String, Arc<DockerContainer>>>,
+    containers: Counted<BTreeMap<String, Arc<DockerContainer>>>,
     pub(super) starting_ports: StartingPorts,
     /// The IDs of the containers that a restart policy is about to start, across changes of the
     /// agent.
-    pub(super) to_restart: Mutex<BTreeSet<String>>,
+    pub(super) to_restart: Counted<BTreeSet<String>>,
     /// See [`Self::lock_starts`].
     starts: Mutex<()>,
 }
@@ -193,14 +194,14 @@ impl ContainerTable {
         if let Err(error) = NamedVolumes::new(&data_dir).remove_leftovers() {
             tracing::warn!(%error, "cannot remove the rest of deleted volumes");
         }
-        let containers = Mutex::new(containers);
+        let containers = Counted::new(containers);
         let starting_ports = StartingPorts::default();
         Self {
             data_dir,
             unread,
             containers,
             starting_ports,
-            to_restart: Mutex::default(),
+            to_restart: Counted::default(),
             starts: Mutex::default(),
         }
     }

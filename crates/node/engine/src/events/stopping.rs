@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
+use pontoon_metrics::maps::Counted;
 
 /// The IDs of the containers that are being stopped. Their exit has the event `stop`.
 #[derive(Clone, Default)]
-pub(crate) struct StoppingContainers(Arc<Mutex<BTreeSet<String>>>);
+pub(crate) struct StoppingContainers(Arc<Counted<BTreeSet<String>>>);
 
 impl StoppingContainers {
     /// Returns whether the container is new here.

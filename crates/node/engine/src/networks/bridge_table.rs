@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use pontoon_agent_network::Bridge;
 use pontoon_docker_types::names::Labels;
+use pontoon_metrics::maps::Counted;
 use pontoon_model::names::DOCKER_NETWORKS_DIRECTORY;
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +90,7 @@ impl BridgeNetwork {
 pub struct BridgeTable {
     pub(super) directory: PathBuf,
     /// By their IDs.
-    networks: Mutex<BTreeMap<String, Arc<BridgeNetwork>>>,
+    networks: Counted<BTreeMap<String, Arc<BridgeNetwork>>>,
     /// Held while a network is created or removed.
     pub(super) changing: tokio::sync::Mutex<()>,
 }
@@ -109,7 +110,7 @@ impl BridgeTable {
             Some((network.id.clone(), Arc::new(network)))
         };
         let files = paths.filter(|path| path.extension().is_some_and(|ending| ending == "json"));
-        let networks = Mutex::new(files.filter_map(read).collect());
+        let networks = Counted::new(files.filter_map(read).collect());
         Self { directory, networks, changing: tokio::sync::Mutex::default() }
     }
 

@@ -4,15 +4,15 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use pontoon_metrics::maps::Counted;
 
 use crate::digest::Digest;
 
 /// Reference counts by digest (of a blob, or a layer's chain ID).
 #[derive(Default)]
 pub(crate) struct Pins {
-    counts: Mutex<HashMap<Digest, usize>>,
-    locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    counts: Counted<HashMap<Digest, usize>>,
+    locks: Counted<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Pins {

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
 use pontoon_agent_state::pod_spec::is_docker_container;
 use pontoon_backoff::Schedule;
+use pontoon_metrics::maps::Entries;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
 
 use super::{Demand, Usage, Verdict, has_started, judge};
@@ -61,6 +62,12 @@ pub(crate) struct Ledger {
     pods: HashMap<String, Entry>,
     /// By the controllers' uids.
     rejections: HashMap<String, Rejections>,
+}
+
+impl Entries for Ledger {
+    fn entries(&self) -> usize {
+        self.pods.len() + self.rejections.len()
+    }
 }
 
 impl Ledger {

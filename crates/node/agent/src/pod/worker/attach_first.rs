@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 
 use k8s_openapi::api::core::v1::Pod;
-use parking_lot::Mutex;
 use pontoon_container::{AttachStdin, AttachedStreams, ContainerInfo, Result};
+use pontoon_metrics::maps::Counted;
 use pontoon_model::one_off::is_one_off;
 use tokio::sync::oneshot;
 use tracing::debug;
@@ -19,7 +19,7 @@ const CLIENTS_MAX: usize = 8;
 
 /// The clients that wait for the start of a container, by its id or the uid of a one-off task.
 #[derive(Default)]
-pub(crate) struct WaitingClients(Mutex<HashMap<String, Vec<WaitingClient>>>);
+pub(crate) struct WaitingClients(Counted<HashMap<String, Vec<WaitingClient>>>);
 
 struct WaitingClient {
     stdin: AttachStdin,
