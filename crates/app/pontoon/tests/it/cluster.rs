@@ -36,6 +36,7 @@ mod joining;
 mod kubectl;
 mod label_routes;
 mod laptop;
+mod leaks;
 mod load;
 mod load_balancers;
 mod misuse;

@@ -28,7 +28,7 @@ inventory::collect!(Registration);
 /// Registers functions without arguments as tests that stand alone.
 macro_rules! tests {
     ($($test:ident),+ $(,)?) => {
-        inventory::submit!($crate::harness::Registration(|| {
+        ::inventory::submit!($crate::harness::Registration(|| {
             vec![$($crate::harness::Scenario::alone(module_path!(), stringify!($test), $test)),+]
         }));
     };
@@ -48,7 +48,7 @@ macro_rules! scenario {
     ($name:ident: $set_up:expr => [$(
         $($check:ident)::+ $((after $($($earlier:ident)::+),+ $(,)?))?
     ),+ $(,)?] $(, if $condition:expr)?) => {
-        inventory::submit!($crate::harness::Registration(|| {
+        ::inventory::submit!($crate::harness::Registration(|| {
             $(if !$condition {
                 return Vec::new();
             })?

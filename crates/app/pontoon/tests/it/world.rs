@@ -4,6 +4,7 @@
 //! A local machine (`pontoon machine create`) is a set of namespaces with its own init, daemon and
 //! address. All machines share the file system of the host, so a path is valid on each of them.
 
+mod panics;
 mod pod_connection;
 mod wait;
 
@@ -182,6 +183,10 @@ impl World {
 
     /// Runs `pontoon` on the host, for commands such as `pontoon machine ls`.
     pub(crate) fn pontoon_on_host(&self, args: &[&str]) -> CommandOutput {
+        if args.starts_with(&["machine", "rm"]) {
+            // The logs are removed with the machines.
+            panics::assert_none(&self.logged_panics());
+        }
         run(self.pontoon_on_host_command(args))
     }
 
@@ -205,6 +210,17 @@ impl World {
     /// The process id of a machine's init.
     pub(crate) fn pid(&self, machine: &str) -> u64 {
         machine_pid(&self.dir, machine)
+    }
+
+    /// The process id of a machine's daemon.
+    pub(crate) fn daemon_pid(&self, machine: &str) -> u64 {
+        let init = self.pid(machine);
+        let children = fs::read_to_string(format!("/proc/{init}/task/{init}/children")).unwrap();
+        let is_daemon = |pid: &&str| {
+            let command = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            command.split('\0').nth(1) == Some("daemon")
+        };
+        children.split_whitespace().find(is_daemon).unwrap().parse().unwrap()
     }
 
     /// The address of a machine.
@@ -470,7 +486,9 @@ impl World {
 
 impl Drop for World {
     fn drop(&mut self) {
+        let logged_panics = self.logged_panics();
         if std::thread::panicking() {
+            logged_panics.iter().for_each(|panic| eprintln!("--- {panic}"));
             for name in &self.names {
                 let log = fs::read_to_string(self.machine_dir(name).join("machine.log"))
                     .unwrap_or_default();
@@ -492,13 +510,14 @@ impl Drop for World {
         }
         for name in &self.names {
             if self.machine_dir(name).exists() {
-                let result = self.pontoon_on_host(&["machine", "rm", name]);
+                let result = run(self.pontoon_on_host_command(&["machine", "rm", name]));
                 if !result.ok {
                     eprintln!("remove machine {name}: {}", result.err);
                 }
             }
         }
         fs::remove_dir_all(&self.dir).ok();
+        panics::assert_none(&logged_panics);
     }
 }
 

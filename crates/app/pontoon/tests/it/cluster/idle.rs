@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::harness::tests;
-use crate::world::{World, machines_with_variable, wait_until};
+use crate::world::{machines_with_variable, wait_until};
 
 tests![idle_daemons_use_little_memory_and_cpu];
 
@@ -41,7 +41,7 @@ fn idle_daemons_use_little_memory_and_cpu() {
     world.wait_for_nodes("leader", 2);
 
     for (machine, limit) in LIMITS {
-        let daemon = daemon_pid(&world, machine);
+        let daemon = world.daemon_pid(machine);
         let (mut began, mut cpu_before) = (Instant::now(), cpu_time(daemon));
         wait_until(&format!("the idle {machine} is within {limit:?}"), || {
             let (elapsed, cpu) = (began.elapsed(), cpu_time(daemon));
@@ -56,13 +56,6 @@ fn idle_daemons_use_little_memory_and_cpu() {
             usage.is_within(limit).then_some(())
         });
     }
-}
-
-/// The daemon is the first child of a machine's init.
-fn daemon_pid(world: &World, machine: &str) -> u64 {
-    let init = world.pid(machine);
-    let children = fs::read_to_string(format!("/proc/{init}/task/{init}/children")).unwrap();
-    children.split_whitespace().next().unwrap().parse().unwrap()
 }
 
 /// The CPU time of a process and of its children that have exited.
