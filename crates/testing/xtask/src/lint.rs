@@ -95,9 +95,9 @@ impl Lint<'_> {
                 report.step("features", || features::check(workspace));
             }
             Check::Clippy => {
-                let args =
-                    ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
-                report.step("clippy", || workspace.command("cargo").args(args).run());
+                let mut clippy = workspace.command("cargo");
+                clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--keep-going"]);
+                report.step("clippy", || clippy.args(["--", "-D", "warnings"]).run());
             }
         }
     }
