@@ -294,11 +294,10 @@ impl Writer for Caller<'_> {
         &self.request.user.user
     }
 
-    fn holds(&self, grant: &Grant) -> bool {
+    fn has_role_for(&self, grant: &Grant) -> bool {
         let (subresource, name) = (grant.kind.name(), grant.value.as_str());
         let (verb, group, resource) = ("use", STACKS.group, RESOURCE_GRANTS);
-        !self.is_enforced
-            || grant.kind.is_held_by_writers()
+        grant.kind.is_held_by_writers()
             || self.may(&AccessRequest::Resource { verb, group, resource, subresource, name })
     }
 

@@ -16,7 +16,12 @@ const SEVERAL_USERS: &str = "several users";
 pub(super) trait Writer {
     fn name(&self) -> &str;
 
-    fn holds(&self, grant: &Grant) -> bool;
+    /// Whether the writer's roles give this grant.
+    fn has_role_for(&self, grant: &Grant) -> bool;
+
+    fn holds(&self, grant: &Grant) -> bool {
+        !self.is_limited() || self.has_role_for(grant)
+    }
 
     /// Whether the cluster limits stacks at all.
     fn is_limited(&self) -> bool;
@@ -84,7 +89,9 @@ impl Change<'_> {
         let is_unchanged = self.old.is_some_and(|old| old.spec == new.spec);
         let changed_by = self.annotation(ANNOTATION_CHANGED_BY).filter(|_| is_unchanged);
         let first_commit = self.first_commit(new, other_setter.is_none(), writer);
-        let limited_writer = match is_unchanged || holds_all_grants(writer) {
+        // Turning grants off gives nobody root's files.
+        let is_admin = GrantKind::ALL.iter().all(|kind| writer.has_role_for(&kind.of(ANY)));
+        let limited_writer = match is_unchanged || is_admin {
             true => self.old.and_then(Stack::limited_writer),
             false => Some(writer.name()),
         };
@@ -212,7 +219,7 @@ mod tests {
             self
         }
 
-        fn holds(&self, grant: &Grant) -> bool {
+        fn has_role_for(&self, grant: &Grant) -> bool {
             *self == "root" || grant.kind.is_held_by_writers()
         }
 

@@ -116,7 +116,7 @@ pub(super) async fn dockerfile(
     order: DockerfileOrder,
 ) -> Result<GeneratedDockerfile, String> {
     let (stack, earlier) = (&session.caller.stack, parse(order.earlier)?);
-    let (tree, options) = session.open_project(order.project, &earlier).await?;
+    let (tree, options) = session.open(order.project).await?;
     let source = Source { stack, tree: &tree, options: &options, earlier: &earlier, commit: "" };
     let Generated { dockerfile, ignored, summary, warnings, .. } = source.generate().await?;
 

@@ -218,7 +218,6 @@ async fn make_version(
     }
     let keeps_env_files = options.env_file.is_empty() && !project.env_files.is_empty();
     share(files, options, image.is_none() || keeps_env_files)?;
-    confine_root(files, client, &stack.known, options, image.is_none()).await?;
     let order = VersionOrder {
         project,
         earlier: present.edited(&earlier),
@@ -227,6 +226,7 @@ async fn make_version(
         ignores_cache: options.no_cache,
         pulls: options.pull,
     };
+    confine_root(files, client, &stack.known, options, &order, image.is_none()).await?;
     let built = files.order(&client.id(), &order).await?;
     let mut version = Whole::<StackVersion>::new(built.version)?;
     check_version(client.name, &version.known, options)?;

@@ -111,6 +111,11 @@ impl LocalProject {
         self.scope = scope;
     }
 
+    /// Keeps the paths of the orders so far out of [`Self::confine`].
+    pub fn forget_requested_paths(&mut self) {
+        self.requested.clear();
+    }
+
     /// Ends an unconfined scope before an order that has input from `other_user`. Beyond `scope`,
     /// that order gets only the paths that earlier orders have used, and these build contexts.
     pub fn confine(&mut self, scope: ProjectScope, build_contexts: &[String], other_user: &str) {

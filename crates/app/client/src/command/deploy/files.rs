@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 
 use pontoon_model::stack::{Stack, StackName, StackVersion};
-use pontoon_model::stack_order::{ProjectChoice, ProjectScan, ScanOrder};
+use pontoon_model::stack_order::{ProjectChoice, ProjectScan, ScanOrder, VersionOrder};
 use pontoon_model::stack_previews::Preview;
 use serde_json::json;
 
@@ -76,12 +76,13 @@ pub(super) async fn scan(
 }
 
 /// Keeps the settings that another user has stored from choosing root's files. A remote cluster
-/// is always confined to the project.
+/// is always confined to the project. `order` has those settings.
 pub(super) async fn confine_root(
     files: &mut SharedFiles<'_>,
     client: StackClient<'_>,
     stack: &Stack,
     options: &DeployOptions,
+    order: &VersionOrder,
     has_project: bool,
 ) -> anyhow::Result<()> {
     if client.cluster.is_remote() {
@@ -89,7 +90,9 @@ pub(super) async fn confine_root(
     }
     let Some(user) = limited_writer(client, stack).await? else { return Ok(()) };
 
-    let scan = match has_project {
+    // The default files can be those of another stack, such as production's beside staging's.
+    files.local.forget_requested_paths();
+    let scan = match has_project && !has_stored_selection(order, options)? {
         true => scan(files, &client.id(), options).await?,
         false => ProjectScan::default(),
     };
@@ -99,6 +102,18 @@ pub(super) async fn confine_root(
     let scope = confined_scope(project, &named).or_else(|_| confined_scope(None, &named))?;
     files.local.confine(scope, &scan.build_contexts, &user);
     Ok(())
+}
+
+/// Whether stored settings select other Compose files or env files than a scan would load.
+fn has_stored_selection(order: &VersionOrder, options: &DeployOptions) -> anyhow::Result<bool> {
+    let (own, mut own_settings) = (project_of(options)?, StackVersion::default());
+    settings::update_version(&mut own_settings, options);
+    let all_settings: StackVersion = serde_json::from_value(order.earlier.clone())?;
+
+    let is_stored =
+        |name: &&str| all_settings.variables.get(*name) != own_settings.variables.get(*name);
+    Ok((&own.files, &own.env_files) != (&order.project.files, &order.project.env_files)
+        || ["COMPOSE_FILE", "COMPOSE_ENV_FILES"].iter().any(is_stored))
 }
 
 /// A preview also gets variables and options from its parent.

@@ -30,9 +30,19 @@ pub(in crate::cluster::deploy) fn a_deployers_variables_choose_no_file_of_root(c
         let args = ["--as", "dev", "patch", "stack", "lodge", "--type", "json", "--patch", &patch];
         cluster.world.kubectl("a", &args).expect_ok();
     };
+    // The first write counts, too, although grants are off.
+    cluster.root("settings set stack-grants=false");
+    set_as_deployer("EXTRA", &secret);
+    cluster.root("settings set stack-grants=true");
+    assert_refused(deploy_as_root(cluster, "lodge", ""), &["that dev stored", &secret]);
+
+    // The default file uses this path, but the deployer cannot have it read in another role.
+    set_as_deployer("COMPOSE_ENV_FILES", "../lodge-etc/shared.env");
+    assert_refused(deploy_as_root(cluster, "lodge", ""), &["that dev stored", "shared.env"]);
+
     for name in ["COMPOSE_ENV_FILES", "COMPOSE_FILE", "EXTRA"] {
         set_as_deployer(name, &secret);
-        assert_refused(deploy_as_root(cluster, "lodge", ""), &["that dev stored", &secret]);
+        assert_refused(deploy_as_root(cluster, "lodge", ""), &["that dev stored", "lodge-etc"]);
     }
     assert!(!cluster.kubectl("get stacks,stackdeployments -o json").contains("only-for-root"));
     deploy_as_root(cluster, "lodge", &format!("--dry-run --allow-path {secret}")).expect_ok();
