@@ -59,7 +59,7 @@ enum Question {
     Names { path: String },
     /// The values of the shell's variables, by their names.
     Variables { names: BTreeSet<String> },
-    /// The `x-context` of the loaded files. The client answers with null, or ends the order.
+    /// The `x-context` of the loaded files, or empty. The client answers with null or ends the order.
     Context { name: String },
     /// Messages of `pontoon-build/1` follow, until the client answers with null or refuses.
     Build(BuildFiles),

@@ -159,8 +159,9 @@ pub fn snapshot(
     Ok((stack, kept))
 }
 
-/// The `x-context` of the Compose files that [`snapshot`] loads with the same arguments. Files that
-/// cannot be parsed have none; the snapshot reports their error.
+/// The `x-context` of the Compose files that [`snapshot`] loads with the same arguments. It is empty
+/// if they have no pin, and were not named by `--file`. `None` leaves nothing to check; if the files
+/// cannot be parsed, the snapshot reports that.
 #[must_use]
 pub fn pinned_context(
     options: &ProjectOptions,
@@ -173,7 +174,8 @@ pub fn pinned_context(
         return None;
     }
     options.environment.extend(earlier.variables.clone());
-    project::pinned_context(&options, files).ok()?
+    let pin = project::pinned_context(&options, files).ok()?;
+    pin.or_else(|| options.files.is_empty().then(String::new))
 }
 
 /// Reads the files that a project uses without the variables that its stack has stored, and returns

@@ -51,10 +51,22 @@ impl ClusterSources {
         chosen: Option<&str>,
         pin: &str,
     ) -> anyhow::Result<()> {
+        // An option such as --context also overrides a pin that cannot be read.
+        let used_pin = local_pin(choice).ok().flatten().unwrap_or_default();
         // This pin has made the choice, and any warning about it is already printed.
-        if local_pin(choice).is_ok_and(|known| known.as_deref() == Some(pin)) {
+        if used_pin == pin {
             return Ok(());
         }
+        if pin.is_empty() {
+            let without_pin = self.choose_with_pin(choice, || Ok(None));
+            ensure!(
+                without_pin.is_ok_and(|context| context.map(|it| it.name).as_deref() == chosen),
+                "`x-context: {used_pin}` is in a Compose file that is not loaded, and the loaded \
+                 files name no context; nothing was changed. Choose the cluster with --context"
+            );
+            return Ok(());
+        }
+
         let wanted = self.choose_with_pin(choice, || Ok(Some(pin.to_owned())))?;
         ensure!(
             wanted.map(|context| context.name).as_deref() == chosen,

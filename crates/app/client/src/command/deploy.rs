@@ -47,7 +47,10 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     cluster.announce();
 
     let files = &mut SharedFiles::none(cluster);
+    // The name is read without `--env` and the stored options, which can select other files.
+    files.check_context(false);
     let mut name = name(files, &options).await?;
+    files.check_context(true);
     if let Some(why) = (STACKS.validate_name)(&name).first() {
         return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
     }

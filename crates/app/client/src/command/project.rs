@@ -54,18 +54,23 @@ pub(super) struct SharedFiles<'c> {
 
 impl<'c> SharedFiles<'c> {
     pub(super) fn new(cluster: &'c DaemonClient, scope: ProjectScope) -> Self {
-        let mut local = LocalProject::new(scope);
-        let client = cluster.clone();
+        let mut files = Self { cluster, local: LocalProject::new(scope) };
+        files.check_context(true);
+        files
+    }
+
+    /// Sets whether the next orders end if the project's `x-context` leads to another cluster.
+    pub(super) fn check_context(&mut self, is_checked: bool) {
+        let client = self.cluster.clone();
         let mut accepted = None;
-        local.set_context_check(move |pin| {
+        self.local.set_context_check(move |pin| {
             // Each order reports the pin, and one warning about it is enough.
-            if accepted.as_deref() != Some(pin) {
+            if is_checked && accepted.as_deref() != Some(pin) {
                 client.check_pin(pin).map_err(|error| io::Error::other(format!("{error:#}")))?;
                 accepted = Some(pin.to_owned());
             }
             Ok(())
         });
-        Self { cluster, local }
     }
 
     pub(super) fn none(cluster: &'c DaemonClient) -> Self {

@@ -106,4 +106,12 @@ fn a_reported_pin_must_lead_to_the_chosen_cluster() {
     laptop.check_pin(&named, Some("own"), "shared").unwrap();
     let node = ClusterSources { owns_node: true, ..laptop.clone() };
     assert!(node.check_pin(&choice, None, "own").is_err());
+
+    // The loaded files have no pin, but the default file has one.
+    laptop.check_pin(&choice, Some("own"), "").unwrap();
+    for (pin, is_accepted) in [("own", true), ("shared", false)] {
+        std::fs::write(directory.path().join("compose.yaml"), format!("x-context: {pin}")).unwrap();
+        assert_eq!(laptop.check_pin(&choice, Some(pin), "").is_ok(), is_accepted);
+        laptop.check_pin(&named, Some("own"), "").unwrap();
+    }
 }

@@ -49,7 +49,9 @@ pub(super) fn files_for_another_context_change_nothing(laptop: &Laptop) {
         let error = result.expect_error();
         assert!(error.contains("`x-context: staging`") && !error.contains("building"), "{error}");
     }
-    let objects = laptop.world.kubectl("a", &["get", "namespaces,stacks", "-A"]).expect_ok().out;
-    assert!(!objects.contains("pinned"), "{objects}");
+    for list in ["/api/v1/namespaces", "/apis/pontoon.io/v1/stacks"] {
+        let objects = laptop.world.api_get("a", list).unwrap().to_string();
+        assert!(!objects.contains("pinned"), "{objects}");
+    }
     laptop.pontoon("deploy ../pinned --context my-server --dry-run").expect_ok();
 }
