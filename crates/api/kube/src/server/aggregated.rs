@@ -110,7 +110,12 @@ async fn forward(
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return for_client(response, (connection, in_flight), cancellation);
     }
-    let client = UpgradingClient { upgrade, in_flight: Some(in_flight), cancellation };
+    let client = UpgradingClient {
+        upgrade,
+        in_flight: Some(in_flight),
+        cancellation,
+        outlives_client: false,
+    };
     let switched = client.connect(protocol.as_ref(), response, connection);
     switched.ok_or_else(|| failed(&"unexpected protocol upgrade"))
 }

@@ -77,7 +77,9 @@ pub(super) fn forward(
     connection: ResponseConnection,
 ) -> Option<Response<Body>> {
     let (upgrade, in_flight) = (call.upgrade.take(), call.in_flight.take());
-    let client = UpgradingClient { upgrade, in_flight, cancellation: call.cancellation.clone() };
+    let outlives_client = call.target.subresource() == "exec" && !call.query.flag("tty");
+    let cancellation = call.cancellation.clone();
+    let client = UpgradingClient { upgrade, in_flight, cancellation, outlives_client };
     client.connect(requested, response, connection)
 }
 
@@ -87,6 +89,9 @@ pub(crate) struct UpgradingClient {
     pub upgrade: Option<OnUpgrade>,
     pub in_flight: Option<InFlightGuard>,
     pub cancellation: CancellationToken,
+    /// Whether the input is still delivered after the client has left. That delays the news of
+    /// its leaving, which must end a terminal or a one-off task at once.
+    pub outlives_client: bool,
 }
 
 impl UpgradingClient {
@@ -110,7 +115,7 @@ impl UpgradingClient {
             _connection: connection,
             _in_flight: self.in_flight,
         };
-        tokio::spawn(session.run(self.cancellation).boxed());
+        tokio::spawn(session.run(self.cancellation, self.outlives_client).boxed());
         let mut client_response = Response::new(full(Bytes::new()));
         *client_response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         *client_response.headers_mut() = headers;
@@ -139,12 +144,16 @@ struct UpgradedConnection {
 }
 
 impl UpgradedConnection {
-    async fn run(self, cancellation: CancellationToken) {
+    async fn run(self, cancellation: CancellationToken, outlives_client: bool) {
         let UpgradedConnection { client, response, _connection, _in_flight } = self;
         let forward = async {
-            let server = hyper::upgrade::on(response).await?;
-            let client = client.await?;
-            if let Err(error) = relay::relay(TokioIo::new(client), TokioIo::new(server)).await {
+            let mut server = TokioIo::new(hyper::upgrade::on(response).await?);
+            let mut client = TokioIo::new(client.await?);
+            let copied = match outlives_client {
+                true => relay::relay(client, server).await,
+                false => tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop),
+            };
+            if let Err(error) = copied {
                 tracing::debug!(%error, "forwarding an upgraded connection failed");
             }
             Ok::<(), hyper::Error>(())

@@ -1,4 +1,4 @@
-//! Copies the bytes of an upgraded connection between a client and a node or pod.
+//! Copies the bytes of an `exec` between its client and the node.
 
 use std::io;
 use std::time::Duration;

@@ -71,7 +71,7 @@ pub(super) async fn run(client: &DaemonClient, options: &Exec) -> anyhow::Result
     exit_code(&status)
 }
 
-/// Drops the work at Ctrl-C, which restores the terminal and stops the command.
+/// Drops the work at Ctrl-C, which restores the terminal and disconnects from the command.
 pub(super) async fn until_interrupted(
     work: impl Future<Output = anyhow::Result<ExitCode>>,
 ) -> anyhow::Result<ExitCode> {
