@@ -190,13 +190,19 @@ impl BackupCoordinator {
         let repairs = !(self.settings().await?.is_off && is_rehearsal(objects).await?);
 
         let inventory = self.inventory(&target).await?;
-        let Listing { snapshots, vanished, .. } = Listing::take(&root, &inventory).await?;
-        let mut vanished = Vec::from_iter(vanished.iter().map(|id| describe_vanished(id)));
+        let Listing { snapshots, mut vanished, .. } = Listing::take(&root, &inventory).await?;
         let mut findings = self.check_each(&root, reads_all, repairs, occasion).await?;
+        if !vanished.is_empty() {
+            // One wrong listing must not confirm a loss.
+            let again = Listing::take(&root, &inventory).await?.vanished;
+            vanished.retain(|id| again.binary_search(id).is_ok());
+        }
+        let has_new_loss = self.confirm_losses(&vanished).await?;
+        let mut vanished = Vec::from_iter(vanished.iter().map(|id| describe_vanished(id)));
         vanished.retain(|lost| findings.damaged.iter().all(|found| found.id != lost.id));
 
         let (before, now) = (self.known_damage().await?, Timestamp::now());
-        if !before.had_found(&vanished, Timestamp::MAX) {
+        if has_new_loss && !vanished.is_empty() {
             let fault = "snapshots have vanished; see `pontoon backup ls`";
             findings.faults.insert(0, fault.to_owned());
         }

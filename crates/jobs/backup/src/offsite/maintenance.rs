@@ -82,8 +82,9 @@ impl BackupCoordinator {
     ) -> Result<usize, JobError> {
         // The snapshots first: a claim that is created in between must not count as deleted.
         let Listing { snapshots, known, vanished } = Listing::take(root, inventory).await?;
+        let confirmed = self.confirmed_losses().await?;
         let (lost, unconfirmed): (Vec<_>, Vec<_>) =
-            vanished.into_iter().partition(|id| damage.has(id));
+            vanished.into_iter().partition(|id| confirmed.contains(id));
         inventory.remove_snapshots(&lost).await?;
         if let Some(first) = unconfirmed.first() {
             let message = format!(
@@ -192,4 +193,48 @@ async fn prune_repository(
         inventory.set_unused_packs(&name, &unused).await?;
     }
     Ok(result)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::sync::Arc;
+
+    use pontoon_restic::{Backup, Repository, Source};
+    use pontoon_store::StoreConfig;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_scheduled_prune_needs_its_snapshots_and_deletes_on_the_second_day() {
+        let directory = tempfile::tempdir().unwrap();
+        let [state, target, data] = ["state", "target", "data"].map(|it| directory.path().join(it));
+        [&state, &target, &data].into_iter().for_each(|path| fs::create_dir(path).unwrap());
+        fs::write(data.join("table"), "rows").unwrap();
+        let store = pontoon_cluster::testing::store(StoreConfig::new(&state, 1)).await;
+        let inventory = Inventory::new(store, "writer", "target");
+        let repository = Repository::new(target.to_str().unwrap().parse().unwrap(), "password");
+        let client = Client::new(repository).in_process();
+        client.init().await.unwrap();
+
+        let backup = Backup::new("host", vec![Source::new(&data, "/data")]);
+        let lost = [client.backup(&backup, None).await.unwrap().snapshot.id];
+        inventory.add_snapshots(&lost).await.unwrap();
+        client.forget(&lost).await.unwrap();
+
+        let occasion =
+            Occasion { round: Timestamp::now(), is_awaited: false, report: Arc::new(drop) };
+        let prune = async || prune_repository(client.clone(), &inventory, &occasion).await.unwrap();
+        assert_eq!(prune().await.unwrap_err().reason, Reason::Damaged);
+
+        inventory.remove_snapshots(&lost).await.unwrap();
+        for _ in 0..2 {
+            assert_eq!(prune().await.unwrap().freed, 0);
+        }
+
+        let mut unused = inventory.unused_packs("").await.unwrap();
+        unused.found -= SignedDuration::from_hours(24);
+        inventory.set_unused_packs("", &unused).await.unwrap();
+        assert!(prune().await.unwrap().freed > 0);
+    }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use pontoon_apiserver::DeleteOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::names::NAMESPACE_SYSTEM;
@@ -17,6 +18,10 @@ use super::requests::JobError;
 
 /// The ConfigMap in which a prune of 0.5.0 notes the newest `WRITER/SNAPSHOT` of each repository.
 const OLDER_RECORD_NAME: &str = "pontoon-backup-kept";
+/// The ConfigMap with the confirmed losses, and the most that fit into it. Once a prune has
+/// taken those out of the inventory, the next check confirms further ones.
+const LOSSES_NAME: &str = "pontoon-backup-lost";
+const LOSSES_MAX: usize = 3_000;
 const ID_DIGITS: usize = 64;
 
 /// The target's snapshots, compared with the inventory.
@@ -24,7 +29,7 @@ pub(super) struct Listing {
     pub snapshots: Vec<TaggedSnapshot>,
     /// What the inventory had before the target was asked.
     pub known: BTreeSet<String>,
-    /// The snapshots that must exist, but are missing or unreadable.
+    /// The snapshots that must exist, but are missing or unreadable, in sorted order.
     pub vanished: Vec<String>,
 }
 
@@ -72,16 +77,34 @@ impl BackupCoordinator {
         let own = noted.keys().filter_map(|key| key.strip_prefix(writer)?.strip_prefix('/'));
         let own = Vec::from_iter(own.map(str::to_owned));
 
-        inventory.remove_snapshots(&Vec::from_iter(inventory.snapshots().await?)).await?;
-        inventory.add_snapshots(&own).await?;
-
+        // Of parallel jobs, the one that deletes the record imports it. The others add their
+        // snapshots only after this read, so those stay.
+        let outdated = Vec::from_iter(inventory.snapshots().await?);
         let options = DeleteOptions::default();
         let objects = &self.volumes.objects;
         match objects.delete(CONFIG_MAPS, Some(NAMESPACE_SYSTEM), OLDER_RECORD_NAME, &options).await
         {
-            Err(status) if !status.is_not_found() => Err(status.into()),
-            _ => Ok(()),
+            Err(status) if status.is_not_found() => return Ok(()),
+            deleted => drop(deleted?),
         }
+        inventory.remove_snapshots(&outdated).await?;
+        inventory.add_snapshots(&own).await
+    }
+
+    /// The snapshots that the last check has found missing.
+    pub(super) async fn confirmed_losses(&self) -> Result<BTreeSet<String>, RpcError> {
+        Ok(self.read_times(LOSSES_NAME).await?.into_keys().collect())
+    }
+
+    /// Replaces the confirmed losses. Returns whether any of them is new.
+    pub(super) async fn confirm_losses(&self, vanished: &[String]) -> Result<bool, RpcError> {
+        let before = self.confirmed_losses().await?;
+        let lost = BTreeSet::from_iter(vanished.iter().take(LOSSES_MAX).cloned());
+        if lost != before {
+            let times = lost.iter().map(|id| (id.clone(), Timestamp::now())).collect();
+            self.write_times(LOSSES_NAME, &times).await?;
+        }
+        Ok(!lost.is_subset(&before))
     }
 }
 

@@ -155,7 +155,7 @@ fn diagnose(kind: ErrorKind) -> (Reason, &'static str) {
             (Reason::NoRepository, "check the path, and that its disk is mounted")
         }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            (Reason::Full, "make room there, or keep fewer backups")
+            (Reason::Full, "make room there, or keep fewer backups and run `pontoon backup prune`")
         }
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             (Reason::Denied, "check its permissions, and the options of its mount")

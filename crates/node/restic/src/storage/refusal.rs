@@ -77,7 +77,10 @@ impl Failure {
         let words = format!("{code} {message}").to_lowercase();
         let full = ["quota", "storagefull", "insufficientstorage", "storage cap", "no space"];
         if status == 507 || full.iter().any(|word| words.contains(word)) {
-            return (Reason::Full, "make room there, or keep fewer backups");
+            return (
+                Reason::Full,
+                "make room there, or keep fewer backups and run `pontoon backup prune`",
+            );
         }
 
         match (status, code) {
