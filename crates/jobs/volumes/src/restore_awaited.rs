@@ -46,7 +46,7 @@ pub enum Awaited {
         #[serde(default)]
         dump: bool,
     },
-    /// An empty directory: it lives only as long as its pod.
+    /// An empty directory: it lives only as long as its pod or preview.
     Scratch,
     /// A person's decision: it has no backup.
     Decision,

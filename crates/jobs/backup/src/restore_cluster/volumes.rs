@@ -58,7 +58,10 @@ pub(super) fn fate(
 
     let is_scratch = claim.is_some_and(|claim| {
         let mut owners = claim.metadata.owner_references.iter().flatten();
-        owners.any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
+        // Only a preview's claims belong to a stack.
+        owners.any(|owner| {
+            owner.kind == "Stack" || (owner.kind == "Pod" && owner.controller == Some(true))
+        })
     });
     let awaited = match backup {
         Some(it) => Awaited::Backup {

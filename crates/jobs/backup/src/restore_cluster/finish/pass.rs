@@ -108,7 +108,7 @@ impl Pass<'_> {
         for (name, volume) in all {
             let has_survived = disks.values().any(|disk| disk.survivors.contains(&name));
             match volume.awaited {
-                Awaited::Decision if has_survived => {
+                Awaited::Decision | Awaited::Scratch if has_survived => {
                     self.volumes.stop_awaiting(&volume).await?;
                     self.note(format!("{volume} has no backup, but its node still has its data"));
                 }
