@@ -54,6 +54,11 @@ impl LocalVolumes {
                 let request: TicketRequest = read_json(body).await?;
                 self.block(move |volumes| volumes.issue_ticket(&request)).await.map(|v| json(&v))
             }
+            "revoke-ticket" => {
+                let ticket: String = read_json(body).await?;
+                self.revoke_ticket(&ticket);
+                Ok(json(&()))
+            }
             "transfer" => self.serve_transfer(read_json(body).await?),
             "borrow" => Ok(self.serve_borrow(parts.uri.query().unwrap_or_default(), body)),
             "download" => self.serve_download(read_json(body).await?),

@@ -114,13 +114,34 @@ pub(crate) struct TreeTransfer<'a> {
     pub report: &'a ReportStep,
 }
 
+/// Revokes a ticket when its pass ends, because the node keeps a directory open for it.
+struct IssuedTicket<'a> {
+    transfer: &'a TreeTransfer<'a>,
+    ticket: String,
+}
+
+impl Drop for IssuedTicket<'_> {
+    fn drop(&mut self) {
+        let coordinator = self.transfer.coordinator.clone();
+        let (node, ticket) = (self.transfer.source.to_owned(), std::mem::take(&mut self.ticket));
+        // A paused application must not wait for this. If it fails, the ticket expires.
+        tokio::spawn(async move {
+            let result: Result<(), _> = coordinator.call(&node, "revoke-ticket", &ticket).await;
+            if let Err(error) = result {
+                tracing::debug!(node, error = error.message, "cannot revoke a ticket");
+            }
+        });
+    }
+}
+
 impl TreeTransfer<'_> {
     /// Copies the differences. `user` is the application that uses the tree.
     pub(crate) fn run(&self, user: SourceUser) -> BoxFuture<'_, Result<CopyTotals, RpcError>> {
         Box::pin(async move {
             let (tree, reader) = (self.tree.clone(), self.target.to_owned());
             let request = TicketRequest { tree, reader, user };
-            let ticket = self.coordinator.call(self.source, "ticket", &request).await?;
+            let ticket: String = self.coordinator.call(self.source, "ticket", &request).await?;
+            let _issued = IssuedTicket { transfer: self, ticket: ticket.clone() };
             let is_quiesced = user.is_quiesced();
             let request = TransferRequest {
                 claim: self.claim.clone(),

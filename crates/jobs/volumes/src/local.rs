@@ -81,8 +81,8 @@ struct Ticket {
 #[derive(Clone)]
 enum TicketTree {
     Open(FileTree),
-    /// A ticket outlasts its copy, and an open directory would keep a replicated volume from being
-    /// unmounted.
+    /// A ticket can outlive its copy, and an open directory would keep a replicated volume from
+    /// being unmounted.
     Replicated(PathBuf),
 }
 
@@ -129,9 +129,10 @@ impl LocalVolumes {
         })
     }
 
-    /// Deletes removed copies, and interrupted transfers that were not continued.
+    /// Deletes removed copies, expired tickets, and interrupted transfers that were not continued.
     pub async fn clean_up(self: Arc<Self>) {
         loop {
+            self.tickets.lock().retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
             let volumes = Arc::clone(&self);
             let work = tokio::task::spawn_blocking(move || {
                 let directories = &volumes.directories;
@@ -198,10 +199,14 @@ impl LocalVolumes {
         };
         let ticket = Uuid::new_v4().simple().to_string();
         let (reader, used) = (request.reader.clone(), Instant::now());
-        let mut tickets = self.tickets.lock();
-        tickets.retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
-        tickets.insert(ticket.clone(), Ticket { tree, user: request.user, reader, used });
+        self.tickets
+            .lock()
+            .insert(ticket.clone(), Ticket { tree, user: request.user, reader, used });
         Ok(ticket)
+    }
+
+    pub(crate) fn revoke_ticket(&self, ticket: &str) {
+        self.tickets.lock().remove(ticket);
     }
 
     /// The tree that this node may read with the ticket.
