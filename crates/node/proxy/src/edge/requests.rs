@@ -18,6 +18,9 @@ use super::{Mender, Step, first_line};
 use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::target;
 
+/// Makes hyper refuse a request in place of a trailer.
+const INVALID_TRAILER: &[u8] = b"\r\r";
+
 /// The settings of hyper behind this edge.
 pub(crate) fn http1_server() -> http1::Builder {
     let mut builder = http1::Builder::new();
@@ -123,7 +126,8 @@ impl Requests {
                     self.dropped += line.len();
                     return Some(Vec::new());
                 }
-                if name.eq_ignore_ascii_case(b"content-length") {
+                // hyper ignores a length after `Transfer-Encoding`, even an invalid one.
+                if !is_chunked && name.eq_ignore_ascii_case(b"content-length") {
                     let length = number(value[1..].trim_ascii(), 10);
                     length.map_or(State::Opaque, |length| State::Header { length, is_chunked })
                 } else {
@@ -165,6 +169,14 @@ impl Mender for Requests {
                 Step::Pass(count)
             }
             _ => match first_line(bytes) {
+                // hyper would read past a bare LF, and take the next request's head for trailers.
+                // A proxy in front may or may not end the line there, so no reading is safe.
+                Some((line, length))
+                    if matches!(self.state, State::Trailer) && length == line.len() + 1 =>
+                {
+                    self.state = State::Opaque;
+                    Step::Replace(length, INVALID_TRAILER.to_vec())
+                }
                 Some((line, length)) => match self.read_line(line) {
                     Some(mended) => Step::Replace(length, mended),
                     None => Step::Pass(length),

@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use pontoon_test_support::fuzz_target;
 use tokio::io::DuplexStream;
 
-use super::{Requests, State, http1_server};
+use super::{INVALID_TRAILER, Requests, State, http1_server};
 use crate::edge::{Mender, Step, driver};
 
 const SEEDS: &[&[u8]] = &[
@@ -26,6 +26,8 @@ const SEEDS: &[&[u8]] = &[
     b"PUT / HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\nContent-Length: 1\r\n\r\n0\r\n\r\n",
     b"GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
     b"CONNECT a:443 HTTP/1.1\r\n\r\nOPTIONS * HTTP/1.1\r\n\r\n",
+    b"PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nSum: 1\n\n",
+    b"PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Length: x\r\n\r\n0\r\n\r\n",
 ];
 
 fuzz_target!(edge_requests, Vec::from_iter(SEEDS.iter().map(|seed| seed.repeat(2))));
@@ -46,12 +48,13 @@ fn edge_requests(input: &[u8]) -> bool {
 
     let mut plain_server = Server::new();
     let (plain_count, received) = (plain_server.send(input), server.received.take());
-    assert!(plain_count <= received.len(), "the edge makes a valid request invalid");
-    for (plain, mended) in plain_server.received.take().iter().zip(&received) {
-        assert_eq!(plain.method(), mended.method());
-        assert_eq!(plain.uri().to_string().into_bytes(), driver::restored(mended.uri()));
-        assert_eq!(plain.headers(), mended.headers());
-        assert_eq!(plain.body(), mended.body());
+    let is_refused = memchr::memmem::find(&rest, INVALID_TRAILER).is_some();
+    assert!(plain_count <= received.len() || is_refused, "the edge makes a valid request invalid");
+    for (plain, rewritten) in plain_server.received.take().iter().zip(&received) {
+        assert_eq!(plain.method(), rewritten.method());
+        assert_eq!(plain.uri().to_string().into_bytes(), driver::restored(rewritten.uri()));
+        assert_eq!(plain.headers(), rewritten.headers());
+        assert_eq!(plain.body(), rewritten.body());
     }
     !received.is_empty()
 }
