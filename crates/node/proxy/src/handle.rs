@@ -158,7 +158,8 @@ impl ProxyHandle {
         drop(command);
         let named = child.id().map(|pid| paths.sockets.join(format!("{pid}.sock")));
         let socket = named.filter(|named| fs::rename(&socket, named).is_ok()).unwrap_or(socket);
-        tokio::spawn(async move { child.wait().await });
+        let own_socket = socket.clone();
+        tokio::spawn(async move { child.wait().await.and_then(|_| fs::remove_file(own_socket)) });
         Self::connect(&socket).await.map_err(|error| match fs::read_to_string(errors) {
             Ok(reason) if !reason.is_empty() => io::Error::other(reason.trim().to_owned()),
             _ => error,
