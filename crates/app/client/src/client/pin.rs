@@ -2,14 +2,16 @@
 //! client reads, since no manager is known before. This only picks the cluster to connect to: the
 //! manager then reports the pin of the files that it really loads, and the client checks that.
 
+use std::ffi::OsString;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde_json::Value;
 
 const FIELD: &str = "x-context";
+const SELECTION: &str = "COMPOSE_FILE";
 /// The names of Compose files in the order of their precedence, as stem and extension.
 const FILES: [(&str, &str); 4] = [
     ("compose", "yaml"),
@@ -22,22 +24,37 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The context that a project names, given as its Compose file or a directory in it.
 pub(crate) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
-    for path in files_of_shell(project).into_iter().chain(compose_files(project)) {
+    for path in selected_files(project).into_iter().chain(compose_files(project)) {
         let action = || format!("read `{FIELD}` in {}", path.display());
-        let mut content = Vec::new();
-        File::open(&path)
-            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content))
-            .with_context(action)?;
-        if let Some(name) = pin_in(&String::from_utf8_lossy(&content)).with_context(action)? {
+        let text = read_text(&path).with_context(action)?;
+        if let Some(name) = pin_in(&text).with_context(action)? {
             return Ok(Some(name));
         }
     }
     Ok(None)
 }
 
-/// The existing files that `$COMPOSE_FILE` names for a directory, with the last one first.
-fn files_of_shell(project: &Path) -> Vec<PathBuf> {
-    let listed = std::env::var_os("COMPOSE_FILE").filter(|_| project.is_dir()).unwrap_or_default();
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut content = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut content)?;
+    Ok(String::from_utf8_lossy(&content).into_owned())
+}
+
+/// The `COMPOSE_FILE` in a directory's `.env`. Only the manager expands variables in it.
+fn selection_in_env_file(directory: &Path) -> Option<OsString> {
+    // A pipe could be read only once.
+    let text = read_text(&Some(directory.join(".env")).filter(|path| path.is_file())?).ok()?;
+    text.trim_start_matches('\u{feff}').lines().rev().find_map(|line| {
+        let (name, value) = line.trim().trim_start_matches("export ").split_once(['=', ':'])?;
+        let value = value.split(" #").next()?.trim().trim_matches(['"', '\'']);
+        (name.trim() == SELECTION).then(|| value.into())
+    })
+}
+
+/// The existing files that `COMPOSE_FILE` names for a directory, with the last one first.
+fn selected_files(project: &Path) -> Vec<PathBuf> {
+    let listed = std::env::var_os(SELECTION).or_else(|| selection_in_env_file(project));
+    let listed = listed.filter(|_| project.is_dir()).unwrap_or_default();
     let paths = std::env::split_paths(&listed).map(|path| project.join(path));
     let mut files = Vec::from_iter(paths.filter(|path| path.is_file()));
     files.reverse();
@@ -111,5 +128,22 @@ mod tests {
             assert_eq!(pin_in(text).unwrap().as_deref(), expected, "{text}");
         }
         assert!(pin_in("x-context: 'prod").is_err());
+    }
+
+    #[test]
+    fn the_env_file_can_select_the_file_with_the_pin() {
+        let project = tempfile::tempdir().unwrap();
+        let write = |name, text| std::fs::write(project.path().join(name), text).unwrap();
+        write("compose.yaml", "x-context: prod");
+        write("s.yaml", "x-context: staging");
+
+        for (variables, expected) in [
+            ("A=1\nCOMPOSE_FILE=compose.yaml:s.yaml\n", "staging"),
+            ("\u{feff}export COMPOSE_FILE = 's.yaml' # for now\r\n", "staging"),
+            ("# COMPOSE_FILE=s.yaml\nMY_COMPOSE_FILE=s.yaml", "prod"),
+        ] {
+            write(".env", variables);
+            assert_eq!(pinned_context(project.path()).unwrap().unwrap(), expected, "{variables}");
+        }
     }
 }

@@ -40,7 +40,8 @@ pub(super) fn files_for_another_context_change_nothing(laptop: &Laptop) {
     from_shell.env("COMPOSE_FILE", both);
     let mut results = vec![run(from_shell)];
     results.push(laptop.pontoon(&format!("deploy ../pinned --env COMPOSE_FILE={both}")));
-    laptop.write("../pinned/.env", &format!("COMPOSE_FILE={both}"));
+    // Only the manager expands the variable.
+    laptop.write("../pinned/.env", &format!("BOTH={both}\nCOMPOSE_FILE=$BOTH"));
     for options in ["", "--name pinned", "--name pinned --namespace pinned"] {
         results.push(laptop.pontoon(&format!("deploy ../pinned {options}")));
     }
