@@ -132,13 +132,15 @@ impl ProjectScope {
     fn outside(&self, path: &str) -> io::Error {
         let has_drive = matches!(Path::new(path).components().next(), Some(Component::Prefix(_)));
         let slash = if has_drive { "" } else { "/" };
+        // A build needs the whole directory.
+        let path = path.strip_suffix("/Dockerfile").filter(|it| !it.is_empty()).unwrap_or(path);
         let option = format!("`--allow-path {slash}{path}`");
         let why = match &self.other_user {
             None => format!("the path leads out of the project; to send it, add {option}"),
             Some(user) => format!(
                 "the path is outside the project, and may come from a variable or option that \
-                 {user} stored in the stack; check `pontoon stack show`, and add {option} only if \
-                 {user} may read it"
+                 {user} stored in the stack; pass your own --env, --env-file or --file again, or \
+                 add {option} if {user} may read it"
             ),
         };
         io::Error::new(ErrorKind::PermissionDenied, why)
@@ -146,6 +148,10 @@ impl ProjectScope {
 
     /// Compose looks for `.env` beside a file that the user has named.
     fn is_missing_env_file(&self, path: &str) -> bool {
+        // The cluster is then on this computer, and learns nothing new.
+        if self.other_user.is_some() && path.ends_with("/.env") {
+            return !Path::new("/").join(path).exists();
+        }
         self.roots.iter().any(|root| {
             clean_path(&format!("{}/../.env", root.name)) == path
                 && !root.place.with_file_name(".env").exists()

@@ -37,7 +37,19 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
         options.container = options.container.or(own.map(|container| container.name));
         options.pod = name;
     }
-    session::until_interrupted(session::run(&client, &options)).await
+    let mut has_ended = false;
+    let command = async {
+        let result = session::run(&client, &options).await;
+        has_ended = true;
+        result
+    };
+    let result = session::until_interrupted(command).await;
+    if !has_ended && !options.tty {
+        crate::output::note(
+            "disconnected, but the command keeps running; with -it, Ctrl-C stops it",
+        );
+    }
+    result
 }
 
 /// Runs a command without input and returns its standard output.

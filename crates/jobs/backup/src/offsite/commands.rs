@@ -249,7 +249,7 @@ impl BackupCoordinator {
         let occasion = self.begin(report).await?;
         if self.has_found_damage() {
             return Err(RpcError::conflict(
-                "the last check has found damage; run `pontoon backup now`, and then `pontoon backup check`",
+                "the last check has found damage; `pontoon backup status` says what to do",
             ));
         }
 

@@ -19,7 +19,7 @@ use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
 use super::plan::{Job, Plan, RecordPlace};
 use super::requests::{JobError, client};
-use super::vanished::Listing;
+use super::vanished::{Listing, describe_missing};
 use crate::restore_cluster::is_rehearsal;
 
 /// A regular check reads one of so many parts of the data, and another one each week.
@@ -198,13 +198,14 @@ impl BackupCoordinator {
             vanished.retain(|id| again.binary_search(id).is_ok());
         }
         let has_new_loss = self.confirm_losses(&vanished).await?;
+        let missing = describe_missing(&vanished);
+        let has_other_damage = !findings.faults.is_empty() || !findings.damaged.is_empty();
         let mut vanished = Vec::from_iter(vanished.iter().map(|id| describe_vanished(id)));
         vanished.retain(|lost| findings.damaged.iter().all(|found| found.id != lost.id));
 
         let (before, now) = (self.known_damage().await?, Timestamp::now());
         if has_new_loss && !vanished.is_empty() {
-            let fault = "snapshots have vanished; see `pontoon backup ls`";
-            findings.faults.insert(0, fault.to_owned());
+            findings.faults.insert(0, missing.clone());
         }
         findings.damaged.extend(vanished);
 
@@ -221,6 +222,15 @@ impl BackupCoordinator {
         let needs_notice = !occasion.is_awaited && self.has_found_damage();
         let found_by = if needs_notice { now - NOTICE } else { Timestamp::MAX };
         let is_old = findings.faults.is_empty() && before.had_found(&findings.damaged, found_by);
+        if !has_other_damage && !is_newest_hit && findings.failure.is_none() {
+            if is_old {
+                let warning = Some(format!("{missing}; prunes will now delete their data"));
+                return Ok(Checked { warning, ..findings.totals });
+            }
+            let advice =
+                "put the files back, or run `pontoon backup check` again to accept the loss";
+            return Err(JobError::new(FailureKind::Damaged, format!("{missing}; {advice}")));
+        }
         if is_newest_hit || !is_old {
             return Err(findings.error(&losses, next_step(repairs, is_newest_hit)));
         }

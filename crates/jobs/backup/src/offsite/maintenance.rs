@@ -20,7 +20,7 @@ use super::inventory::{Inventory, UnusedPacks};
 use super::jobs::Occasion;
 use super::requests::{JobError, client};
 use super::retention::{Owner, expired, missing, own_snapshots};
-use super::vanished::Listing;
+use super::vanished::{Listing, describe_missing};
 
 /// The ConfigMap with [`Owner::missing`]. Without it, the days count anew.
 const MISSING_NAME: &str = "pontoon-backup-deleted";
@@ -86,11 +86,10 @@ impl BackupCoordinator {
         let (lost, unconfirmed): (Vec<_>, Vec<_>) =
             vanished.into_iter().partition(|id| confirmed.contains(id));
         inventory.remove_snapshots(&lost).await?;
-        if let Some(first) = unconfirmed.first() {
+        if !unconfirmed.is_empty() {
             let message = format!(
-                "snapshots have vanished from the target ({} in all, such as {first:.8}), so nothing \
-                 was pruned; run `pontoon backup check`",
-                unconfirmed.len()
+                "{}, so nothing was pruned; put the files back, or run `pontoon backup check`",
+                describe_missing(&unconfirmed)
             );
             return Err(JobError::new(FailureKind::Damaged, message));
         }

@@ -125,3 +125,13 @@ impl Listing {
         })
     }
 }
+
+/// Such as "snapshots are missing at the target (727c072b and 2 more)".
+pub(super) fn describe_missing(ids: &[String]) -> String {
+    let named = match ids {
+        [] => String::new(),
+        [only] => format!(" ({only:.8})"),
+        [first, others @ ..] => format!(" ({first:.8} and {} more)", others.len()),
+    };
+    format!("snapshots are missing at the target{named}")
+}

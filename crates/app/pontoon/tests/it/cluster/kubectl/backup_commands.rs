@@ -270,7 +270,7 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
     // Without its snapshots, all data of the repository would look unused.
     let [snapshots, away] = ["snapshots", "away"].map(|name| target(kubectl).join(name));
     fs::rename(&snapshots, &away).unwrap();
-    assert_contains(&backup(kubectl, &["prune"]).expect_error(), "snapshots have vanished");
+    assert_contains(&backup(kubectl, &["prune"]).expect_error(), "snapshots are missing");
     fs::rename(&away, &snapshots).unwrap();
     restic(kubectl, &["check", "--read-data"]);
 
@@ -280,7 +280,7 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
     let before = packs(kubectl);
     fs::remove_file(snapshots.join(&lost)).unwrap();
     assert_contains(&backup(kubectl, &["prune"]).expect_error(), &lost[..8]);
-    assert_contains(&backup(kubectl, &["check"]).expect_error(), "snapshots have vanished");
+    assert_contains(&backup(kubectl, &["check"]).expect_error(), "snapshots are missing");
     assert_eq!(packs(kubectl), before);
     backup(kubectl, &["check"]).expect_ok();
     backup(kubectl, &["prune"]).expect_ok();
