@@ -9,6 +9,7 @@
 //!                             shared-services → the chain of that name
 //!                             service-addresses → service-…
 //!                             local address → host-ports, node-ports → the same
+//! prerouting, output (nat)  → dispatch again, for a service address that is not translated yet
 //! postrouting (nat)         masquerade: marked, from a pod to itself (hairpin), from loopback,
 //!                             from a pod to outside
 //! forward                   accept established connections; drop pods' packets in state invalid
@@ -105,8 +106,9 @@ pub(super) fn add(batch: &mut NftBatch, table: &ServiceTable) {
     add_masquerade(batch, table.cluster_cidr);
     add_hooks(batch, table.cluster_cidr);
     add_loopback_guard(batch, table.cluster_cidr);
-    if table.service_cidr.is_some() {
+    if let Some(range) = table.service_cidr {
         add_pool_hooks(batch);
+        add_retry_hooks(batch, range);
     }
 }
 
@@ -307,6 +309,22 @@ fn add_pool_hooks(batch: &mut NftBatch) {
                 .if_member(SetRef::Named(POOL), KEY)
                 .destination(KEY)
                 .vmap(SetRef::Named(DESTINATIONS), KEY);
+        });
+    }
+}
+
+/// A packet keeps one generation of rules throughout a base chain, but sees the newest elements. So
+/// during a transaction, a map can lead it to a chain that has no rules yet. It then gets a second
+/// try in another base chain. Packets that were translated never come here.
+fn add_retry_hooks(batch: &mut NftBatch, services: IpNet) {
+    let hooks = [
+        ("retry-prerouting", libc::NF_INET_PRE_ROUTING),
+        ("retry-output", libc::NF_INET_LOCAL_OUT),
+    ];
+    for (chain, number) in hooks {
+        batch.add_hook(Hook { chain, kind: "nat", number, priority: libc::NF_IP_PRI_NAT_DST + 1 });
+        batch.add_rule(chain, |rule| {
+            rule.if_in(PacketEnd::Destination, services).verdict(RuleVerdict::Jump(DISPATCH));
         });
     }
 }
