@@ -150,6 +150,8 @@ impl NamedVolumes {
     /// If the volume is gone, or the disk cannot be written.
     pub fn set_mark(&self, name: &str, mark: &VolumeMark) -> io::Result<()> {
         let _lock = lock_directories();
+        // Writing the mark would recreate the directory of a removed volume, and block its name.
+        fs::metadata(self.directory(name))?;
         if self.mark(name)?.as_ref() != Some(mark) {
             self.unlink(name)?;
             write_private(&self.directory(name).join(MARK), &serde_json::to_vec(mark)?)?;

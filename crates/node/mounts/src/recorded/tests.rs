@@ -114,3 +114,15 @@ fn the_files_of_a_volume_that_has_moved_stay() {
     assert!(!named.directory("db").exists() && named.removed_records().is_empty());
     assert_eq!(read(&named.record_dir(RECORD).join("old")), "old");
 }
+
+#[test]
+fn a_late_mark_does_not_block_the_name_of_a_removed_volume() {
+    let directory = tempfile::tempdir().unwrap();
+    let named = NamedVolumes::new(directory.path());
+    let create = || named.ensure("db", &VolumeLabels::new(), &VolumeLabels::new());
+    create().unwrap();
+    named.erase("db").unwrap();
+
+    named.set_mark("db", &VolumeMark::of(&record("old", &[])).unwrap()).unwrap_err();
+    create().unwrap();
+}
