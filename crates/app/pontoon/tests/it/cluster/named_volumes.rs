@@ -265,6 +265,10 @@ fn a_service_waits_for_lost_data(world: &World) {
     wait_for_task("b Running");
     world.kubectl("a", &["uncordon", "a"]).expect_ok();
     let saved = archive(world, "mail");
+    // A volume that was last measured as empty is not worth restoring.
+    wait_until("its data is measured", || {
+        listed(world, "mail")[0]["usedBytes"].as_u64().filter(|bytes| *bytes > 1)
+    });
 
     // The disk with the volumes is replaced.
     world.kill("b");
