@@ -8,6 +8,7 @@ mod importing;
 mod mock_engine;
 mod projects;
 mod public_files;
+mod released_objects;
 
 use std::path::{Path, PathBuf};
 
