@@ -7,6 +7,7 @@ use http::{Method, Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
 use pontoon_cache::{Cache, CachedObject};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::contents::{
     ContentBody, check_template, content, new_object, set_content,
@@ -15,7 +16,7 @@ use pontoon_docker_types::error::{DockerError, DockerResult, invalid};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::lookup::{self, LookupCandidate};
 use pontoon_docker_types::names::{Labels, set_annotation, set_labels, shown_labels, shown_name};
-use pontoon_docker_types::spec::{self, ReferenceKind};
+use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{engine, id, respond};
 use pontoon_http::Body;
 use pontoon_model::names::{ANNOTATION_DOCKER_UPDATED, ANNOTATION_TEMPLATING, NAMESPACE_DEFAULT};
@@ -289,19 +290,17 @@ async fn remove(
 fn users(cache: &Cache, kind: ReferenceKind, entry: &CachedObject) -> Vec<String> {
     let id = id::from_uid(&entry.meta().uid).unwrap_or_default();
     let is_used = |workload: &&Arc<CachedObject>| {
-        let Some(spec) = spec::read(workload, None, cache) else { return false };
-        // Sidecars name them.
-        let field = if kind == ReferenceKind::Secret { "SecretName" } else { "ConfigName" };
-        let member = format!("{}:{}", json!(field), json!(shown_name(entry.meta())));
-        if spec.labels.get(spec::LABEL_SIDECARS).is_some_and(|all| all.contains(&member)) {
-            return true;
-        }
-
-        let container = spec.task_template.container_spec;
-        match kind {
-            ReferenceKind::Secret => container.secrets.iter().any(|used| used.secret_id == id),
-            _ => container.configs.iter().any(|used| used.config_id == id),
-        }
+        let Some(service) = AppService::read(workload, None, cache) else { return false };
+        // Sidecars refer to them by name.
+        let is_same = |used_id: &String, used_name: &String| {
+            *used_id == id || (used_id.is_empty() && *used_name == shown_name(entry.meta()))
+        };
+        service.configs().any(|container| match kind {
+            ReferenceKind::Secret => {
+                container.secrets.iter().any(|used| is_same(&used.secret_id, &used.secret_name))
+            }
+            _ => container.configs.iter().any(|used| is_same(&used.config_id, &used.config_name)),
+        })
     };
     workloads(cache).filter(is_used).map(|workload| shown_name(workload.meta())).collect()
 }

@@ -5,15 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_docker_types::spec::LABEL_SIDECARS;
+use pontoon_docker_types::app::{LABEL_IMAGE, LABEL_SIDECARS};
 use pontoon_http::percent::{encode, encode_path};
+use pontoon_model::docker::DockerPlatform;
 use pontoon_model::stack::{ServiceImage, VARIABLE_COMMIT};
 use pontoon_recipe::BuildInputs;
 use serde_json::{Value, json};
 
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
-use crate::service::{BuildSource, IMAGE_LABEL, NO_SOURCE, ServiceBuild, StackService};
+use crate::service::{BuildSource, NO_SOURCE, ServiceBuild, StackService};
 use crate::stack::{Stack, label_filter};
 
 /// The beginning of the tag of a build.
@@ -32,42 +33,31 @@ pub struct ImageBuild {
 }
 
 fn inputs_of(service: &StackService) -> BuildInputs {
-    let items = |pointer: &str| {
-        service.spec.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
-    };
-    let lines = items("/TaskTemplate/ContainerSpec/Env");
-    let variables = lines.filter_map(|line| line.as_str()?.split_once('='));
-    let mounts = items("/TaskTemplate/ContainerSpec/Mounts");
-    let volumes = mounts.filter(|mount| mount["Type"] == "volume");
-
-    let published = match Vec::from_iter(items("/EndpointSpec/Ports"))[..] {
-        [only] => only["TargetPort"].as_u64().and_then(|port| port.try_into().ok()),
+    let config = &service.spec.container.config;
+    let variables = config.env.iter().filter_map(|line| line.split_once('='));
+    let volumes = config.mounts.iter().filter(|mount| mount.is_volume());
+    let published = match &service.spec.endpoint.ports[..] {
+        [only] => Some(only.target_port),
         _ => None,
     };
-    let routed = service.routes().first().map(|route| route.port);
+    let routed = service.spec.routes.first().map(|route| route.port);
     BuildInputs {
         port: routed.or(published).or(service.exposed_port),
-        volumes: volumes.filter_map(|mount| mount["Target"].as_str()).map(str::to_owned).collect(),
+        volumes: volumes.map(|mount| mount.target.clone()).collect(),
         variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
     }
-}
-
-fn image_of(service: &StackService) -> &str {
-    service.spec["Labels"][IMAGE_LABEL].as_str().unwrap_or_default()
 }
 
 /// Tells the program its commit, unless the file sets that variable.
 fn set_commit(service: &mut StackService, commit: &str) {
     let is_id = !commit.is_empty() && commit.chars().all(|digit| digit.is_ascii_hexdigit());
-    let container = &mut service.spec["TaskTemplate"]["ContainerSpec"];
-    let mut lines = container["Env"].as_array().cloned().unwrap_or_default();
-    let mut names = lines.iter().filter_map(|line| line.as_str()?.split('=').next());
+    let lines = &mut service.spec.container.config.env;
+    let mut names = lines.iter().filter_map(|line| line.split('=').next());
     let is_set = names.any(|name| name == VARIABLE_COMMIT)
         || service.variables.contains_key(VARIABLE_COMMIT);
 
     if is_id && !is_set {
-        lines.push(json!(format!("{VARIABLE_COMMIT}={commit}")));
-        container["Env"] = json!(lines);
+        lines.push(format!("{VARIABLE_COMMIT}={commit}"));
     }
 }
 
@@ -100,7 +90,7 @@ impl Stack {
         let mut builds = Vec::new();
         for service in self.containers().filter(|service| service.build.is_some()) {
             // A registry may have the image, and show it only to the credentials of the service.
-            let image = image_of(service);
+            let image = service.image();
             if wants_all || (!image.contains('/') && !exists(engine, image).await) {
                 self.add_build(service, &mut builds, self.declared.len())?;
             }
@@ -124,7 +114,7 @@ impl Stack {
     #[must_use]
     pub fn pulled_images(&self) -> Vec<String> {
         let pulled = self.containers().filter(|service| service.build.is_none());
-        pulled.map(|service| image_of(service).to_owned()).collect()
+        pulled.map(|service| service.image().to_owned()).collect()
     }
 
     /// Lets the services of a kept stack run their builds, on nodes of that architecture.
@@ -143,9 +133,10 @@ impl Stack {
             service.set_image(&built.image);
             set_commit(service, &built.commit);
 
-            let platforms = &mut service.spec["TaskTemplate"]["Placement"]["Platforms"];
-            if platforms.is_null() {
-                *platforms = json!([{"Architecture": built.architecture, "OS": "linux"}]);
+            let platforms = &mut service.spec.placement.platforms;
+            if platforms.is_empty() {
+                let architecture = built.architecture.clone();
+                platforms.push(DockerPlatform { architecture, os: "linux".to_owned() });
             }
         }
         Ok(())
@@ -156,7 +147,7 @@ impl Stack {
         for service in self.services.iter_mut().chain(&mut self.sidecars) {
             if let Some(image) = images.get(&service.name) {
                 // The label keeps the name that the file has.
-                service.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(image);
+                service.spec.container.config.image.clone_from(image);
             }
         }
     }
@@ -184,14 +175,14 @@ impl Stack {
             })?;
 
             self.add_build(other, builds, depth_left)?;
-            *source = BuildSource::Image(image_of(other).to_owned());
+            *source = BuildSource::Image(other.image().to_owned());
         }
 
         let inside = self.private_files.iter().flat_map(|path| path.strip_prefix(&build.context));
         let private_files = inside.map(|path| path.display().to_string()).collect();
         builds.push(ImageBuild {
             service: service.name.clone(),
-            image: image_of(service).to_owned(),
+            image: service.image().to_owned(),
             build,
             inputs: inputs_of(service),
             private_files,
@@ -216,13 +207,13 @@ impl Stack {
         let running = engine.list("/services", &label_filter(&self.name)).await?;
         let all = self.services.iter_mut().chain(&mut self.sidecars);
         for service in all.filter(|service| service.build.is_some()) {
-            let image = image_of(service);
+            let image = service.image();
             let pinned = if built.iter().any(|one| one.service == service.name) {
                 Some(tag_build(engine, image).await?)
             } else {
                 let prefix = format!("{}:{TAG_PREFIX}", repository(image));
-                let own = running.iter().find(|one| one["Spec"]["Name"] == service.spec["Name"]);
-                let present = own.and_then(|own| own["Spec"]["Labels"][IMAGE_LABEL].as_str());
+                let own = running.iter().find(|one| one["Spec"]["Name"] == service.spec.name);
+                let present = own.and_then(|own| own["Spec"]["Labels"][LABEL_IMAGE].as_str());
                 present.filter(|name| name.starts_with(&prefix)).map(str::to_owned)
             };
 
@@ -236,7 +227,7 @@ impl Stack {
     /// Checks that the images exist which a pasted file cannot build.
     pub(crate) async fn check_built_images(&self, engine: &DockerEngine) -> ComposeResult<()> {
         for service in self.containers().filter(|service| service.lacks_source) {
-            let image = image_of(service);
+            let image = service.image();
             if !exists(engine, image).await {
                 let why = format!("the image {image} is missing; {NO_SOURCE}");
                 return Err(self.error("service", &self.full_name(&service.name), why));

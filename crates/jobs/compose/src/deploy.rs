@@ -8,15 +8,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pontoon_docker_types::app::{AppService, LABEL_IMAGE};
+use pontoon_docker_types::spec::{self, DockerServiceSpec};
 use pontoon_http::percent::{encode, encode_path};
+use pontoon_model::docker::DockerPlatform;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::contents::AppContent;
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
 use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
-use crate::service::{DependencyCondition, IMAGE_LABEL, StackService};
+use crate::service::{DependencyCondition, StackService};
 use crate::sidecars;
 use crate::stack::{Stack, label_filter};
 
@@ -125,7 +129,7 @@ async fn current_tasks(engine: &DockerEngine, stack: &Stack) -> ComposeResult<Ve
 
 /// The current tasks that have failed, if the stack has a service that never replaces those.
 async fn final_failures(engine: &DockerEngine, stack: &Stack) -> ComposeResult<Vec<Value>> {
-    if stack.services.iter().all(|service| service.restart_condition() != "none") {
+    if stack.services.iter().all(|service| service.spec.restart_condition() != "none") {
         return Ok(Vec::new());
     }
 
@@ -186,28 +190,26 @@ impl Deployment<'_> {
     async fn write_contents(
         &mut self,
         kind: &'static str,
-        requests: &[Value],
+        contents: &[AppContent],
     ) -> ComposeResult<()> {
-        let names: BTreeSet<&str> =
-            requests.iter().filter_map(|request| request["Name"].as_str()).collect();
         for object in self.engine.list(&format!("/{kind}s"), &json!({})).await? {
             let name = object["Spec"]["Name"].as_str().unwrap_or_default().to_owned();
-            if names.contains(name.as_str()) {
+            if let Some(content) = contents.iter().find(|content| content.name == name) {
                 if object["Spec"]["Labels"][STACK_LABEL] != json!(self.stack.name) {
                     let why = "exists already, and not in this stack; `external: true` in the file uses it";
                     return Err(self.stack.error(kind, &name, format!("the {kind} {name} {why}")));
                 }
-                let request = requests.iter().find(|request| request["Name"] == json!(name));
                 let path = format!("/{kind}s/{}/update?version={}", id(&object), version(&object));
-                let updated = self.engine.post(&path, request.unwrap_or(&Value::Null)).await;
+                let updated = self.engine.post(&path, &json!(content.request())).await;
                 updated.map_err(|error| self.stack.error(kind, &name, error))?;
             }
             self.ids.insert((kind, name), id(&object).to_owned());
         }
-        for request in requests {
-            let name = request["Name"].as_str().unwrap_or_default().to_owned();
+        for content in contents {
+            let name = content.name.clone();
             if !self.ids.contains_key(&(kind, name.clone())) {
-                let created = self.engine.post(&format!("/{kind}s/create"), request).await;
+                let created =
+                    self.engine.post(&format!("/{kind}s/create"), &json!(content.request())).await;
                 let created = created.map_err(|error| self.stack.error(kind, &name, error))?;
                 (self.report)(StackEvent::Done(format!("created {kind} {name}")));
                 self.ids.insert((kind, name), id(&created).to_owned());
@@ -229,9 +231,11 @@ impl Deployment<'_> {
         }
         let mut spec = sidecars::spec_with(service, &own);
         self.fill_in_ids(&mut spec).map_err(|why| error(&why))?;
-        self.fill_in_digest(&mut spec, present.as_ref()).await;
+        let running =
+            present.as_ref().and_then(|service| spec::parse(service["Spec"].clone()).ok());
+        self.fill_in_digest(&mut spec, running.as_ref()).await;
         let Some(mut present) = present else {
-            let created = self.engine.post("/services/create", &spec).await;
+            let created = self.engine.post("/services/create", &json!(spec.to_docker())).await;
             self.warn(&created.map_err(|why| error(&why))?);
             (self.report)(StackEvent::Done(format!("created service {name}")));
             return Ok(());
@@ -240,16 +244,16 @@ impl Deployment<'_> {
         // Each update runs a job again, but not a service that has failed for good.
         let has_failed =
             self.earlier_failures.iter().any(|task| task["ServiceID"] == present["ID"]);
-        let restarts = has_failed && !service.is_job() && service.restart_condition() == "none";
+        let restarts =
+            has_failed && !service.spec.is_job() && service.spec.restart_condition() == "none";
         let mut attempt = 1;
         loop {
             // A change of the counter restarts the tasks.
             let forced = &present["Spec"]["TaskTemplate"]["ForceUpdate"];
-            spec["TaskTemplate"]["ForceUpdate"] =
-                json!(forced.as_u64().unwrap_or(0).wrapping_add(restarts.into()));
+            spec.force_update = forced.as_u64().unwrap_or(0).wrapping_add(restarts.into());
             let path = format!("/services/{}", id(&present));
             let update = format!("{path}/update?version={}", version(&present));
-            match self.engine.post(&update, &spec).await {
+            match self.engine.post(&update, &json!(spec.to_docker())).await {
                 Ok(answer) => {
                     self.warn(&answer);
                     (self.report)(StackEvent::Done(format!("updated service {name}")));
@@ -275,15 +279,16 @@ impl Deployment<'_> {
     }
 
     /// Adds the IDs of secrets and configs, which the API requires in addition to their names.
-    fn fill_in_ids(&self, spec: &mut Value) -> ComposeResult<()> {
-        for (kind, prefix) in [("secret", "Secret"), ("config", "Config")] {
-            let files = spec.pointer_mut(&format!("/TaskTemplate/ContainerSpec/{prefix}s"));
-            for file in files.and_then(Value::as_array_mut).into_iter().flatten() {
-                let name = file[format!("{prefix}Name")].as_str().unwrap_or_default().to_owned();
-                let why = format!("the {kind} {name} is external, and not found: create it first");
-                let id = self.ids.get(&(kind, name)).ok_or_else(|| ComposeError::new(why))?;
-                file[format!("{prefix}ID")] = json!(id);
-            }
+    fn fill_in_ids(&self, spec: &mut AppService) -> ComposeResult<()> {
+        let id = |kind, name: &String| {
+            let why = format!("the {kind} {name} is external, and not found: create it first");
+            self.ids.get(&(kind, name.clone())).cloned().ok_or_else(|| ComposeError::new(why))
+        };
+        for secret in &mut spec.container.config.secrets {
+            secret.secret_id = id("secret", &secret.secret_name)?;
+        }
+        for config in &mut spec.container.config.configs {
+            config.config_id = id("config", &config.config_name)?;
         }
         Ok(())
     }
@@ -291,25 +296,21 @@ impl Deployment<'_> {
     /// Resolves the image's tag to a digest, so that all nodes run the same image, and adds the
     /// image's platforms. If the registry does not respond, keeps the digest of the running
     /// service, if there is one.
-    async fn fill_in_digest(&self, spec: &mut Value, present: Option<&Value>) {
-        let image = spec["Labels"][IMAGE_LABEL].as_str().unwrap_or_default().to_owned();
+    async fn fill_in_digest(&self, spec: &mut AppService, present: Option<&DockerServiceSpec>) {
+        let image = spec.marks.image.clone().unwrap_or_default();
         let path = format!("/distribution/{}/json", encode_path(&image));
-        let task = &mut spec["TaskTemplate"];
-        let is_chosen = task.pointer("/Placement/Platforms").is_some();
+        let is_chosen = !spec.placement.platforms.is_empty();
         let answer = match self.engine.get(&path).await {
             Ok(answer) => answer,
             Err(why) => {
-                let present = present.map(|service| &service["Spec"]);
-                let same = present.filter(|spec| spec["Labels"][IMAGE_LABEL] == json!(image));
-                let Some(same) = same.map(|spec| &spec["TaskTemplate"]) else { return };
-                let (present, platforms) =
-                    (&same["ContainerSpec"]["Image"], &same["Placement"]["Platforms"]);
-                task["ContainerSpec"]["Image"] = present.clone();
-                if !is_chosen && platforms.is_array() {
-                    task["Placement"]["Platforms"] = platforms.clone();
+                let same = present.filter(|spec| spec.labels.get(LABEL_IMAGE) == Some(&image));
+                let Some(same) = same.map(|spec| &spec.task_template) else { return };
+                spec.container.config.image.clone_from(&same.container_spec.image);
+                if !is_chosen {
+                    spec.placement.platforms.clone_from(&same.placement.platforms);
                 }
                 // Images that were loaded have no digest.
-                if !image.contains('@') && present.as_str().is_some_and(|name| name.contains('@')) {
+                if !image.contains('@') && same.container_spec.image.contains('@') {
                     let why = format!("{image} stays at its former digest: {why}");
                     (self.report)(StackEvent::Notice(why));
                 }
@@ -321,18 +322,21 @@ impl Deployment<'_> {
         {
             let name = image.rsplit('/').next().unwrap_or_default();
             let tag = if name.contains(':') { "" } else { ":latest" };
-            task["ContainerSpec"]["Image"] = json!(format!("{image}{tag}@{digest}"));
+            spec.container.config.image = format!("{image}{tag}@{digest}");
         }
         let platforms = answer["Platforms"].as_array().into_iter().flatten();
-        let platforms: Vec<Value> = platforms
+        let platforms: Vec<DockerPlatform> = platforms
             .map(|platform| {
                 // Nodes report the variant of ARM, and registries do not.
                 let architecture = platform["architecture"].as_str().filter(|name| *name != "arm");
-                json!({"Architecture": architecture.unwrap_or_default(), "OS": platform["os"]})
+                DockerPlatform {
+                    architecture: architecture.unwrap_or_default().to_owned(),
+                    os: platform["os"].as_str().unwrap_or_default().to_owned(),
+                }
             })
             .collect();
         if !platforms.is_empty() && !is_chosen {
-            task["Placement"]["Platforms"] = json!(platforms);
+            spec.placement.platforms = platforms;
         }
     }
 

@@ -80,6 +80,11 @@ impl<'n> ComposeField<'n> {
         self.converted("a whole number from 0 on", small)
     }
 
+    /// A duration in nanoseconds that is not negative.
+    pub(crate) fn period(&self) -> ComposeResult<u64> {
+        u64::try_from(self.duration()?).map_err(|_| self.error("must not be negative"))
+    }
+
     /// A duration in nanoseconds.
     pub(crate) fn duration(&self) -> ComposeResult<i64> {
         self.converted("a duration with units, such as 1m30s", units::duration)
@@ -92,6 +97,11 @@ impl<'n> ComposeField<'n> {
     /// A number of CPUs in billionths.
     pub(crate) fn cpus(&self) -> ComposeResult<i64> {
         self.converted("a number of CPUs such as 0.5", units::cpus)
+    }
+
+    /// The entry of a mapping with this name.
+    pub(crate) fn child(&self, name: &str) -> Option<Self> {
+        Some(Self::new(format!("{}.{name}", self.path), self.node.map()?.get(name)?))
     }
 
     /// The items of a list.
@@ -201,6 +211,15 @@ impl<'n> FieldReader<'n> {
         convert: impl FnOnce(&ComposeField<'n>) -> ComposeResult<T>,
     ) -> ComposeResult<Option<T>> {
         self.take(name).map(|field| convert(&field)).transpose()
+    }
+
+    /// Like [`Self::read`], but a missing field has the default value.
+    pub(crate) fn value<T: Default>(
+        &mut self,
+        name: &str,
+        convert: impl FnOnce(&ComposeField<'n>) -> ComposeResult<T>,
+    ) -> ComposeResult<T> {
+        Ok(self.read(name, convert)?.unwrap_or_default())
     }
 
     /// Refuses fields that were not read.

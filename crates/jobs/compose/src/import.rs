@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::deploy::{StackEvent, StackReporter, id};
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
-use crate::objects::{JsonMembers, STACK_LABEL, put};
+use crate::objects::STACK_LABEL;
 
 const NETWORK: &str = "network";
 const SECRET: &str = "secret";
@@ -370,4 +370,22 @@ fn notices(spec: &Value) -> Vec<String> {
         notices.push(format!("{DOCKER_SOCKET} is that of the Swarm while Docker runs on the node"));
     }
     notices
+}
+
+/// The members of a JSON object.
+type JsonMembers = serde_json::Map<String, Value>;
+
+/// Sets a member, unless the value is empty. Docker's clients also omit empty members.
+fn put(members: &mut JsonMembers, name: &str, value: impl Into<Value>) {
+    let value = value.into();
+    let is_empty = match &value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) => members.is_empty(),
+        Value::Bool(true) | Value::Number(_) => false,
+    };
+    if !is_empty {
+        members.insert(name.to_owned(), value);
+    }
 }

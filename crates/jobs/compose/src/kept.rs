@@ -17,16 +17,13 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::ByteString;
 use pontoon_model::stack::{AppSettings, StackName, StackVersion, VERSION_BYTES_MAX};
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub use self::app::APP_SERVICE;
 use self::app::AppFiles;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
-pub use self::prepare::{DEPLOYMENT_LABEL, STEP_LABEL};
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::hidden_from_preview;
 use crate::built::ImageBuild;
@@ -136,8 +133,10 @@ pub fn snapshot(
         load_files(name, kept, false).is_ok_and(|mut same| {
             take_build_secrets(&mut same);
             let mut pairs = same.containers().zip(stack.containers());
-            same.requests() == stack.requests()
-                && pairs.all(|(left, right)| left.copies == right.copies)
+            same.networks == stack.networks
+                && same.contents().eq(stack.contents())
+                && same.containers().count() == stack.containers().count()
+                && pairs.all(|(left, right)| left.spec == right.spec && left.copies == right.copies)
         })
     };
     if !is_whole(&kept) {
@@ -245,17 +244,18 @@ fn take_build_secrets(stack: &mut Stack) -> Vec<Vec<u8>> {
     if values.is_empty() {
         return values;
     }
-    let specs = String::from_iter(stack.containers().map(|service| service.spec.to_string()));
-    let is_value = |request: &Value, value: &[u8]| request["Data"] == STANDARD.encode(value);
-
-    stack.secrets.retain(|request| {
-        specs.contains(&request["Name"].to_string())
-            || !values.iter().any(|value| is_value(request, value))
+    let containers = stack.services.iter().chain(&stack.sidecars);
+    let configs = Vec::from_iter(containers.flat_map(|service| service.spec.configs()));
+    stack.secrets.retain(|secret| {
+        let mut mounted = configs.iter().flat_map(|config| &config.secrets);
+        mounted.any(|used| used.secret_name == secret.name) || !values.contains(&secret.data)
     });
+    // A variable can be in any field, such as a command or a label.
+    let specs =
+        String::from_iter(stack.containers().map(|service| json!(service.spec).to_string()));
     values.retain(|value| {
         let as_variable = json!(format!("={}", String::from_utf8_lossy(value))).to_string();
-        let mut requests = stack.secrets.iter().chain(&stack.configs);
-        !requests.any(|request| is_value(request, value))
+        stack.contents().all(|(_, content)| content.data != *value)
             && !specs.contains(as_variable.trim_matches('"'))
     });
     values

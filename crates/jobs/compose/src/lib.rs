@@ -1,4 +1,4 @@
-//! Converts Compose files, and the services of a running Swarm, to requests to Docker's API.
+//! Reads Compose files into a typed app.
 //!
 //! [`load`] turns the files of a project into a [`Stack`]; it has no side effects except that it
 //! reads files. [`deploy()`] sends the requests that `docker stack deploy` sends, so that Docker's
@@ -9,6 +9,7 @@
 
 mod budget;
 mod built;
+mod contents;
 mod deploy;
 mod dotenv;
 mod engine;
@@ -24,11 +25,11 @@ mod limits;
 mod listing;
 mod merge;
 mod names;
+mod networks;
 mod objects;
 mod pasted;
 mod progress;
 mod project;
-mod refusals;
 mod service;
 mod short;
 mod sidecars;
@@ -49,15 +50,16 @@ pub use error::{ComposeError, plain_message};
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
-    APP_SERVICE, DEPLOYMENT_LABEL, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    STEP_LABEL, has_compose_file, hidden_from_preview, kept_name, load_kept, pinned_context,
-    private_files, scan, snapshot,
+    APP_SERVICE, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, has_compose_file,
+    hidden_from_preview, kept_name, load_kept, pinned_context, private_files, scan, snapshot,
 };
 pub use lifetime::Lifetime;
 pub use listing::FileListing;
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
-pub use service::{BuildSource, DependencyCondition, IMAGE_LABEL, ServiceBuild, ServiceDependency};
+pub use service::{
+    BuildSource, DependencyCondition, ServiceBuild, ServiceDependency, ServicePlaces,
+};
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
 pub use template::{Template, TemplateVariable, VariableKind, templates};

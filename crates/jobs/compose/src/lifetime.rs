@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_docker_types::spec::{LABEL_EXPECTED_PORT, LABEL_READY_PORT};
-use serde_json::json;
+use pontoon_docker_types::spec::{RestartSettings, UpdateSettings};
+use serde::{Deserialize, Serialize};
 
 use crate::service::{DependencyCondition, StackService};
 
 /// What a file says about the end of a service's tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifetime {
     /// It is restarted, or has the marks of a server.
+    #[default]
     Lasting,
     /// It is not restarted after a success: a migration, or a worker. Only its tasks tell which.
     MayEnd,
@@ -19,30 +20,16 @@ pub enum Lifetime {
 }
 
 impl StackService {
-    pub(crate) fn is_job(&self) -> bool {
-        let mode = &self.spec["Mode"];
-        mode["ReplicatedJob"].is_object() || mode["GlobalJob"].is_object()
-    }
-
-    pub(crate) fn restart_condition(&self) -> &str {
-        self.spec["TaskTemplate"]["RestartPolicy"]["Condition"].as_str().unwrap_or("any")
-    }
-
     /// Whether it has a site or a published port.
     pub(crate) fn is_public(&self) -> bool {
-        self.spec["EndpointSpec"]["Ports"].is_array() || !self.routes().is_empty()
-    }
-
-    pub(crate) fn has_health_check(&self) -> bool {
-        let kind = &self.spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"]["Test"][0];
-        kind.as_str().is_some_and(|kind| kind != "NONE")
+        !self.spec.endpoint.ports.is_empty() || !self.spec.routes.is_empty()
     }
 
     fn is_server(&self) -> bool {
-        let has_port = |label| self.spec["Labels"][label].as_str().is_some_and(|port| port != "0");
+        let ports = [self.spec.options.ready_port, self.spec.options.expected_port];
         self.is_public()
-            || self.has_health_check()
-            || [LABEL_READY_PORT, LABEL_EXPECTED_PORT].into_iter().any(has_port)
+            || self.spec.has_health_check()
+            || ports.iter().flatten().any(|port| *port != 0)
     }
 }
 
@@ -54,14 +41,12 @@ pub(crate) fn mark_ending(services: &mut [StackService]) {
     let awaited: BTreeSet<String> = awaited.map(|needed| needed.service.clone()).collect();
 
     for service in services {
-        if service.is_job() {
+        if service.spec.is_job() {
             service.lifetime = Lifetime::Ends;
         } else if awaited.contains(&service.name) {
             service.lifetime = Lifetime::Ends;
-            let policy = &mut service.spec["TaskTemplate"]["RestartPolicy"];
-            if policy.is_null() {
-                *policy = json!({"Condition": "none"});
-            }
+            let never = RestartSettings { condition: "none".to_owned(), ..Default::default() };
+            service.spec.restart_policy.get_or_insert(never);
         }
     }
 }
@@ -71,17 +56,17 @@ pub(crate) fn mark_ending(services: &mut [StackService]) {
 /// update, so whoever deploys the service judges its tasks instead.
 pub(crate) fn allow_end(service: &mut StackService, conditions: &[&str]) {
     if service.lifetime == Lifetime::Lasting {
-        if !conditions.contains(&service.restart_condition()) || service.is_server() {
+        if !conditions.contains(&service.spec.restart_condition()) || service.is_server() {
             return;
         }
         service.lifetime = Lifetime::MayEnd;
     }
 
-    if !service.is_job() && service.spec["UpdateConfig"]["FailureAction"].is_null() {
-        let update = &mut service.spec["UpdateConfig"];
-        if update.is_null() {
-            update["Parallelism"] = json!(1);
+    if !service.spec.is_job() {
+        let one_at_a_time = UpdateSettings { parallelism: 1, ..UpdateSettings::default() };
+        let update = service.spec.update_config.get_or_insert(one_at_a_time);
+        if update.failure_action.is_empty() {
+            "continue".clone_into(&mut update.failure_action);
         }
-        update["FailureAction"] = json!("continue");
     }
 }

@@ -1,6 +1,6 @@
 //! Computes the progress of a stack's services from the responses of the API. Pure.
 
-use pontoon_docker_types::spec::LABEL_SCHEDULE;
+use pontoon_docker_types::app::LABEL_SCHEDULE;
 use serde_json::Value;
 
 use crate::service::DependencyCondition;

@@ -1,5 +1,4 @@
-//! Translates a service of a Compose file to Docker's specification of a service. The result is
-//! that of `docker stack deploy`, which ignores some of the fields that are supported here.
+//! Reads a service of a Compose file.
 
 mod build;
 mod copies;
@@ -8,6 +7,7 @@ mod environment;
 mod hardware;
 mod hidden;
 mod mounts;
+mod places;
 mod ports;
 mod program;
 mod reach;
@@ -15,24 +15,27 @@ mod security;
 mod x_ports;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use pontoon_docker_types::CreateRequests;
-use pontoon_model::ingress_label::{self, LABEL_ROUTES, LabelRoute};
-use serde_json::{Value, json};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::service_manifests;
+use pontoon_image_name::ImageReference;
+use serde::{Deserialize, Serialize};
 
-use crate::error::ComposeResult;
+use crate::contents::AppContent;
+use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
 use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, dns_name};
-use crate::objects::{DeclaredObject, DeclaredVolume, JsonMembers, ProjectScope, put};
-use crate::refusals::{self, refusal};
+use crate::networks::AppNetwork;
+use crate::objects::{DeclaredObject, DeclaredVolume, ProjectScope};
 pub use build::{BuildSource, ServiceBuild};
 use copies::CopiedDirectory;
+pub(crate) use deploy::MONITOR;
+pub use places::ServicePlaces;
+use program::PreDeploy;
 pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
-/// The label with the image's name in the file. If it has not changed, Docker's clients keep the
-/// digest of the running service.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 pub(crate) const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
 const NO_TUNING: &str = "use `deploy.resources`";
@@ -95,16 +98,16 @@ const FULFILLED: [(&str, &str); 6] = [
 
 /// The objects that services can use.
 pub(crate) struct DeclaredObjects {
-    pub networks: BTreeMap<String, DeclaredObject>,
+    pub networks: BTreeMap<String, DeclaredObject<AppNetwork>>,
     pub volumes: BTreeMap<String, DeclaredVolume>,
-    pub secrets: BTreeMap<String, DeclaredObject>,
-    pub configs: BTreeMap<String, DeclaredObject>,
+    pub secrets: BTreeMap<String, DeclaredObject<AppContent>>,
+    pub configs: BTreeMap<String, DeclaredObject<AppContent>>,
     /// Further names of services in their networks.
     pub aliases: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// What a service waits for before it starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DependencyCondition {
     /// The other service exists.
     Started,
@@ -115,7 +118,8 @@ pub enum DependencyCondition {
 }
 
 /// A service that another one needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ServiceDependency {
     pub service: String,
     pub condition: DependencyCondition,
@@ -125,63 +129,54 @@ pub struct ServiceDependency {
     pub place: String,
 }
 
-/// A service as a request.
-#[derive(Clone, Debug, PartialEq)]
+/// A service of the file, with what only a stack needs to know about it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub(crate) struct StackService {
     /// Its name in the file.
     pub name: String,
-    pub spec: Value,
+    pub spec: AppService,
+    pub place: ServicePlaces,
     pub dependencies: Vec<ServiceDependency>,
     /// The networks of the file that it uses.
     pub networks: BTreeSet<String>,
     /// How its image is built. What is wrong there matters only to a build.
+    #[serde(skip)]
     pub build: Option<ComposeResult<ServiceBuild>>,
+    /// The Dockerfile of that build.
+    pub dockerfile: Option<PathBuf>,
     /// Whether it has `build` and no `image` in a pasted file.
     pub lacks_source: bool,
     /// The relative paths that it binds in the short form, which Compose creates.
     pub directories: Vec<String>,
-    /// The requests for the secrets that stand for the project's files that it binds.
-    pub bound_files: Vec<Value>,
+    /// The secrets that stand for the project's files that it binds.
+    #[serde(skip)]
+    pub bound_files: Vec<AppContent>,
     /// The project's directories that it binds, by their paths in the container.
     pub copies: BTreeMap<String, CopiedDirectory>,
     /// The port in `expose`, if that has only one.
     pub exposed_port: Option<u16>,
     pub lifetime: Lifetime,
+    /// Whether the file has `devices` or a limit of replicas per node, even an empty one.
+    pub is_exclusive: bool,
     /// The service whose network it shares.
     pub host: Option<ServiceDependency>,
     /// What `x-pre_deploy` changes in the container.
-    pub pre_deploy: Option<JsonMembers>,
+    pub pre_deploy: Option<PreDeploy>,
     /// The values that the specification leaves out, by the names of their variables.
     pub variables: BTreeMap<String, String>,
 }
 
 impl StackService {
-    pub(crate) fn routes(&self) -> Vec<LabelRoute> {
-        let label = self.spec["Labels"][LABEL_ROUTES].as_str();
-        label.and_then(|label| ingress_label::parse(label).ok()).unwrap_or_default()
+    /// The image as the file names it.
+    pub(crate) fn image(&self) -> &str {
+        self.spec.marks.image.as_deref().unwrap_or_default()
     }
 
     pub(crate) fn set_image(&mut self, image: &str) {
-        self.spec["Labels"][IMAGE_LABEL] = json!(image);
-        self.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(image);
+        self.spec.marks.image = Some(image.to_owned());
+        image.clone_into(&mut self.spec.container.config.image);
     }
-}
-
-/// The specification while it is built.
-#[derive(Default)]
-struct ServiceDraft {
-    /// Labels of the service.
-    labels: BTreeMap<String, String>,
-    container: JsonMembers,
-    mounts: Vec<Value>,
-    directories: Vec<String>,
-    bound_files: Vec<Value>,
-    copies: BTreeMap<String, CopiedDirectory>,
-    host: Option<ServiceDependency>,
-    task: JsonMembers,
-    endpoint: JsonMembers,
-    service: JsonMembers,
-    networks: BTreeSet<String>,
 }
 
 /// The parts of the project that the translation of a service needs.
@@ -201,22 +196,16 @@ pub(crate) fn translate(
     objects: &DeclaredObjects,
     notices: &mut Vec<String>,
 ) -> ComposeResult<StackService> {
-    let service = read(field, name, scope, objects, notices)?;
-    refusals::check(field, &request(service.spec.clone()), |field| {
-        read(field, name, scope, objects, &mut Vec::new()).map(|service| request(service.spec))
-    })?;
+    let mut service = read(field, name, scope, objects, notices)?;
+    let rendered = service.spec.validate().and_then(|()| service_manifests(&service.spec));
+    rendered.map_err(|error| ComposeError::new(service.place.explain(&error)))?;
     Ok(service)
-}
-
-fn request(spec: Value) -> CreateRequests {
-    CreateRequests { services: vec![spec], ..CreateRequests::default() }
 }
 
 /// Reads the name of an image.
 fn read_image(field: &ComposeField<'_>) -> ComposeResult<String> {
     let image = field.text()?;
-    let spec = json!({"Name": "a", "TaskTemplate": {"ContainerSpec": {"Image": image}}});
-    if refusal(&request(spec)).is_none() {
+    if image.parse::<ImageReference>().is_ok() {
         return Ok(image);
     }
     let why = "is not NAME[:TAG] with a name in lower case; check the variables in it";
@@ -259,7 +248,14 @@ fn read(
     let mut context = ServiceContext { name, scope, objects, notices, hidden };
     let build =
         build.filter(|_| !scope.loader.is_pasted).map(|field| build::read(&field, &context));
-    let mut draft = ServiceDraft::default();
+    let mut draft = StackService {
+        name: name.to_owned(),
+        place: ServicePlaces::of(field),
+        dockerfile: build.as_ref().and_then(|build| Some(build.as_ref().ok()?.dockerfile.clone())),
+        build,
+        lacks_source,
+        ..StackService::default()
+    };
     program::read(&mut fields, &mut context, &mut draft)?;
     security::read(&mut fields, &mut draft)?;
     hardware::read_gpus(&mut fields, &mut draft)?;
@@ -267,57 +263,22 @@ fn read(
     reach::read(&mut fields, &mut context, &mut draft)?;
     deploy::read(&mut fields, &mut context, &mut draft)?;
     x_ports::read(&mut fields, &mut context, &mut draft)?;
-    let exposed_port = fields.take("expose").as_ref().and_then(ports::only_exposed);
-    let pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
-    let dependencies = read_dependencies(&mut fields, context.notices)?;
+    draft.exposed_port = fields.take("expose").as_ref().and_then(ports::only_exposed);
+    draft.pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
+    draft.dependencies = read_dependencies(&mut fields, context.notices)?;
     // These fields were read before.
     for known in ["container_name", "links", "profiles"] {
         fields.take(known);
     }
     fields.finish(WITHOUT_EFFECT, context.notices)?;
-    let variables = context.hidden.values;
-    let image = image.ok_or_else(|| field.error("needs the field `image`"))?;
-    put(&mut draft.container, "Image", image.as_str());
-    let spec = draft.finish(scope, name, image);
-    let ServiceDraft { networks, directories, bound_files, copies, host, .. } = draft;
-    Ok(StackService {
-        name: name.to_owned(),
-        spec,
-        dependencies,
-        networks,
-        build,
-        lacks_source,
-        directories,
-        bound_files,
-        copies,
-        exposed_port,
-        lifetime: Lifetime::Lasting,
-        host,
-        pre_deploy,
-        variables,
-    })
-}
-
-impl ServiceDraft {
-    /// The specification.
-    fn finish(&mut self, scope: &ProjectScope<'_>, name: &str, image: String) -> Value {
-        let mut spec = std::mem::take(&mut self.service);
-        let mut task = std::mem::take(&mut self.task);
-        let mut container = std::mem::take(&mut self.container);
-        let mut labels = std::mem::take(&mut self.labels);
-        labels.insert(IMAGE_LABEL.to_owned(), image);
-        put(&mut container, "Mounts", std::mem::take(&mut self.mounts));
-        task.insert("ContainerSpec".to_owned(), Value::Object(container));
-        put(&mut spec, "EndpointSpec", std::mem::take(&mut self.endpoint));
-        let full_name = dns_name(&scope.scoped(name));
-        if full_name != scope.scoped(name) {
-            labels.insert(SERVICE_LABEL.to_owned(), name.to_owned());
-        }
-        spec.insert("Name".to_owned(), json!(full_name));
-        spec.insert("Labels".to_owned(), scope.labels(labels));
-        spec.insert("TaskTemplate".to_owned(), Value::Object(task));
-        Value::Object(spec)
+    draft.variables = context.hidden.values;
+    draft.set_image(&image.ok_or_else(|| field.error("needs the field `image`"))?);
+    draft.spec.name = dns_name(&scope.scoped(name));
+    if draft.spec.name != scope.scoped(name) {
+        draft.spec.labels.insert(SERVICE_LABEL.to_owned(), name.to_owned());
     }
+    draft.spec.labels = scope.labels(draft.spec.labels);
+    Ok(draft)
 }
 
 /// Reads `depends_on`.

@@ -1,19 +1,14 @@
 //! Services with `network_mode: service:NAME`. Each becomes a further container in the tasks of that
 //! service, its host.
 
-use pontoon_docker_types::spec::{
-    LABEL_DEVICES, LABEL_DIRECTORIES, LABEL_PRIVILEGED, LABEL_RESTART_ON_CHANGE, LABEL_SIDECARS,
-    LABEL_VARIABLES,
-};
-use serde_json::{Value, json};
+use pontoon_docker_types::app::{AppContainer, AppService};
+use pontoon_docker_types::spec::is_default;
 
 use crate::error::{ComposeError, ComposeResult};
-use crate::objects::{JsonMembers, put};
 use crate::service::{DependencyCondition, ServiceDependency, StackService};
 
 /// The beginning of the labels that Docker's clients give to all services.
 const DOCKER_LABELS: &str = "com.docker.";
-const OWN_LABELS: [&str; 4] = [LABEL_DEVICES, LABEL_DIRECTORIES, LABEL_PRIVILEGED, LABEL_VARIABLES];
 
 /// Takes the sidecars out of the services. Their hosts get their dependencies and dependents.
 pub(crate) fn separate(
@@ -34,10 +29,8 @@ pub(crate) fn separate(
         }
         found.dependencies.append(&mut sidecar.dependencies);
 
-        let task = &mut sidecar.spec["TaskTemplate"];
-        let grace = task["ContainerSpec"].as_object_mut().and_then(|c| c.remove("StopGracePeriod"));
-        let restarts = task["RestartPolicy"]["Condition"].as_str().is_none_or(|when| when == "any");
-        if grace.is_some() || !restarts {
+        let grace = sidecar.spec.container.config.stop_grace_period.take();
+        if grace.is_some() || sidecar.spec.restart_condition() != "any" {
             notices.push(format!("{place}: it has the restart policy and grace period of {name}"));
         }
     }
@@ -65,15 +58,17 @@ pub(crate) fn separate(
 /// A field of a sidecar that is about its whole task.
 fn field_of_host(sidecar: &StackService) -> Option<&'static str> {
     let spec = &sidecar.spec;
-    let is_own = |name: &String| name.starts_with(DOCKER_LABELS) || OWN_LABELS.contains(&&**name);
-    let has_labels = spec["Labels"].as_object().is_some_and(|labels| !labels.keys().all(is_own));
+    let has_labels = !spec.labels.keys().all(|name| name.starts_with(DOCKER_LABELS))
+        || !spec.routes.is_empty()
+        || !spec.sidecars.is_empty()
+        || !is_default(&spec.options);
     let fields = [
-        ("`ports`", !spec["EndpointSpec"].is_null()),
+        ("`ports`", !is_default(&spec.endpoint)),
         ("`x-ports` and `deploy.labels`", has_labels),
-        ("the mode and the replicas", spec["Mode"] != json!({"Replicated": {}})),
-        ("`platform` and `deploy.placement`", !spec["TaskTemplate"]["Placement"].is_null()),
-        ("`deploy.update_config`", !spec["UpdateConfig"].is_null()),
-        ("`deploy.rollback_config`", !spec["RollbackConfig"].is_null()),
+        ("the mode and the replicas", !spec.mode.replicated.as_ref().is_some_and(is_default)),
+        ("`platform` and `deploy.placement`", !is_default(&spec.placement)),
+        ("`deploy.update_config`", spec.update_config.is_some()),
+        ("`deploy.rollback_config`", spec.rollback_config.is_some()),
         ("`x-pre_deploy`", sidecar.pre_deploy.is_some()),
     ];
     fields.into_iter().find(|(_, is_set)| *is_set).map(|(field, _)| field)
@@ -88,28 +83,18 @@ pub(crate) fn of<'s>(
 }
 
 /// The specification of a service with those of its sidecars.
-pub(crate) fn spec_with(service: &StackService, sidecars: &[StackService]) -> Value {
-    let (mut spec, mut all) = (service.spec.clone(), Vec::new());
-    for sidecar in of(service, sidecars) {
-        let members = |object: &Value, names: &[&str]| {
-            let mut members = JsonMembers::new();
-            names.iter().for_each(|name| put(&mut members, name, object[name].clone()));
-            members
-        };
-        let task = &sidecar.spec["TaskTemplate"];
-        all.push(json!({
-            "Name": sidecar.spec["Name"],
-            "Labels": members(&sidecar.spec["Labels"], &OWN_LABELS),
-            "TaskTemplate": members(task, &["ContainerSpec", "LogDriver", "Resources"]),
-        }));
-
-        let has_files = ["Secrets", "Configs"].iter().any(|k| task["ContainerSpec"][k].is_array());
-        if has_files && spec["Labels"][LABEL_RESTART_ON_CHANGE].is_null() {
-            spec["Labels"][LABEL_RESTART_ON_CHANGE] = json!("true");
-        }
+pub(crate) fn spec_with(service: &StackService, sidecars: &[StackService]) -> AppService {
+    let mut spec = service.spec.clone();
+    let container = |sidecar: &StackService| AppContainer {
+        name: sidecar.spec.name.clone(),
+        ..sidecar.spec.container.clone()
+    };
+    let containers = Vec::from_iter(of(service, sidecars).map(container));
+    if containers.iter().any(AppContainer::has_files) {
+        spec.options.restarts_on_change.get_or_insert(true);
     }
-    if !all.is_empty() {
-        spec["Labels"][LABEL_SIDECARS] = json!(Value::Array(all).to_string());
+    if !containers.is_empty() {
+        spec.sidecars = containers;
     }
     spec
 }

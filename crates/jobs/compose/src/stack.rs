@@ -1,20 +1,22 @@
-//! Translates a project to requests to Docker's API, the same as those of `docker stack deploy`.
+//! The typed app, and how the merged files of a project become one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::PathBuf;
 
 use pontoon_docker_types::error::DockerError;
-use pontoon_docker_types::{CreateRequests, manifests};
+use pontoon_docker_types::spec::ReferenceKind;
+use pontoon_docker_types::{content_manifest, network_manifest, service_manifests};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::contents::{AppContent, read_content};
 use crate::error::{ComposeError, ComposeResult, collect_all, plain_message};
 use crate::fields::{ComposeField, EXTENSION};
 use crate::files::FileLoader;
 use crate::names::dns_name;
-use crate::objects::{
-    DeclaredObject, ObjectKind, ProjectScope, read_object, read_section, read_volume,
-};
+use crate::networks::{AppNetwork, read_network};
+use crate::objects::{DeclaredObject, ProjectScope, read_section, read_volume};
 use crate::project::is_active;
 use crate::service::{
     self, DEFAULT_NETWORK, DeclaredObjects, NO_NETWORK, StackService, lone_network,
@@ -27,17 +29,18 @@ use crate::{lifetime, limits, sidecars};
 const OTHER_SECTIONS: [&str; 3] = ["models", "name", "version"];
 
 /// A project that is ready to be deployed.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Stack {
     pub name: String,
     /// The options in the files that have no effect, or another one. Each notice has the position
     /// in the file.
     pub notices: Vec<String>,
-    pub(crate) networks: Vec<Value>,
+    pub(crate) networks: Vec<AppNetwork>,
     /// The names of the networks that have to exist already.
     pub(crate) external_networks: Vec<String>,
-    pub(crate) secrets: Vec<Value>,
-    pub(crate) configs: Vec<Value>,
+    pub(crate) secrets: Vec<AppContent>,
+    pub(crate) configs: Vec<AppContent>,
     /// Each service comes after those that it depends on.
     pub(crate) services: Vec<StackService>,
     /// The services that run in the tasks of others.
@@ -45,6 +48,7 @@ pub struct Stack {
     /// The names of all services in the files, also of those whose profiles are off.
     pub(crate) declared: BTreeSet<String>,
     /// The file, line and path of each object, by its kind and its name in the cluster.
+    #[serde(skip)]
     pub(crate) places: BTreeMap<(&'static str, String), String>,
     /// The missing env files for which the variables of a kept stack stand in.
     pub(crate) replaced_files: BTreeSet<PathBuf>,
@@ -84,28 +88,35 @@ impl Stack {
         ComposeError::new(self.message(kind, name, why))
     }
 
-    /// The requests that create the stack.
-    #[must_use]
-    pub fn requests(&self) -> CreateRequests {
-        let sized = |network: &Value| NetworkDemand::of(&self.services, network, 1).sized(network);
-        CreateRequests {
-            networks: self.networks.iter().map(sized).collect(),
-            secrets: self.secrets.clone(),
-            configs: self.configs.clone(),
-            services: self
-                .services
-                .iter()
-                .map(|one| sidecars::spec_with(one, &self.sidecars))
-                .collect(),
-        }
+    /// The networks, each with enough addresses for a single node.
+    pub(crate) fn sized_networks(&self) -> impl Iterator<Item = AppNetwork> {
+        self.networks
+            .iter()
+            .map(|network| NetworkDemand::of(&self.services, network, 1).sized(network))
     }
 
-    /// The Kubernetes objects that the stack's requests create.
+    /// The secrets, and then the configs.
+    pub(crate) fn contents(&self) -> impl Iterator<Item = (ReferenceKind, &AppContent)> {
+        let secrets = self.secrets.iter().map(|secret| (ReferenceKind::Secret, secret));
+        secrets.chain(self.configs.iter().map(|config| (ReferenceKind::Config, config)))
+    }
+
+    /// The Kubernetes objects that `pontoon compose up` would create.
     ///
     /// # Errors
     /// The error of Docker's API, for a request that is invalid or not supported.
     pub fn manifests(&self) -> Result<Vec<Value>, DockerError> {
-        manifests(&self.requests())
+        let mut objects = Vec::new();
+        for network in self.sized_networks() {
+            objects.push(network_manifest(&network)?);
+        }
+        for (kind, content) in self.contents() {
+            objects.push(content_manifest(kind, &content.request())?);
+        }
+        for service in &self.services {
+            objects.extend(service_manifests(&sidecars::spec_with(service, &self.sidecars))?);
+        }
+        Ok(objects)
     }
 }
 
@@ -137,7 +148,7 @@ pub(crate) fn translate(
     let mut services = translate_services(&active, &scope, &objects, &mut notices)?;
     let bound_files = Vec::from_iter(services.iter().flat_map(|one| one.bound_files.clone()));
     let hidden = objects.configs.extract_if(.., |_, config| config.is_hidden(&scope));
-    let hidden: BTreeMap<String, DeclaredObject> = hidden.collect();
+    let hidden = BTreeMap::from_iter(hidden);
     let sidecars = sidecars::separate(&mut services, &mut notices)?;
     lifetime::mark_ending(&mut services);
     if loader.kept.is_none() {
@@ -145,15 +156,19 @@ pub(crate) fn translate(
     }
     let used: BTreeSet<&String> = services.iter().flat_map(|service| &service.networks).collect();
     objects.networks.retain(|name, _| used.contains(name));
-    let mut places = places_of(&objects, loader, &mut notices);
+    let mut places = BTreeMap::new();
+    notices.extend(add_places("network", &objects.networks, &mut places));
+    let unused_secrets = add_places("secret", &objects.secrets, &mut places);
+    // A kept stack lacks the secrets of its builds.
+    if loader.kept.is_none() {
+        notices.extend(unused_secrets);
+    }
+    notices.extend(add_places("config", &objects.configs, &mut places));
     for (name, field) in &active {
         places.insert(("service", dns_name(&scope.scoped(name))), field.place());
     }
     let external = objects.networks.values().filter(|network| network.request.is_none());
     let external_networks = external.map(|network| network.name.clone()).collect();
-    let requests = |objects: BTreeMap<String, DeclaredObject>| -> Vec<Value> {
-        objects.into_values().filter_map(|object| object.request).collect()
-    };
     Ok(Stack {
         name: name.to_owned(),
         notices,
@@ -169,26 +184,20 @@ pub(crate) fn translate(
     })
 }
 
-/// The place of each object. One that has a problem gets a notice.
-fn places_of(
-    objects: &DeclaredObjects,
-    loader: &FileLoader<'_>,
-    notices: &mut Vec<String>,
-) -> BTreeMap<(&'static str, String), String> {
-    let mut places = BTreeMap::new();
-    for (kind, declared) in
-        [("network", &objects.networks), ("secret", &objects.secrets), ("config", &objects.configs)]
-    {
-        for object in declared.values() {
-            places.insert((kind, object.name.clone()), object.place.clone());
-            // A kept stack lacks the secrets of its builds.
-            let unused =
-                object.problem.iter().filter(|_| !(loader.kept.is_some() && kind == "secret"));
-            notices
-                .extend(unused.map(|why| format!("{why}; it is left out, as no service uses it")));
-        }
-    }
-    places
+/// The objects to create.
+fn requests<T>(objects: BTreeMap<String, DeclaredObject<T>>) -> Vec<T> {
+    objects.into_values().filter_map(|object| object.request).collect()
+}
+
+/// Adds the place of each object, and returns a notice for each one that has a problem.
+fn add_places<T>(
+    kind: &'static str,
+    objects: &BTreeMap<String, DeclaredObject<T>>,
+    places: &mut BTreeMap<(&'static str, String), String>,
+) -> Vec<String> {
+    places.extend(objects.values().map(|it| ((kind, it.name.clone()), it.place.clone())));
+    let problems = objects.values().filter_map(|object| object.problem.as_ref());
+    problems.map(|why| format!("{why}; it is left out, as no service uses it")).collect()
 }
 
 fn translate_services(
@@ -200,7 +209,7 @@ fn translate_services(
     let mut ports = 0;
     collect_all(active.iter().map(|(name, field)| {
         let service = service::translate(field, name, scope, objects, notices)?;
-        ports += service.spec["EndpointSpec"]["Ports"].as_array().map_or(0, Vec::len);
+        ports += service.spec.endpoint.ports.len();
         limits::PORTS.check(scope.loader, field, ports)?;
         Ok(service)
     }))
@@ -215,24 +224,24 @@ fn declared(
 ) -> ComposeResult<DeclaredObjects> {
     let mut take = |name: &str| sections.remove(name);
     let mut networks = read_section(scope, take("networks").as_ref(), |name, field| {
-        read_object(ObjectKind::Network, scope, name, field, notices)
+        read_network(scope, name, field, notices)
     })?;
     if !networks.contains_key(DEFAULT_NETWORK) {
         let nothing = root.instead(YamlValue::Null);
         let field = ComposeField::new(format!("networks.{DEFAULT_NETWORK}"), &nothing);
-        let network = read_object(ObjectKind::Network, scope, DEFAULT_NETWORK, &field, notices)?;
+        let network = read_network(scope, DEFAULT_NETWORK, &field, notices)?;
         networks.insert(DEFAULT_NETWORK.to_owned(), network);
     }
     let volumes = read_section(scope, take("volumes").as_ref(), |name, field| {
         read_volume(scope, name, field, notices)
     })?;
-    let mut contents = |section: &str, kind: ObjectKind| {
+    let mut contents = |section: &str, kind: ReferenceKind| {
         read_section(scope, take(section).as_ref(), |name, field| {
-            read_object(kind, scope, name, field, notices)
+            read_content(kind, scope, name, field, notices)
         })
     };
-    let secrets = contents("secrets", ObjectKind::Secret)?;
-    let configs = contents("configs", ObjectKind::Config)?;
+    let secrets = contents("secrets", ReferenceKind::Secret)?;
+    let configs = contents("configs", ReferenceKind::Config)?;
     Ok(DeclaredObjects { networks, volumes, secrets, configs, aliases: BTreeMap::new() })
 }
 
@@ -240,7 +249,7 @@ fn declared(
 fn add_lone_networks(
     services: &[(&str, ComposeField<'_>)],
     scope: &ProjectScope<'_>,
-    networks: &mut BTreeMap<String, DeclaredObject>,
+    networks: &mut BTreeMap<String, DeclaredObject<AppNetwork>>,
 ) -> ComposeResult<()> {
     for (name, field) in services {
         let mode = field.reader()?.take("network_mode");
@@ -248,7 +257,7 @@ fn add_lone_networks(
         let internal = ("internal".to_owned(), mode.node.instead(YamlValue::Text("true".into())));
         let node = mode.node.instead(YamlValue::Map([internal].into()));
         let (name, field) = (lone_network(name), ComposeField::new(mode.path.as_str(), &node));
-        let network = read_object(ObjectKind::Network, scope, &name, &field, &mut Vec::new())?;
+        let network = read_network(scope, &name, &field, &mut Vec::new())?;
         if networks.insert(name.clone(), network).is_some() {
             return Err(mode.error(format!("needs the name {name} for a network; rename yours")));
         }

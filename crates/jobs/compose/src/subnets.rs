@@ -1,8 +1,9 @@
 //! How many addresses the services of a stack take in a network, and the subnet for that. Pure.
 
 use ipnet::Ipv4Net;
-use serde_json::{Value, json};
+use pontoon_docker_types::networks::RangeBody;
 
+use crate::networks::AppNetwork;
 use crate::service::StackService;
 
 /// The size of the subnets that the cluster chooses by default, and the largest that is asked for.
@@ -20,17 +21,13 @@ pub(crate) struct NetworkDemand {
 
 impl NetworkDemand {
     /// That of a stack's services for the network of this name, in a cluster of so many nodes.
-    pub(crate) fn of(services: &[StackService], network: &Value, nodes: u64) -> Self {
+    pub(crate) fn of(services: &[StackService], network: &AppNetwork, nodes: u64) -> Self {
         let mut demand = Self::default();
         for StackService { spec, .. } in services {
-            let mut joined = spec["TaskTemplate"]["Networks"].as_array().into_iter().flatten();
-            if joined.any(|joined| joined["Target"] == network["Name"]) {
-                let mode = &spec["Mode"];
-                let replicas = mode["Replicated"]["Replicas"].as_u64();
-                let replicas = replicas.or(mode["ReplicatedJob"]["MaxConcurrent"].as_u64());
-                let tasks = if is_global(spec) { nodes } else { replicas.unwrap_or(1) };
+            if spec.networks.iter().any(|joined| joined.target == network.name) {
+                let tasks = spec.mode.tasks_at_once().unwrap_or(nodes);
                 demand.tasks = demand.tasks.saturating_add(tasks);
-                demand.services += u64::from(spec["EndpointSpec"]["Mode"] != "dnsrr");
+                demand.services += u64::from(spec.endpoint.mode != "dnsrr");
             }
         }
         demand
@@ -42,21 +39,23 @@ impl NetworkDemand {
 
     /// The request for a network, with a larger subnet if it names none and the usual one would not
     /// have room for a second task beside each, as during an update.
-    pub(crate) fn sized(self, request: &Value) -> Value {
+    pub(crate) fn sized(self, request: &AppNetwork) -> AppNetwork {
         let wanted = self.addresses().saturating_add(self.tasks);
         let prefix = (PREFIX_MIN..=PREFIX_USUAL).rfind(|prefix| capacity(*prefix) >= wanted);
         let prefix = prefix.unwrap_or(PREFIX_MIN);
         let mut request = request.clone();
-        if prefix < PREFIX_USUAL && request["IPAM"]["Config"].is_null() {
-            request["IPAM"]["Config"] = json!([{"Subnet": format!("0.0.0.0/{prefix}")}]);
+        if prefix < PREFIX_USUAL && request.range().is_none() {
+            let range =
+                RangeBody { subnet: Some(format!("0.0.0.0/{prefix}")), ..Default::default() };
+            request.ipam.get_or_insert_default().config = Some(vec![range]);
         }
         request
     }
 
     /// What to say if a network, or the request for one, is too small.
-    pub(crate) fn shortage(self, network: &Value) -> Option<String> {
-        let range = |name: &str| network["IPAM"]["Config"][0][name].as_str()?.parse().ok();
-        let range: Ipv4Net = range("IPRange").or_else(|| range("Subnet"))?;
+    pub(crate) fn shortage(self, network: &AppNetwork) -> Option<String> {
+        let RangeBody { ip_range, subnet, .. } = network.range()?;
+        let range: Ipv4Net = ip_range.iter().chain(subnet).find_map(|text| text.parse().ok())?;
         let (has, needs) = (capacity(range.prefix_len()), self.addresses());
         (has < needs).then(|| {
             format!(
@@ -64,11 +63,6 @@ impl NetworkDemand {
             )
         })
     }
-}
-
-/// Whether a service has a task on each node.
-pub(crate) fn is_global(spec: &Value) -> bool {
-    spec["Mode"]["Global"].is_object() || spec["Mode"]["GlobalJob"].is_object()
 }
 
 fn capacity(prefix: u8) -> u64 {

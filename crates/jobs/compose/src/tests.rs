@@ -12,9 +12,11 @@ mod released_objects;
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use pontoon_docker_types::CreateRequests;
+use serde_json::{Value, json};
 
-use crate::{LocalFiles, ProjectOptions, Stack, load};
+use crate::service::StackService;
+use crate::{LocalFiles, ProjectOptions, Stack, load, sidecars};
 
 /// A file of `testdata`.
 fn testdata(name: &str) -> PathBuf {
@@ -50,5 +52,25 @@ fn without_empty(value: &Value) -> Value {
             members.filter(|(_, value)| !is_empty(value)).collect()
         }
         other => other.clone(),
+    }
+}
+
+impl StackService {
+    /// Its specification in Docker's API.
+    pub(crate) fn request(&self) -> Value {
+        json!(self.spec.to_docker())
+    }
+}
+
+impl Stack {
+    /// The requests that `pontoon compose up` sends.
+    pub(crate) fn requests(&self) -> CreateRequests {
+        let services = self.services.iter().map(|it| sidecars::spec_with(it, &self.sidecars));
+        CreateRequests {
+            networks: self.sized_networks().map(|network| json!(network)).collect(),
+            secrets: self.secrets.iter().map(|secret| json!(secret.request())).collect(),
+            configs: self.configs.iter().map(|config| json!(config.request())).collect(),
+            services: services.map(|spec| json!(spec.to_docker())).collect(),
+        }
     }
 }

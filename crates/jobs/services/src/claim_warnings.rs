@@ -3,8 +3,9 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{DockerServiceSpec, TaskMount};
+use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::quantity;
 use pontoon_model::replicated::{is_replicated, is_replicated_class};
 use pontoon_model::volumes::{Sharing, requested_size, volume_name};
@@ -12,11 +13,7 @@ use pontoon_model::volumes::{Sharing, requested_size, volume_name};
 use crate::claims::mounts;
 
 /// The warnings for a service whose claims are written.
-pub(crate) fn claim_warnings(
-    cache: &Cache,
-    namespace: &str,
-    spec: &DockerServiceSpec,
-) -> Vec<String> {
+pub(crate) fn claim_warnings(cache: &Cache, namespace: &str, spec: &AppService) -> Vec<String> {
     let mut warnings = Vec::new();
     for mount in &mounts(spec) {
         let name = object_name(&mount.source);
@@ -33,11 +30,7 @@ pub(crate) fn claim_warnings(
 }
 
 /// Replicas of a service are easily taken for those of its volume.
-fn shared(
-    spec: &DockerServiceSpec,
-    mount: &TaskMount,
-    claim: &PersistentVolumeClaim,
-) -> Option<String> {
+fn shared(spec: &AppService, mount: &TaskMount, claim: &PersistentVolumeClaim) -> Option<String> {
     let sharing = Sharing::of(claim.spec.as_ref()?.access_modes.as_ref());
     let has_several = spec.mode.tasks_at_once().is_some_and(|tasks| tasks > 1);
     let warning = "all replicas write to the same files, which corrupts a database; give that one \

@@ -4,8 +4,9 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_apiserver::{Patch, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::error::{DockerError, DockerResult, invalid};
-use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, DockerServiceSpec, TaskMount};
+use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount};
 use pontoon_model::docker_volumes::options;
 use pontoon_model::quantity;
 use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
@@ -22,8 +23,8 @@ const CLASSES_LISTED: usize = 10;
 pub(crate) async fn write(
     access: &ClusterAccess,
     namespace: &str,
-    spec: &DockerServiceSpec,
-    before: Option<&DockerServiceSpec>,
+    spec: &AppService,
+    before: Option<&AppService>,
 ) -> DockerResult<()> {
     // Nothing is created for a service that has an unknown driver.
     let mut writes = Vec::new();
@@ -63,9 +64,9 @@ pub(crate) async fn write(
 }
 
 /// The mounts of claims, also those of the sidecars.
-pub(crate) fn mounts(spec: &DockerServiceSpec) -> Vec<TaskMount> {
-    let all = spec.containers().into_iter().flat_map(|container| container.mounts);
-    all.filter(|mount| mount.storage_class().is_some()).collect()
+pub(crate) fn mounts(spec: &AppService) -> Vec<TaskMount> {
+    let all = spec.mounts();
+    all.filter(|mount| mount.storage_class().is_some()).cloned().collect()
 }
 
 /// Fails unless the volume's driver is the class of its claim, or of a new one.

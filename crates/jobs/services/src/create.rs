@@ -2,12 +2,12 @@
 //! taken, and then the workload. The controllers do the rest.
 
 use pontoon_apiserver::WriteOptions;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::call::complete;
 use pontoon_docker_types::error::{DockerError, DockerResult, invalid};
 use pontoon_docker_types::names::{self, check_name};
 use pontoon_docker_types::spec::{
-    self, DockerServiceSpec, InNamespace, ReferenceKind, References, ServiceObjects, ServiceTarget,
-    WorkloadKind,
+    self, InNamespace, ReferenceKind, References, ServiceObjects, ServiceTarget, WorkloadKind,
 };
 use pontoon_model::object::Object;
 use serde_json::Value;
@@ -25,7 +25,7 @@ use crate::{ClusterAccess, WrittenService, claims, credentials, endpoint, named}
 pub async fn create(
     access: &ClusterAccess,
     namespace: &str,
-    spec: &DockerServiceSpec,
+    spec: &AppService,
     config: Option<Value>,
 ) -> DockerResult<WrittenService> {
     check_name(&spec.name)?;
@@ -36,14 +36,14 @@ pub async fn create(
         }
         let references = InNamespace { cache: &cache, namespace };
         check_references(spec, None, &references)?;
-        let objects = spec::build(spec, &ServiceTarget::new(namespace, &spec.name), &references)?;
+        let objects = spec::render(spec, &ServiceTarget::new(namespace, &spec.name), &references)?;
         check_room(&objects, &cache)?;
         objects
     };
 
     claims::write(access, namespace, spec, None).await?;
     names::set_labels(&mut objects.workload, &objects.labels);
-    let mut warnings = spec::placement_warnings(&spec.task_template);
+    let mut warnings = spec::placement_warnings(spec);
     warnings.extend(claim_warnings(&access.view.read(), namespace, spec));
 
     let workload = complete(write(access.clone(), objects, spec.name.clone(), config)).await?;
@@ -87,13 +87,13 @@ pub fn already_exists(name: &str) -> DockerError {
 
 /// Checks that secrets and configs exist, except those that the service already used.
 pub(crate) fn check_references(
-    spec: &DockerServiceSpec,
-    before: Option<&DockerServiceSpec>,
+    spec: &AppService,
+    before: Option<&AppService>,
     references: &dyn References,
 ) -> DockerResult<()> {
     let used =
-        |spec: &DockerServiceSpec| {
-            let container = &spec.task_template.container_spec;
+        |spec: &AppService| {
+            let container = &spec.container.config;
             let secrets = container.secrets.iter().map(|used| {
                 (ReferenceKind::Secret, used.secret_id.clone(), used.secret_name.clone())
             });

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{nodes_meeting, nodes_of_slots};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_WAIT_FOR_NODE, TaskMount};
+use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::docker_volumes::may_leave;
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_LEAVE_VOLUMES};
 use pontoon_model::pod_state::PodExt;
@@ -30,8 +31,8 @@ type Loss = (String, String);
 /// 409, with what would be left, how to keep it, and the label that accepts it.
 pub fn check(
     namespace: &str,
-    old: Option<&DockerServiceSpec>,
-    new: &DockerServiceSpec,
+    old: Option<&AppService>,
+    new: &AppService,
     cache: &Cache,
 ) -> DockerResult<()> {
     if !VOLUME_GUARD.is_on(cache.setting_annotations()) {
@@ -58,7 +59,7 @@ pub fn check(
 
 /// The volumes of a service's replicas that are on nodes which its constraints exclude, each as
 /// `VOLUME@NODE`.
-pub fn excluded_volumes(spec: &DockerServiceSpec, cache: &Cache) -> BTreeSet<String> {
+pub fn excluded_volumes(spec: &AppService, cache: &Cache) -> BTreeSet<String> {
     let (volumes, mut excluded) = (volumes_of(spec), BTreeSet::new());
     if constraints(spec).is_empty() || volumes.is_empty() {
         return excluded;
@@ -89,11 +90,11 @@ pub fn excluded_volumes(spec: &DockerServiceSpec, cache: &Cache) -> BTreeSet<Str
 /// How to take a volume along to new constraints. It moves only to a node that its tasks may use.
 pub fn advice_to_move(
     volume: &str,
-    old: Option<&DockerServiceSpec>,
-    new: &DockerServiceSpec,
+    old: Option<&AppService>,
+    new: &AppService,
     cache: &Cache,
 ) -> String {
-    let nodes = |spec: &DockerServiceSpec| nodes_meeting(cache, constraints(spec));
+    let nodes = |spec: &AppService| nodes_meeting(cache, constraints(spec));
     let is_pinned = old.is_some_and(|old| nodes(old).is_disjoint(&nodes(new)));
     let release = if is_pinned { "remove the old constraints, then " } else { "" };
     format!("first {release}run `pontoon volume move {volume} NODE`")
@@ -119,7 +120,7 @@ pub fn outside_source(mount: &TaskMount) -> Option<&String> {
     }
 }
 
-fn volumes_of(spec: &DockerServiceSpec) -> Vec<Mounted> {
+fn volumes_of(spec: &AppService) -> Vec<Mounted> {
     let mut volumes = Mounted::all(spec);
     for Mounted { mount, .. } in &mut volumes {
         mount.source = mount.source.replace("{{.Service.Name}}", &spec.name);
@@ -128,15 +129,15 @@ fn volumes_of(spec: &DockerServiceSpec) -> Vec<Mounted> {
 }
 
 /// The volume that a service mounts at this path of one of its containers.
-fn volume_at(spec: &DockerServiceSpec, container: usize, path: &str) -> Option<Mounted> {
+fn volume_at(spec: &AppService, container: usize, path: &str) -> Option<Mounted> {
     let mut volumes = volumes_of(spec).into_iter();
     volumes.find(|volume| volume.container == container && volume.path() == path)
 }
 
 /// The same for a mount of any type.
-fn mount_at(spec: &DockerServiceSpec, container: usize, path: &str) -> Option<TaskMount> {
-    let container = spec.containers().into_iter().nth(container)?;
-    container.mounts.into_iter().find(|mount| absolute_path(&mount.target) == path)
+fn mount_at(spec: &AppService, container: usize, path: &str) -> Option<TaskMount> {
+    let container = spec.configs().nth(container)?;
+    container.mounts.iter().find(|mount| absolute_path(&mount.target) == path).cloned()
 }
 
 /// Consent to a new driver does not cover later changes of the new volume, which has the same name.
@@ -146,8 +147,8 @@ fn new_driver(volume: &Mounted) -> Loss {
 
 struct Change<'c> {
     namespace: &'c str,
-    old: Option<&'c DockerServiceSpec>,
-    new: &'c DockerServiceSpec,
+    old: Option<&'c AppService>,
+    new: &'c AppService,
     cache: &'c Cache,
 }
 
@@ -231,7 +232,7 @@ impl Change<'_> {
         };
 
         let mut losses = Vec::new();
-        for (position, container) in self.old.iter().flat_map(|old| old.containers()).enumerate() {
+        for (position, container) in self.old.iter().flat_map(|old| old.configs()).enumerate() {
             losses.extend(container.mounts.iter().filter_map(|mount| loss(position, mount)));
         }
         losses
@@ -246,8 +247,7 @@ impl Change<'_> {
 
     /// The volumes from which new constraints would keep their tasks.
     fn out_of_reach(&self) -> Vec<Loss> {
-        let is_free =
-            self.new.labels.get(LABEL_WAIT_FOR_NODE).is_some_and(|waits| waits == "false");
+        let is_free = self.new.options.waits_for_node == Some(false);
         if is_free || self.old.is_some_and(|old| constraints(old) == constraints(self.new)) {
             return Vec::new();
         }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{node_of_claim, records_named};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{DockerServiceSpec, TaskMount};
+use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_UNNAMED_VOLUME, NAMESPACE_DEFAULT};
 use pontoon_model::pod_state::PodExt;
@@ -15,7 +16,6 @@ use pontoon_model::volumes::{absolute_path, only_node, volume_name};
 
 /// The placeholder for the number of a replica.
 pub const SLOT: &str = "{{.Task.Slot}}";
-pub const VOLUME: &str = "volume";
 pub const ACCESS_MODE: &str = "access-mode";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,20 +39,18 @@ pub struct Mounted {
 }
 
 impl Mounted {
-    pub fn all(spec: &DockerServiceSpec) -> Vec<Self> {
+    pub fn all(spec: &AppService) -> Vec<Self> {
         let mut all = Vec::new();
-        for (container, spec) in spec.containers().into_iter().enumerate() {
-            let volumes = spec.mounts.into_iter().filter(|mount| mount.r#type == VOLUME);
+        for (container, spec) in spec.configs().enumerate() {
+            let volumes = spec.mounts.iter().filter(|mount| mount.is_volume());
             let named = volumes.filter(|mount| !mount.source.is_empty());
-            all.extend(named.map(|mount| Self { container, mount }));
+            all.extend(named.map(|mount| Self { container, mount: mount.clone() }));
         }
         all
     }
 
     /// One mount of each volume of these services.
-    pub fn by_id<'s>(
-        specs: impl IntoIterator<Item = &'s DockerServiceSpec>,
-    ) -> BTreeMap<VolumeId, Self> {
+    pub fn by_id<'s>(specs: impl IntoIterator<Item = &'s AppService>) -> BTreeMap<VolumeId, Self> {
         specs.into_iter().flat_map(Self::all).map(|volume| (volume.id(), volume)).collect()
     }
 
@@ -153,12 +151,12 @@ impl Mounted {
     }
 }
 
-pub fn constraints(spec: &DockerServiceSpec) -> &[String] {
-    &spec.task_template.placement.constraints
+pub fn constraints(spec: &AppService) -> &[String] {
+    &spec.placement.constraints
 }
 
 /// The tasks of a service that have a node, and are not ending.
-pub fn tasks(namespace: &str, spec: &DockerServiceSpec, cache: &Cache) -> Vec<Arc<Pod>> {
+pub fn tasks(namespace: &str, spec: &AppService, cache: &Cache) -> Vec<Arc<Pod>> {
     let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(&spec.name))]);
     let pods = cache.pods_labelled(namespace, &labels);
     pods.filter(|pod| pod.is_active() && pod.node_name().is_some()).cloned().collect()

@@ -3,11 +3,10 @@
 
 use jiff::Timestamp;
 use pontoon_cache::{Cache, CachedObject};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::{set_annotation, set_labels, text};
-use pontoon_docker_types::spec::{
-    self, DockerServiceSpec, InNamespace, ServiceObjects, ServiceTarget, WorkloadKind,
-};
+use pontoon_docker_types::spec::{self, InNamespace, ServiceObjects, ServiceTarget, WorkloadKind};
 use pontoon_model::autoscale_label::{LABEL_AUTOSCALE, keep_replicas};
 use pontoon_model::docker::{self, ObjectContent, PreviousService, UpdateState, UpdateStatus};
 use pontoon_model::names::{
@@ -113,7 +112,7 @@ fn run_again(workload: &mut Value) {
 /// Plans the update to a new specification.
 pub(crate) fn update(
     found: &FoundService,
-    new: &DockerServiceSpec,
+    new: &AppService,
     has_credentials: bool,
     cache: &Cache,
 ) -> DockerResult<PlannedUpdate> {
@@ -133,8 +132,8 @@ pub(crate) fn update(
     let mut new = new.clone();
     spec::forget_returned_defaults(&mut new, &old);
     let target = ServiceTarget::existing(&found.workload).ok_or_else(no_containers)?;
-    let old = Box::new(spec::build(&old, &target, &references)?);
-    let mut new = Box::new(spec::build(&new, &target, &references)?);
+    let old = Box::new(spec::render(&old, &target, &references)?);
+    let mut new = Box::new(spec::render(&new, &target, &references)?);
     let warning = keep_replicas(&old.workload, &mut new.workload).map(|replicas| {
         let name = pontoon_docker_types::names::shown_name(found.workload.meta());
         format!("{name} keeps its {replicas} replicas: the label {LABEL_AUTOSCALE} sets them")
@@ -166,16 +165,16 @@ pub(crate) fn update(
 /// it already, and is not a job.
 pub(crate) fn apply(
     found: &FoundService,
-    wanted: &DockerServiceSpec,
+    wanted: &AppService,
     cache: &Cache,
 ) -> DockerResult<Option<PlannedUpdate>> {
     let present = read_spec(found, cache)?;
-    let mut new = DockerServiceSpec { name: present.name, ..wanted.clone() };
+    let mut new = AppService { name: present.name, spellings: present.spellings, ..wanted.clone() };
     // A change of the counter would restart the tasks.
-    new.task_template.force_update = present.task_template.force_update;
+    new.force_update = present.force_update;
 
     let plan = update(found, &new, false, cache)?;
-    let is_job = new.mode.replicated_job.is_some() || new.mode.global_job.is_some();
+    let is_job = new.is_job();
     let is_done = matches!(plan.workload, WorkloadChange::Repeat(kind) if !is_job || kind == WorkloadKind::CronJob);
     Ok((!is_done).then_some(plan))
 }
@@ -190,7 +189,7 @@ pub enum UpdateEffect {
 }
 
 #[must_use]
-pub fn effect(found: &FoundService, wanted: &DockerServiceSpec, cache: &Cache) -> UpdateEffect {
+pub fn effect(found: &FoundService, wanted: &AppService, cache: &Cache) -> UpdateEffect {
     match apply(found, wanted, cache).map(|plan| plan.map(|plan| plan.workload)) {
         Ok(None) => UpdateEffect::Nothing,
         Ok(Some(WorkloadChange::Difference { old, new, .. }))
@@ -225,8 +224,8 @@ pub(crate) fn rollback(found: &FoundService, cache: &Cache) -> DockerResult<Plan
 }
 
 /// The current specification of a service.
-pub(crate) fn read_spec(found: &FoundService, cache: &Cache) -> DockerResult<DockerServiceSpec> {
-    spec::read(&found.workload, found.service(), cache).ok_or_else(no_containers)
+pub(crate) fn read_spec(found: &FoundService, cache: &Cache) -> DockerResult<AppService> {
+    AppService::read(&found.workload, found.service(), cache).ok_or_else(no_containers)
 }
 
 fn no_containers() -> DockerError {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::call::complete;
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_docker_types::spec;
 use pontoon_model::object::Meta;
 use serde_json::Value;
 
@@ -27,16 +28,16 @@ const ATTEMPTS: usize = 10;
 pub enum ServiceChange {
     /// This specification, with these credentials for the registry, from a client that has read
     /// this revision.
-    Update { spec: Box<DockerServiceSpec>, config: Option<Value>, revision: u64 },
+    Update { spec: Box<AppService>, config: Option<Value>, revision: u64 },
     /// The previous state.
     Rollback { revision: u64 },
     /// This specification, whatever the service is now. One that has it already is not written,
     /// unless it is a job.
-    Apply(Box<DockerServiceSpec>),
+    Apply(Box<AppService>),
 }
 
 impl ServiceChange {
-    fn spec(&self) -> Option<&DockerServiceSpec> {
+    fn spec(&self) -> Option<&AppService> {
         match self {
             Self::Update { spec, .. } | Self::Apply(spec) => Some(spec),
             Self::Rollback { .. } => None,
@@ -101,7 +102,7 @@ async fn attempt(
             left_data::check(namespace, Some(&before), spec, &access.view.read())?;
         }
         claims::write(access, namespace, spec, Some(&before)).await?;
-        warnings = spec::placement_warnings(&spec.task_template);
+        warnings = spec::placement_warnings(spec);
         warnings.extend(claim_warnings(&access.view.read(), namespace, spec));
     }
 

@@ -6,7 +6,7 @@
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_docker_types::app::AppService;
 use pontoon_image::Digest;
 use pontoon_model::stack::ServiceRecord;
 use pontoon_services::{FoundService, named};
@@ -28,16 +28,20 @@ pub(crate) fn records(desired: &DesiredStack, cache: &Cache) -> Vec<ServiceRecor
 }
 
 fn record_of(found: &FoundService, cache: &Cache) -> Option<ServiceRecord> {
-    spec::read(&found.workload, found.service(), cache).map(record_of_spec)
+    AppService::read(&found.workload, found.service(), cache).map(record_of_spec)
 }
 
-fn record_of_spec(mut spec: DockerServiceSpec) -> ServiceRecord {
+fn record_of_spec(mut spec: AppService) -> ServiceRecord {
     let replicas = spec.mode.replicated.as_mut().and_then(|mode| mode.replicas.take());
-    let image = std::mem::take(&mut spec.task_template.container_spec.image);
+    let image = std::mem::take(&mut spec.container.config.image);
     // A restart changes nothing.
-    spec.task_template.force_update = 0;
+    spec.force_update = 0;
 
-    let digest = Digest::of(json!(spec).to_string().as_bytes()).short();
+    // Earlier deployments have stored digests of this form, which is the one that Docker's API
+    // shows.
+    let mut shown = spec.to_docker();
+    "container".clone_into(&mut shown.task_template.runtime);
+    let digest = Digest::of(json!(shown).to_string().as_bytes()).short();
     ServiceRecord { name: spec.name, image, replicas, digest }
 }
 

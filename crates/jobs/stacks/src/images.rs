@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, stream};
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use pontoon_cache::{Cache, Key};
-use pontoon_compose::{DesiredService, DesiredStack, IMAGE_LABEL, StackEvent, StackReporter};
+use pontoon_compose::{DesiredService, DesiredStack, StackEvent, StackReporter};
 use pontoon_distribution::changes::{copy_missing, is_loaded};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
 use pontoon_image::{
     ImageConfig, ImageError, ImagePlatform, ImageReference, Keychain, RegistryConfig, RemoteImage,
     builtin,
@@ -102,8 +102,8 @@ async fn read_configs(
     let names = desired.services.iter().flat_map(DesiredService::images);
     let names: BTreeSet<String> = names.map(|(_, image)| image).collect();
     let present = volumes::present_specs(desired, &host.view.read());
-    let former = present.iter().flat_map(DockerServiceSpec::containers);
-    let former = BTreeSet::from_iter(former.map(|container| container.image));
+    let former = present.iter().flat_map(AppService::configs);
+    let former = BTreeSet::from_iter(former.map(|container| container.image.clone()));
 
     let (deadline, mut reads) = (Instant::now() + patience, Vec::new());
     for name in &names | &former {
@@ -159,19 +159,18 @@ fn registry_config(host: &StackHost, logins: &Keychain) -> RegistryConfig {
 
 /// Returns notices. Without an answer of the registry, a service keeps the digest that it has.
 fn pin_service(
-    spec: &mut DockerServiceSpec,
-    present: Option<&DockerServiceSpec>,
+    spec: &mut AppService,
+    present: Option<&AppService>,
     lookups: &BTreeMap<String, Lookup>,
     has_run: bool,
 ) -> Result<Vec<String>, String> {
-    let running = present.map(DockerServiceSpec::containers).unwrap_or_default();
-    let same =
-        present.filter(|present| present.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL));
-    let mut platforms = same.map(|same| same.task_template.placement.platforms.clone());
+    let running = Vec::from_iter(present.into_iter().flat_map(AppService::configs));
+    let same = present.filter(|present| present.marks.image == spec.marks.image);
+    let mut platforms = same.map(|same| same.placement.platforms.clone());
     let mut notices = Vec::new();
 
-    for (position, container) in spec.containers().into_iter().enumerate() {
-        let name = container.image;
+    for (position, container) in spec.containers_mut().enumerate() {
+        let name = container.config.image.clone();
         let is_same =
             |image: &&String| **image == name || image.starts_with(&with_digest(&name, ""));
         let former = running.get(position).map(|container| &container.image).filter(is_same);
@@ -189,10 +188,10 @@ fn pin_service(
             (Some(Lookup::Refused(why)), None) if !has_run => return Err(why.clone()),
             _ => None,
         };
-        pinned.into_iter().for_each(|image| spec.set_image(position, image));
+        container.config.image = pinned.unwrap_or(name);
     }
 
-    let chosen = &mut spec.task_template.placement.platforms;
+    let chosen = &mut spec.placement.platforms;
     if chosen.is_empty() {
         *chosen = platforms.unwrap_or_default();
     }
@@ -217,14 +216,14 @@ fn platforms_of(image: &RemoteImage) -> Vec<DockerPlatform> {
 }
 
 fn desired_name(stack: &StackName, service: &DesiredService) -> String {
-    match service.is_step {
+    match service.spec.is_step() {
         true => format!("{}_{}", stack.name, service.name),
         false => service.spec.name.clone(),
     }
 }
 
-fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option<DockerServiceSpec> {
-    spec::read(&named(cache, namespace, name)?.workload, None, cache)
+fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option<AppService> {
+    AppService::read(&named(cache, namespace, name)?.workload, None, cache)
 }
 
 /// The logins that the stack's tasks would pull with.
@@ -283,10 +282,10 @@ mod tests {
 
     use super::*;
 
-    fn service(image: &str, runs: &str) -> DockerServiceSpec {
-        let mut spec = DockerServiceSpec::default();
-        spec.labels.insert(IMAGE_LABEL.to_owned(), image.to_owned());
-        spec.set_image(0, runs.to_owned());
+    fn service(image: &str, runs: &str) -> AppService {
+        let mut spec = AppService::default();
+        spec.marks.image = Some(image.to_owned());
+        spec.container.config.image = runs.to_owned();
         spec
     }
 
@@ -314,7 +313,7 @@ mod tests {
             let lookups = BTreeMap::from([("web".to_owned(), lookup)]);
 
             let result = pin_service(&mut spec, present.as_ref(), &lookups, has_run);
-            let image = spec.task_template.container_spec.image.as_str();
+            let image = spec.container.config.image.as_str();
             assert_eq!(result.as_ref().map(|_| image).map_err(String::as_str), expected);
         }
     }

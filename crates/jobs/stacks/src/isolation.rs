@@ -10,37 +10,37 @@ pub(crate) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::{
-    DRIVER_DEFAULT_CLASS, DockerContainerSpec, DockerServiceSpec, LABEL_SCHEDULE,
-};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, DockerContainerSpec};
 use pontoon_model::autoscale_label::LABEL_AUTOSCALE;
 use pontoon_model::docker_volumes::OPTION_PREFIX;
 use pontoon_model::grant::{self, GrantKind, Grants};
 use pontoon_model::names::ANNOTATION_BACKUP;
 use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_model::stack_previews::Preview;
-use pontoon_services::mounted::VOLUME;
 
 /// How the labels begin that a preview loses. Traefik's would join the routers of its parent.
 const DROPPED_LABELS: [&str; 3] = ["traefik.", LABEL_AUTOSCALE, ANNOTATION_BACKUP];
 /// The label of a volume with its size in a preview. Docker's volumes have no option `size`.
 const LABEL_SIZE: &str = "pontoon.preview-size";
 
-pub(crate) fn isolate(desired: &mut DesiredStack, preview: &Preview) {
+pub(crate) fn isolate(desired: &mut DesiredStack, preview: &Preview) -> Result<(), String> {
     leave_out_scheduled(desired);
-    let urls = sites::rename(desired, preview);
+    let urls = sites::rename(desired, preview)?;
 
     for service in desired.services.iter_mut().chain(&mut desired.steps) {
         let spec = &mut service.spec;
         limit_to_one_task(spec);
-        spec.endpoint_spec.iter_mut().for_each(|endpoint| endpoint.ports.clear());
+        spec.endpoint.ports.clear();
+        spec.options.autoscale = None;
         drop_labels(&mut spec.labels);
         spec.labels.insert(LABEL_PREVIEW_OF.to_owned(), preview.parent.clone());
 
-        for position in 0..spec.containers().len() {
-            spec.change_container(position, |container| isolate_container(container, &urls));
+        for container in spec.containers_mut() {
+            isolate_container(&mut container.config, &urls);
         }
     }
+    Ok(())
 }
 
 /// Fails if a preview needs more than its sites, whether or not the cluster limits other stacks.
@@ -56,8 +56,7 @@ pub(crate) fn check_needs(needs: &Grants) -> Result<(), String> {
 
 /// They would send the reports and invoices of the parent a second time.
 fn leave_out_scheduled(desired: &mut DesiredStack) {
-    let scheduled =
-        desired.services.extract_if(.., |service| service.spec.labels.contains_key(LABEL_SCHEDULE));
+    let scheduled = desired.services.extract_if(.., |service| service.spec.is_scheduled());
     let mut names = BTreeSet::new();
     for service in scheduled {
         desired.declared.remove(&service.spec.name);
@@ -71,7 +70,7 @@ fn leave_out_scheduled(desired: &mut DesiredStack) {
     }
 }
 
-fn limit_to_one_task(spec: &mut DockerServiceSpec) {
+fn limit_to_one_task(spec: &mut AppService) {
     let mode = &mut spec.mode;
     let count = Some(mode.tasks_at_once().unwrap_or(1).min(1));
 
@@ -95,7 +94,7 @@ fn isolate_container(container: &mut DockerContainerSpec, variables: &[String]) 
     drop_labels(&mut container.labels);
     container.env.extend_from_slice(variables);
 
-    let volumes = container.mounts.iter_mut().filter(|mount| mount.r#type == VOLUME);
+    let volumes = container.mounts.iter_mut().filter(|mount| mount.is_volume());
     for mount in volumes.filter(|mount| !mount.source.is_empty()) {
         let options = &mut mount.volume_options;
         options.labels.retain(|name, _| !name.starts_with(OPTION_PREFIX));

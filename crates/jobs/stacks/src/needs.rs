@@ -154,7 +154,7 @@ impl Scope {
         let target = ServiceTarget::new(namespace, &service.spec.name);
         let existing = InNamespace { cache, namespace };
         let references = ExpectedReferences { existing, assumed: RefCell::default() };
-        let Ok(mut objects) = spec::build(&service.spec, &target, &references) else {
+        let Ok(mut objects) = spec::render(&service.spec, &target, &references) else {
             return Grants::new();
         };
         set_labels(&mut objects.workload, &objects.labels);

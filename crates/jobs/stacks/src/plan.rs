@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
-use pontoon_model::ingress_label::{self, LABEL_ROUTES, LabelRoute};
+use pontoon_docker_types::app::AppService;
+use pontoon_model::ingress_label::LabelRoute;
 use pontoon_model::stack::StackVersion;
 use pontoon_model::stack_plan::{
     ACCEPT_ALL, DeploymentPlan, Harm, PlannedAction, PlannedChange, PlannedKind,
@@ -30,7 +30,7 @@ const LINES_MAX: usize = 30;
 const TEXT_BYTES_MAX: usize = 120;
 
 /// Specifications by their names in Docker.
-type Specs<'s> = BTreeMap<&'s str, &'s DockerServiceSpec>;
+type Specs<'s> = BTreeMap<&'s str, &'s AppService>;
 
 pub(crate) struct Transition<'t> {
     /// The version of the last deployment that has succeeded.
@@ -45,7 +45,7 @@ impl Transition<'_> {
         let desired = self.desired;
         let existing = Vec::from_iter(workloads_of(&desired.name, cache).filter_map(|workload| {
             let found = FoundService::of(cache, workload);
-            Some((own_name(workload), spec::read(workload, found.service(), cache)?))
+            Some((own_name(workload), AppService::read(workload, found.service(), cache)?))
         }));
         let before: Specs<'_> = existing.iter().map(|(name, spec)| (*name, spec)).collect();
         let mut after = before.clone();
@@ -73,11 +73,6 @@ impl Transition<'_> {
     }
 }
 
-fn routes(spec: &DockerServiceSpec) -> Vec<LabelRoute> {
-    let label = spec.labels.get(LABEL_ROUTES);
-    label.and_then(|label| ingress_label::parse(label).ok()).unwrap_or_default()
-}
-
 fn site_name(route: &LabelRoute) -> String {
     format!("{}{}", route.host, route.path.trim_end_matches('/'))
 }
@@ -87,7 +82,7 @@ fn sites(specs: &Specs<'_>) -> BTreeMap<String, String> {
     let mut sites = BTreeMap::new();
     for (service, spec) in specs {
         let site = |route: &LabelRoute| (site_name(route), format!("to {service}:{}", route.port));
-        sites.extend(routes(spec).iter().map(site));
+        sites.extend(spec.routes.iter().map(site));
     }
     sites
 }

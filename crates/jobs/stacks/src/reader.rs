@@ -63,7 +63,7 @@ impl StackReader {
             let mut desired =
                 DesiredStack::of(&name, &version, &inputs).map_err(|why| why.to_string())?;
             if let Some(preview) = &version.preview {
-                isolate(&mut desired, preview);
+                isolate(&mut desired, preview)?;
             }
             if version.stopped {
                 stop(&mut desired);

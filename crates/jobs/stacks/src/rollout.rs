@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pontoon_compose::{
-    DEPLOYMENT_LABEL, DependencyCondition, DesiredService, DesiredStack, StackEvent, StackReporter,
-    plain_message,
+    DependencyCondition, DesiredService, DesiredStack, StackEvent, StackReporter,
 };
+use pontoon_docker_types::app::{AppService, LABEL_DEPLOYMENT};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::names::shown_labels;
 use pontoon_model::names::LABEL_DOCKER_STACK;
@@ -98,7 +98,7 @@ impl Rollout<'_> {
             }
         }
 
-        match services.last().filter(|last| last.is_step) {
+        match services.last().filter(|last| last.spec.is_step()) {
             Some(step) => watch.until(&[step], DependencyCondition::Completed).await,
             None => watch.until(services, DependencyCondition::Healthy).await,
         }
@@ -112,8 +112,7 @@ impl Rollout<'_> {
         self.make_way(service).await?;
         crate::volumes::hand_over(self.account, self.desired, service).await?;
         let written = self.account.write(verb, "service", name, || self.attempt(service)).await;
-        let is_changed =
-            written.map_err(|why| format!("{}: {}", service.place, plain_message(&why.message)))?;
+        let is_changed = written.map_err(|why| service.place.explain(&why))?;
         if is_changed {
             (self.report)(StackEvent::Done(format!("{verb}d service {name}")));
         }
@@ -129,7 +128,7 @@ impl Rollout<'_> {
         }
 
         let written = account.write("update", "service", name, || self.restart(service)).await;
-        written.map_err(|why| format!("{}: {}", service.place, plain_message(&why.message)))?;
+        written.map_err(|why| service.place.explain(&why))?;
         (self.report)(StackEvent::Done(format!("restarted service {name}, which had failed")));
         Ok(true)
     }
@@ -137,14 +136,10 @@ impl Rollout<'_> {
     async fn restart(&self, service: &DesiredService) -> DockerResult<bool> {
         let access = &self.account.access;
         let Some(found) = self.present(service) else { return Ok(false) };
-        let stored = pontoon_docker_types::spec::read(
-            &found.workload,
-            found.service(),
-            &*access.view.read(),
-        );
+        let stored = AppService::read(&found.workload, found.service(), &*access.view.read());
         let Some(mut spec) = stored.map(Box::new) else { return Ok(false) };
 
-        spec.task_template.force_update = spec.task_template.force_update.wrapping_add(1);
+        spec.force_update = spec.force_update.wrapping_add(1);
         let change = ServiceChange::Update { spec, config: None, revision: found.revision() };
         Ok(pontoon_services::update(access, &found.id(), &change).await?.is_changed)
     }
@@ -163,8 +158,8 @@ impl Rollout<'_> {
                     return Err(already_exists(&spec.name));
                 }
                 // An update would run a job again.
-                let run = spec.labels.get(DEPLOYMENT_LABEL);
-                if run.is_some() && run == labels.get(DEPLOYMENT_LABEL) {
+                let run = spec.marks.deployment.map(|number| number.to_string());
+                if run.is_some() && run.as_ref() == labels.get(LABEL_DEPLOYMENT) {
                     return Ok(false);
                 }
                 let change = ServiceChange::Apply(Box::new(spec.clone()));

@@ -49,18 +49,16 @@ pub(crate) fn running(desired: &DesiredStack, cache: &Cache) -> Vec<RunningServi
         let (found, spec) =
             (named(cache, &desired.name.namespace, &service.spec.name)?, &service.spec);
         let ports = found.service().map(published_ports).unwrap_or_default().into_iter();
-        let check = spec.task_template.container_spec.healthcheck.as_ref();
+
         let is_off = spec.mode.tasks_at_once() == Some(0);
         Some(RunningService {
             uid: found.workload.meta().uid.clone(),
-            routes: if is_off { Vec::new() } else { service.routes() },
+            routes: if is_off { Vec::new() } else { spec.routes.to_vec() },
             ports: ports
                 .filter(|port| port.protocol == "tcp")
                 .map(|port| port.published_port)
                 .collect(),
-            has_health_check: check
-                .and_then(|check| check.test.first())
-                .is_some_and(|kind| kind != "NONE"),
+            has_health_check: spec.has_health_check(),
         })
     };
     desired.services.iter().filter_map(running).collect()
@@ -73,7 +71,7 @@ pub(crate) fn silent_ports(desired: &DesiredStack, cache: &Cache) -> Vec<String>
         let labels = [(LABEL_DOCKER_SERVICE.to_owned(), object_name(&service.spec.name))].into();
         let tasks = cache.pods_labelled(&desired.name.namespace, &labels);
         let tasks = Vec::from_iter(tasks.filter(|pod| pod.is_active()));
-        let has_port = service.spec.endpoint_spec.iter().any(|endpoint| !endpoint.ports.is_empty());
+        let has_port = !service.spec.endpoint.ports.is_empty();
         has_port && !tasks.is_empty() && !tasks.iter().any(|pod| pod.is_ready())
     };
     let warning = |service: &DesiredService| {

@@ -1,8 +1,6 @@
 //! The rules by which one version follows another. Pure.
 
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::LABEL_SCHEDULE;
-use pontoon_model::autoscale_label::LABEL_AUTOSCALE;
 use pontoon_model::stack::{StackDeployment, StackSpec, StackVersion};
 use pontoon_model::stack_rollback::{copy_build_options, has_same_source};
 
@@ -50,13 +48,13 @@ pub fn drop_descriptions(version: &mut StackVersion) {
 pub(crate) fn stop(desired: &mut DesiredStack) {
     desired.steps.clear();
     desired.services.retain_mut(|service| {
-        let is_server = !service.runs_once() && !service.spec.labels.contains_key(LABEL_SCHEDULE);
+        let is_server = !service.runs_once() && !service.spec.is_scheduled();
         let Some(mode) = service.spec.mode.replicated.as_mut().filter(|_| is_server) else {
             desired.declared.remove(&service.spec.name);
             return false;
         };
         mode.replicas = Some(0);
-        service.spec.labels.remove(LABEL_AUTOSCALE);
+        service.spec.options.autoscale = None;
         true
     });
 }

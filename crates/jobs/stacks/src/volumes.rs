@@ -15,9 +15,9 @@ mod unsaved;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_cache::Cache;
-use pontoon_compose::{DesiredService, DesiredStack, STEP_LABEL};
+use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::{is_split, nodes_meeting, services_by_node};
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_docker_types::app::AppService;
 use pontoon_image::ImageConfig;
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_services::{UpdateEffect, effect, mounted, named};
@@ -47,7 +47,8 @@ pub(crate) fn complete(
     let mut deferred = Vec::new();
     for (position, service) in desired.services.iter_mut().enumerate() {
         let found = named(cache, &stack.namespace, &service.spec.name);
-        let present = found.as_ref().and_then(|found| spec::read(&found.workload, None, cache));
+        let present =
+            found.as_ref().and_then(|found| AppService::read(&found.workload, None, cache));
         let has_step = desired.steps.iter().any(|step| step.name == service.name);
         let naming = Naming { stack, configs, present: present.as_ref(), is_way_back, has_step };
         let (spec, own_notices) = naming.apply(service);
@@ -90,17 +91,13 @@ pub(crate) fn plan(desired: &DesiredStack, cache: &Cache) -> (Vec<PlannedChange>
 }
 
 /// The stack's services as they are now.
-pub(crate) fn present_specs(desired: &DesiredStack, cache: &Cache) -> Vec<DockerServiceSpec> {
+pub(crate) fn present_specs(desired: &DesiredStack, cache: &Cache) -> Vec<AppService> {
     let workloads = workloads_of(&desired.name, cache);
-    let specs = workloads.filter_map(|workload| spec::read(workload, None, cache));
-    specs.filter(|spec| !spec.labels.contains_key(STEP_LABEL)).collect()
+    let specs = workloads.filter_map(|workload| AppService::read(workload, None, cache));
+    specs.filter(|spec| !spec.is_step()).collect()
 }
 
-fn lines(
-    desired: &DesiredStack,
-    present: &[DockerServiceSpec],
-    cache: &Cache,
-) -> Vec<PlannedChange> {
+fn lines(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<PlannedChange> {
     let namespace = &desired.name.namespace;
     let mut users: BTreeMap<_, (Mounted, Vec<&DesiredService>)> = BTreeMap::new();
     for service in &desired.services {
@@ -129,7 +126,7 @@ fn lines(
     }
 
     // A service whose profile is off stays as it is, and so does a job in a rollback.
-    let is_untouched = |spec: &&DockerServiceSpec| {
+    let is_untouched = |spec: &&AppService| {
         desired.declared.contains(&spec.name)
             && desired.services.iter().all(|service| service.spec.name != spec.name)
     };
@@ -157,11 +154,7 @@ fn of_replicas(volume: &Mounted, service: &DesiredService) -> &'static str {
 }
 
 /// What to know about a volume that exists, besides its nodes. It is mounted by the first service.
-fn describe_use(
-    volume: &Mounted,
-    services: &[&DesiredService],
-    present: &[DockerServiceSpec],
-) -> String {
+fn describe_use(volume: &Mounted, services: &[&DesiredService], present: &[AppService]) -> String {
     let Some(service) = services.first() else { return String::new() };
     let old = present.iter().find(|old| old.name == service.spec.name);
     let is_moved =
@@ -169,7 +162,7 @@ fn describe_use(
     let mut text = if is_moved { format!(", now at {}", volume.path()) } else { String::new() };
 
     let each = of_replicas(volume, service);
-    let count = |spec: &DockerServiceSpec| spec.mode.tasks_at_once();
+    let count = |spec: &AppService| spec.mode.tasks_at_once();
     text += each;
     if !each.is_empty() && old.is_some_and(|old| count(old) < count(&service.spec)) {
         text += "; a new one starts empty";

@@ -5,7 +5,7 @@ use base64::{DecodeError, Engine};
 use pontoon_go_compat::json as go_json;
 use pontoon_model::names::ANNOTATION_TEMPLATING;
 use pontoon_model::task_templates;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::{DockerError, DockerResult, invalid};
@@ -48,7 +48,7 @@ pub fn set_content(kind: ReferenceKind, object: &mut Value, content: &str) {
 }
 
 /// The specification that clients send, for a new object or an update.
-#[derive(Default, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContentBody {
     pub name: String,
@@ -59,6 +59,16 @@ pub struct ContentBody {
 }
 
 impl ContentBody {
+    pub fn new(name: &str, labels: &Labels, data: &[u8], templating: Option<&str>) -> Self {
+        Self {
+            name: name.to_owned(),
+            labels: Some(labels.clone()),
+            data: Some(STANDARD.encode(data)),
+            templating: templating.map(|driver| json!({"Name": driver})),
+            driver: None,
+        }
+    }
+
     pub fn check_supported(&self, kind: ReferenceKind) -> DockerResult<()> {
         let name = kind.name();
         if let Some(other) = self.templating().filter(|driver| *driver != task_templates::DRIVER) {
@@ -140,13 +150,6 @@ fn check_name(name: &str) -> DockerResult<()> {
     Err(invalid(format!(
         "invalid name, only {NAME_MAX} [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]"
     )))
-}
-
-/// The Secret or ConfigMap that the request with this body creates.
-pub(crate) fn manifest(kind: ReferenceKind, mut body: Value) -> DockerResult<Value> {
-    let body: ContentBody = go_json::decode(&mut body)
-        .map_err(|error| DockerError::bad_request(format!("invalid {}: {error}", kind.name())))?;
-    new_object(kind, &body)
 }
 
 /// Checks a request, and returns the Secret or ConfigMap that it creates.

@@ -24,6 +24,56 @@ pub struct DockerError {
     pub message: String,
     /// Not sent to clients, or to other nodes.
     pub reason: Option<ErrorReason>,
+    /// The part of a service that is invalid. Not sent either.
+    pub part: Option<Box<ServicePart>>,
+}
+
+/// A part of a service. A Compose file has a source location for each.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServicePart {
+    Image,
+    StopSignal,
+    GracePeriod,
+    Environment,
+    Healthcheck,
+    Hostname,
+    ExtraHosts,
+    Dns,
+    Resources,
+    Placement,
+    RestartPolicy,
+    Secrets,
+    Configs,
+    Logging,
+    Networks,
+    Ports,
+    Mode,
+    UpdateConfig,
+    RollbackConfig,
+    Labels,
+    /// By its path in the container.
+    Mount(String),
+    /// By its published number.
+    Port(u16),
+    /// By its hostname.
+    Route(String),
+    Label(String),
+    ContainerLabel(String),
+}
+
+/// Says which part of a service an error is about.
+pub(crate) trait InPart {
+    /// An error that already names a part keeps it, since that one is more precise.
+    fn in_part(self, part: ServicePart) -> Self;
+}
+
+impl<T> InPart for DockerResult<T> {
+    fn in_part(self, part: ServicePart) -> Self {
+        self.map_err(|mut error| {
+            error.part.get_or_insert_with(|| Box::new(part));
+            error
+        })
+    }
 }
 
 /// Tells apart the errors that their callers handle.
@@ -41,7 +91,7 @@ pub enum ErrorReason {
 impl DockerError {
     /// An error with this status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into(), reason: None }
+        Self { status, message: message.into(), reason: None, part: None }
     }
 
     /// The same error with this reason.

@@ -2,6 +2,7 @@
 //! and filters, and the pure conversion of Docker's specifications to the cluster's objects and
 //! back. It knows neither the store nor the agent.
 
+pub mod app;
 pub mod call;
 pub mod contents;
 pub mod described_pod;
@@ -20,4 +21,7 @@ pub mod respond;
 pub mod spec;
 pub mod stream;
 
-pub use manifests::{AssumedReferences, CreateRequests, manifests};
+pub use manifests::{
+    AssumedReferences, CreateRequests, content_manifest, manifests, network_manifest,
+    service_manifests,
+};

@@ -1,15 +1,30 @@
-//! The objects that Docker's requests create, for clients that write manifests for `kubectl`. Pure:
-//! assumes that the objects exist to which the requests refer.
+//! The complete manifests of networks, secrets, configs and services. Pure: assumes that the
+//! objects which a service refers to exist.
 
+use pontoon_go_compat::json as go_json;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{NETWORKS, Resource, SERVICES};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::contents;
+use crate::app::AppService;
+use crate::contents::{self, ContentBody};
 use crate::error::{DockerError, DockerResult};
 use crate::names::{self, check_name};
-use crate::networks::{self, builtin};
+use crate::networks::{self, NewNetworkBody, builtin};
 use crate::spec::{self, ReferenceKind, ReferencedObject, References, ServiceTarget};
+
+/// # Errors
+/// The API's error, if the network is invalid or not supported.
+pub fn network_manifest(network: &NewNetworkBody) -> DockerResult<Value> {
+    Ok(typed(NETWORKS, networks::manifest(network)?))
+}
+
+/// # Errors
+/// The API's error, if the secret or config is invalid or not supported.
+pub fn content_manifest(kind: ReferenceKind, content: &ContentBody) -> DockerResult<Value> {
+    Ok(typed(kind.resource(), contents::new_object(kind, content)?))
+}
 
 /// The bodies of requests to `/networks/create`, `/secrets/create`, `/configs/create` and
 /// `/services/create`.
@@ -25,20 +40,26 @@ pub struct CreateRequests {
 ///
 /// # Errors
 /// The API's error, for a request that is invalid or not supported.
-pub fn manifests(requests: &CreateRequests) -> Result<Vec<Value>, DockerError> {
+pub fn manifests(requests: &CreateRequests) -> DockerResult<Vec<Value>> {
     let mut objects = Vec::new();
     for request in &requests.networks {
-        objects.push(typed(NETWORKS, networks::manifest(request.clone())?));
+        objects.push(network_manifest(&decode(ReferenceKind::Network, request)?)?);
     }
     let secrets = requests.secrets.iter().map(|request| (ReferenceKind::Secret, request));
     let configs = requests.configs.iter().map(|request| (ReferenceKind::Config, request));
     for (kind, request) in secrets.chain(configs) {
-        objects.push(typed(kind.resource(), contents::manifest(kind, request.clone())?));
+        objects.push(content_manifest(kind, &decode(kind, request)?)?);
     }
     for request in &requests.services {
-        objects.extend(service(request.clone())?);
+        let service = AppService::from_docker(spec::parse(request.clone())?)?;
+        objects.extend(service_manifests(&service)?);
     }
     Ok(objects)
+}
+
+fn decode<T: DeserializeOwned>(kind: ReferenceKind, request: &Value) -> DockerResult<T> {
+    go_json::decode(&mut request.clone())
+        .map_err(|error| DockerError::bad_request(format!("invalid {}: {error}", kind.name())))
 }
 
 fn typed(resource: &Resource, mut object: Value) -> Value {
@@ -48,11 +69,13 @@ fn typed(resource: &Resource, mut object: Value) -> Value {
 }
 
 /// The workload of a service, and the Service before it.
-fn service(request: Value) -> DockerResult<Vec<Value>> {
-    let spec = spec::parse(request)?;
+///
+/// # Errors
+/// The API's error, if the service is invalid or not supported.
+pub fn service_manifests(spec: &AppService) -> DockerResult<Vec<Value>> {
     check_name(&spec.name)?;
     let target = ServiceTarget::new(NAMESPACE_DEFAULT, &spec.name);
-    let mut objects = spec::build(&spec, &target, &AssumedReferences)?;
+    let mut objects = spec::render(spec, &target, &AssumedReferences)?;
     names::set_labels(&mut objects.workload, &objects.labels);
     let workload = typed(objects.kind.resource(), objects.workload);
     let service = objects.service.map(|service| typed(SERVICES, service));

@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use http::StatusCode;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
-use pontoon_go_compat::json as go_json;
 use pontoon_model::names::{ANNOTATION_DOCKER_NAME, ANNOTATION_DOCKER_UPDATED};
 use pontoon_model::networks::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetworkSpec};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::{DockerError, DockerResult};
@@ -28,18 +27,18 @@ const FIXED_OPTIONS: [(&str, &str); 3] = [
 ];
 
 /// The request. Clients send `null` for what they do not set.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NewNetworkBody {
     pub name: String,
-    driver: Option<String>,
+    pub driver: Option<String>,
     scope: Option<String>,
     #[serde(rename = "EnableIPv4")]
-    enable_ipv4: Option<bool>,
+    pub enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     enable_ipv6: Option<bool>,
     #[serde(rename = "IPAM")]
-    ipam: Option<IpamBody>,
+    pub ipam: Option<IpamBody>,
     pub internal: bool,
     pub attachable: bool,
     pub ingress: bool,
@@ -74,15 +73,15 @@ impl NewNetworkBody {
     }
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct IpamBody {
-    driver: Option<String>,
-    options: Option<BTreeMap<String, String>>,
-    config: Option<Vec<RangeBody>>,
+pub struct IpamBody {
+    pub driver: Option<String>,
+    pub options: Option<BTreeMap<String, String>>,
+    pub config: Option<Vec<RangeBody>>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RangeBody {
     pub subnet: Option<String>,
@@ -93,28 +92,26 @@ pub struct RangeBody {
 }
 
 impl RangeBody {
-    fn is_ipv6(&self) -> bool {
+    pub fn is_ipv6(&self) -> bool {
         self.subnet.as_ref().is_some_and(|text| text.contains(':'))
     }
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct ConfigFromBody {
     network: String,
 }
 
 /// The `Network` that the request with this body creates.
-pub(crate) fn manifest(mut body: Value) -> DockerResult<Value> {
-    let body: NewNetworkBody = go_json::decode(&mut body)
-        .map_err(|error| DockerError::bad_request(format!("invalid network: {error}")))?;
-    if !is_overlay(&body)? {
+pub(crate) fn manifest(body: &NewNetworkBody) -> DockerResult<Value> {
+    if !is_overlay(body)? {
         let why = format!("the network {} needs the driver overlay", body.name);
         return Err(DockerError::bad_request(why));
     }
-    check_supported(&body)?;
+    check_supported(body)?;
     check_name(&body.name)?;
-    let mut network = object(&body, None)?;
+    let mut network = object(body, None)?;
     set_annotation(&mut network, ANNOTATION_DOCKER_UPDATED, None);
     Ok(network)
 }

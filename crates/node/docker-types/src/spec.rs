@@ -1,10 +1,11 @@
-//! Converts Docker's specification of a service to Kubernetes objects, a workload and a Service,
-//! and back. Each field is stored in exactly one place there, so that the specification shows
-//! changes by other clients, too. Pure: looks up other objects through [`References`].
+//! Renders a service to Kubernetes objects, a workload and a Service, and reads Docker's
+//! specification from them. Each field is stored in exactly one place there, so the specification
+//! also shows changes by other clients. Pure: looks up other objects through [`References`].
 
 mod attachments;
 mod bare;
 mod container;
+mod containers;
 mod defaults;
 mod devices;
 mod difference;
@@ -14,7 +15,6 @@ mod endpoint;
 mod files;
 mod logs;
 mod mounts;
-mod own_labels;
 mod placement;
 mod pod;
 mod program;
@@ -23,7 +23,6 @@ mod refused;
 mod resources;
 mod security;
 mod service;
-mod sidecars;
 mod stated;
 mod template;
 #[cfg(test)]
@@ -43,35 +42,35 @@ use pontoon_model::names::{
     ANNOTATION_RESTART_ON_CHANGE, ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE,
     ANNOTATION_WAIT_FOR_NODE, LABEL_DOCKER_SERVICE,
 };
+use pontoon_routes::ingress::own::names::GUARDS;
 use serde_json::{Value, json};
 
-use crate::error::{DockerError, DockerResult};
+use crate::app::labels::{LABEL_DIRECTORIES, LABEL_READY_PORT, LABEL_SIDECARS, LABEL_VARIABLES};
+use crate::app::{AppContainer, AppService, Routes, ServiceOptions};
+use crate::error::{DockerError, DockerResult, InPart, ServicePart};
 use crate::names::{self, Labels};
 pub use bare::{BareContainer, bare_pod, change_resources};
 pub use container::{
-    BindSettings, ContainerPrivileges, DnsSettings, DockerContainerSpec, SecurityMode, TaskMount,
-    TmpfsSettings, is_default,
+    BindSettings, ConfigUse, ContainerPrivileges, DnsSettings, DockerContainerSpec, FileTarget,
+    SecretUse, SecurityMode, TaskMount, TmpfsSettings, VolumeDriver, VolumeMountSettings,
+    is_default,
 };
 pub use defaults::{forget_returned_defaults, insert_defaults};
-pub use devices::{DeviceRequest, GenericResource};
+pub use devices::{DeviceRequest, DiscreteResource, GenericResource};
 pub use difference::apply_difference;
 pub use directories::SecretDirectory;
 use draft::{TemplateDraft, TemplateSource};
 use endpoint::ServiceOwner;
 pub use endpoint::{INGRESS, published_ports, task_host_ports};
 pub(crate) use files::CONTENT_KEY;
-use own_labels::OwnLabels;
-pub use own_labels::{
-    LABEL_DEVICES, LABEL_DIRECTORIES, LABEL_EXPECTED_PORT, LABEL_PRIVILEGED, LABEL_READY_PORT,
-    LABEL_RESTART_ON_CHANGE, LABEL_SCHEDULE, LABEL_SIDECARS, LABEL_VARIABLES, LABEL_WAIT_FOR_NODE,
-};
 pub use placement::placement_warnings;
 use references::NoReferences;
 pub use references::{InNamespace, ReferenceKind, ReferencedObject, References};
 pub use refused::{Refused, RefusedOption, check_options, refuse};
 pub use service::{
-    DockerServiceSpec, DockerTaskSpec, EndpointSpec, LogDriver, PublishedPort, ResourceAmounts,
-    ServiceMode, TaskResources,
+    DockerServiceSpec, DockerTaskSpec, EndpointSpec, GlobalMode, LogDriver, PlacementPreference,
+    PlacementSettings, PublishedPort, ReplicatedJobMode, ReplicatedMode, ResourceAmounts,
+    RestartSettings, ServiceMode, SpreadPreference, TaskNetwork, TaskResources, UpdateSettings,
 };
 pub use volume_options::{DRIVER_DEFAULT_CLASS, take_volume_options};
 pub use workload::WorkloadKind;
@@ -146,47 +145,41 @@ impl ServiceTarget {
 /// 501 for what is not served, and 400 for values of the wrong type.
 pub fn parse(mut request: Value) -> DockerResult<DockerServiceSpec> {
     refused::check(&request)?;
-    let mut spec: DockerServiceSpec = go_json::decode(&mut request)
+    let spec: DockerServiceSpec = go_json::decode(&mut request)
         .map_err(|error| DockerError::bad_request(format!("invalid specification: {error}")))?;
     if request.pointer("/TaskTemplate/ContainerSpec").is_none_or(Value::is_null) {
         return Err(DockerError::bad_request("mismatched Runtime and *Spec fields"));
     }
-    mounts::take_options(&mut spec.task_template.container_spec.mounts)?;
-    own_labels::check_place_of_routes(&spec)?;
-    own_labels::check_autoscale(&spec)?;
     Ok(spec)
 }
 
-/// The objects for a specification.
+/// The options that a workload stores as annotations, under the names of their labels.
+const ANNOTATED_OPTIONS: [&str; 4] =
+    [LABEL_AUTOSCALE, LABEL_SIDECARS, LABEL_VARIABLES, LABEL_DIRECTORIES];
+
+/// The objects of a service.
 ///
 /// # Errors
 /// 400, or 501 for what is not served, with the name of the option.
-pub fn build(
-    spec: &DockerServiceSpec,
+pub fn render(
+    spec: &AppService,
     target: &ServiceTarget,
     references: &dyn References,
 ) -> DockerResult<ServiceObjects> {
-    let mut labels = spec.labels.clone();
-    let own = OwnLabels::take(&mut labels)?;
-    let kind = workload::kind_for(&spec.mode, &own, target.kind)?;
-    let (task, container) = (&spec.task_template, &spec.task_template.container_spec);
+    let kind =
+        workload::kind_for(&spec.mode, &spec.options, target.kind).in_part(ServicePart::Mode)?;
+
     let mut draft = TemplateDraft::default();
-    draft.container.insert("name".to_owned(), json!(target.container));
-    // Each task gets the image that the tag has then. One with a digest is pulled only once.
-    draft.container.insert("imagePullPolicy".to_owned(), json!("Always"));
-    program::write(container, &mut draft)?;
-    pod::write(container, &mut draft)?;
-    security::write(container, &own, &mut draft)?;
-    resources::write(&task.resources, &mut draft)?;
-    placement::write(task, &mut draft)?;
-    mounts::write(&container.mounts, &mut draft)?;
-    files::write(container, references, &mut draft)?;
-    task.log_driver.iter().try_for_each(|driver| logs::write(driver, &mut draft))?;
-    write_own_labels(&own, references, &mut draft)?;
-    let networks = if task.networks.is_empty() { &spec.networks } else { &task.networks };
-    let networks = attachments::write(networks, references, &mut draft)?;
-    let endpoint = spec.endpoint_spec.clone().unwrap_or_default();
-    endpoint::write_host_ports(&endpoint, &mut draft)?;
+    containers::write(&target.container, &spec.container, references, &mut draft)?;
+    pod::write(&spec.container.config, &mut draft)?;
+    pod::write_drain_timeout(spec.options.drain_timeout.as_deref(), &mut draft);
+    placement::write(spec, &mut draft)?;
+    draft.settings.expected_port = spec.options.expected_port;
+    program::write_ready_port(spec.options.ready_port, &mut draft);
+    containers::write_sidecars(&spec.sidecars, references, &mut draft)?;
+    let networks = attachments::write(&spec.networks, references, &mut draft)
+        .in_part(ServicePart::Networks)?;
+    endpoint::write_host_ports(&spec.endpoint, &mut draft).in_part(ServicePart::Ports)?;
     let docker_name = (target.docker_name != target.name).then(|| target.docker_name.clone());
     let template_name = docker_name.clone().map(|name| (ANNOTATION_DOCKER_NAME.to_owned(), name));
     draft.annotations.extend(template_name);
@@ -198,50 +191,48 @@ pub fn build(
         selector: &target.selector,
         networks: networks.as_deref(),
     };
-    let service = endpoint::write(&endpoint, &owner)?;
+    let service = endpoint::write(&spec.endpoint, &owner).in_part(ServicePart::Ports)?;
     let metadata = json!({
         "name": target.name,
         "namespace": target.namespace,
         "labels": {LABEL_DOCKER_SERVICE: target.name},
     });
-    let mut workload = json!({
-        "metadata": metadata,
-        "spec": workload::write(kind, &spec.mode, &own, &target.selector, template)?,
-    });
-    let uses_files = !container.secrets.is_empty() || !container.configs.is_empty();
-    let restarts_on_change = own.restarts_on_change.or(uses_files.then_some(true));
-    let runs_once = spec.mode.global_job.is_some().then(|| "true".to_owned());
-    for (name, value) in [
-        (ANNOTATION_DOCKER_NAME, docker_name),
-        (ANNOTATION_DOCKER_DEFAULTS, stated::write(container)),
-        (ANNOTATION_UPDATE, updates::write(kind, spec)?),
-        (ANNOTATION_RUN_TO_COMPLETION, runs_once),
-        (ANNOTATION_RESTART_ON_CHANGE, restarts_on_change.map(|restarts| restarts.to_string())),
-        (ANNOTATION_WAIT_FOR_NODE, own.waits_for_node.map(|waits| waits.to_string())),
-        (LABEL_ROUTES, own.routes),
-        (LABEL_AUTOSCALE, own.autoscale),
-        (LABEL_READY_PORT, own.ready_port.map(|port| port.to_string())),
-        (LABEL_SIDECARS, own.sidecars),
-        (LABEL_VARIABLES, own.variables),
-        (LABEL_DIRECTORIES, own.directories),
-    ] {
-        names::set_annotation(&mut workload, name, value);
-    }
+    let content = workload::write(kind, &spec.mode, &spec.options, &target.selector, template);
+    let mut workload = json!({"metadata": metadata, "spec": content.in_part(ServicePart::Mode)?});
+    names::set_annotation(&mut workload, ANNOTATION_DOCKER_NAME, docker_name);
+    names::set_annotation(&mut workload, ANNOTATION_UPDATE, updates::write(kind, spec)?);
+    let labels = write_options(spec, &mut workload);
     Ok(ServiceObjects { kind, workload, service, labels })
 }
 
-/// Writes those of Pontoon's labels that add to the containers.
-fn write_own_labels(
-    own: &OwnLabels,
-    references: &dyn References,
-    draft: &mut TemplateDraft,
-) -> DockerResult<()> {
-    draft.settings.expected_port = own.expected_port;
-    program::write_ready_port(own.ready_port, draft);
-    pod::write_drain_timeout(own.drain_timeout.as_deref(), draft);
-    program::write_secret_variables(own.variables.as_deref(), draft);
-    own.directories.iter().try_for_each(|label| directories::write(label, draft))?;
-    own.sidecars.iter().try_for_each(|label| sidecars::write(label, references, draft))
+/// Adds the options of a service to the annotations of its workload, and returns its labels.
+fn write_options(spec: &AppService, workload: &mut Value) -> Labels {
+    let mut labels = spec.plain_labels();
+    let mut routes = spec.routes.text();
+    // Older managers know no guards, and would publish the site without them. Among the ordinary
+    // labels they don't find its routes.
+    if GUARDS.iter().any(|guard| labels.contains_key(*guard)) {
+        labels.extend(routes.take().map(|routes| (LABEL_ROUTES.to_owned(), routes)));
+    }
+
+    let options = &spec.options;
+    let restarts_on_change =
+        options.restarts_on_change.or(spec.container.has_files().then_some(true));
+    for (name, value) in [
+        (ANNOTATION_DOCKER_DEFAULTS, stated::write(&spec.container.config)),
+        (ANNOTATION_RUN_TO_COMPLETION, spec.mode.global_job.is_some().then(|| "true".to_owned())),
+        (ANNOTATION_RESTART_ON_CHANGE, restarts_on_change.map(|restarts| restarts.to_string())),
+        (ANNOTATION_WAIT_FOR_NODE, options.waits_for_node.map(|waits| waits.to_string())),
+        (LABEL_READY_PORT, options.ready_port.map(|port| port.to_string())),
+        (LABEL_ROUTES, routes),
+    ] {
+        names::set_annotation(workload, name, value);
+    }
+    let mut spelled = spec.option_labels();
+    for name in ANNOTATED_OPTIONS {
+        names::set_annotation(workload, name, spelled.remove(name));
+    }
+    labels
 }
 
 /// The template of a workload's pods.
@@ -288,27 +279,31 @@ pub fn read(
     let restarts_on_change = meta.annotations.get(ANNOTATION_RESTART_ON_CHANGE);
     let restarts_on_change = restarts_on_change.and_then(|text| text.parse().ok());
     let security = source.container.security_context.as_ref();
-    let own = OwnLabels {
+    let options = ServiceOptions {
         schedule: schedule.map(str::to_owned),
         time_zone: time_zone.map(str::to_owned),
+        restarts_on_change: restarts_on_change.filter(|restarts| !(*restarts && uses_files)),
+        waits_for_node: docker::annotation(Some(&meta.annotations), ANNOTATION_WAIT_FOR_NODE),
+        ready_port: docker::annotation(Some(&meta.annotations), LABEL_READY_PORT),
+        drain_timeout: annotations.get(ANNOTATION_DRAIN_TIMEOUT).cloned(),
+        expected_port: source.settings.expected_port,
+        ..ServiceOptions::default()
+    };
+    let container = AppContainer {
         privileged: security.and_then(|context| context.privileged) == Some(true),
         devices: source.settings.devices.clone(),
-        restarts_on_change: restarts_on_change.filter(|restarts| !(*restarts && uses_files)),
-        waits_for_node: meta
-            .annotations
-            .get(ANNOTATION_WAIT_FOR_NODE)
-            .and_then(|text| text.parse().ok()),
-        routes: own_labels::read_routes(&meta.annotations, &mode),
-        autoscale: meta.annotations.get(LABEL_AUTOSCALE).cloned(),
-        ready_port: meta.annotations.get(LABEL_READY_PORT).and_then(|port| port.parse().ok()),
-        drain_timeout: annotations.get(ANNOTATION_DRAIN_TIMEOUT).cloned(),
-        sidecars: meta.annotations.get(LABEL_SIDECARS).cloned(),
-        variables: meta.annotations.get(LABEL_VARIABLES).cloned(),
-        directories: meta.annotations.get(LABEL_DIRECTORIES).cloned(),
-        expected_port: source.settings.expected_port,
+        ..AppContainer::default()
     };
+    // Routes that Docker's API would refuse are not shown, since clients send back what they read.
+    let routes = meta.annotations.get(LABEL_ROUTES).filter(|_| !mode.is_job());
+    let routes = routes.and_then(|text| Routes::parse(text).ok()).unwrap_or_default();
+
     let mut labels = names::shown_labels(meta);
-    own.add_to(&mut labels);
+    labels
+        .extend(AppService { options, container, routes, ..AppService::default() }.option_labels());
+    for name in ANNOTATED_OPTIONS {
+        labels.extend(meta.annotations.get(name).map(|value| (name.to_owned(), value.clone())));
+    }
     let (update_config, rollback_config) = updates::read(meta);
     Some(DockerServiceSpec {
         name: names::shown_name(meta),

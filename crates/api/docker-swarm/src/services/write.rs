@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use pontoon_apiserver::ClientRequest;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::shown_name;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_docker_types::spec;
 use pontoon_docker_types::{id, registry_auth, respond};
 use pontoon_http::Body;
 use pontoon_image::ImageReference;
@@ -26,7 +27,7 @@ pub(super) async fn create(
     admission: &Arc<ClientRequest>,
 ) -> DockerResult<Response<Body>> {
     let access = server.host.cluster().await?.guard(admission);
-    let mut spec = spec::parse(call.json::<Value>().await?)?;
+    let mut spec = AppService::from_docker(spec::parse(call.json::<Value>().await?)?)?;
     check_scopes(server, &spec)?;
     if spec.name.is_empty() {
         spec.name = random_name();
@@ -73,7 +74,7 @@ async fn read_change(call: &mut DockerCall, revision: u64) -> DockerResult<Servi
     let body: Value = call.json().await?;
     match rollback.as_str() {
         "none" => {
-            let spec = spec::parse(body)?;
+            let spec = AppService::from_docker(spec::parse(body)?)?;
             let config = credentials(call, &spec)?;
             Ok(ServiceChange::Update { spec: Box::new(spec), config, revision })
         }
@@ -83,8 +84,8 @@ async fn read_change(call: &mut DockerCall, revision: u64) -> DockerResult<Servi
 }
 
 /// The credentials that the client sends for the image.
-fn credentials(call: &DockerCall, spec: &DockerServiceSpec) -> DockerResult<Option<Value>> {
-    match spec.task_template.container_spec.image.parse::<ImageReference>() {
+fn credentials(call: &DockerCall, spec: &AppService) -> DockerResult<Option<Value>> {
+    match spec.container.config.image.parse::<ImageReference>() {
         Ok(image) => registry_auth::config_json(&call.headers, &image),
         // The error names the option when the objects are built.
         Err(_) => Ok(None),
@@ -92,8 +93,8 @@ fn credentials(call: &DockerCall, spec: &DockerServiceSpec) -> DockerResult<Opti
 }
 
 /// Refuses the bridge networks of this node.
-fn check_scopes(server: &SwarmServer, spec: &DockerServiceSpec) -> DockerResult<()> {
-    let networks = spec.task_template.networks.iter();
+fn check_scopes(server: &SwarmServer, spec: &AppService) -> DockerResult<()> {
+    let networks = spec.networks.iter();
     let mut bridges = networks.filter_map(|network| server.engines.bridge_name(&network.target));
     let Some(bridge) = bridges.next() else { return Ok(()) };
     let why = format!(

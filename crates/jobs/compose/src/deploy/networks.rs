@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use ipnet::Ipv4Net;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{StackEvent, StackReporter};
 use crate::engine::DockerEngine;
 use crate::error::ComposeResult;
+use crate::networks::AppNetwork;
 use crate::objects::STACK_LABEL;
 use crate::stack::Stack;
-use crate::subnets::{NetworkDemand, is_global};
+use crate::subnets::NetworkDemand;
 
 pub(super) async fn create(
     engine: &DockerEngine,
@@ -18,29 +19,29 @@ pub(super) async fn create(
     report: &StackReporter<'_>,
 ) -> ComposeResult<()> {
     let existing = engine.list("/networks", &json!({})).await?;
-    let existing: BTreeMap<&str, &Value> =
-        existing.iter().filter_map(|network| Some((network["Name"].as_str()?, network))).collect();
+    let existing = existing.into_iter().flat_map(serde_json::from_value::<AppNetwork>);
+    let existing = BTreeMap::from_iter(existing.map(|network| (network.name.clone(), network)));
     let message = |name: &str, why: &str| format!("the network {name} {why}");
     let mut external = stack.external_networks.iter();
     if let Some(name) = external.find(|name| !existing.contains_key(name.as_str())) {
         let why = message(name, "is external, and not found: create it first");
         return Err(stack.error("network", name, why));
     }
-    let nodes = match stack.services.iter().any(|service| is_global(&service.spec)) {
+    let nodes = match stack.services.iter().any(|service| service.spec.mode.is_global()) {
         true => engine.list("/nodes", &json!({})).await?.len() as u64,
         false => 0,
     };
     for request in &stack.networks {
-        let name = request["Name"].as_str().unwrap_or_default();
+        let name = request.name.as_str();
         let notice = |why: String| report(StackEvent::Notice(stack.message("network", name, why)));
         let demand = NetworkDemand::of(&stack.services, request, nodes);
         match existing.get(name) {
             None => {
-                let created = engine.post("/networks/create", &demand.sized(request)).await;
+                let created = engine.post("/networks/create", &json!(demand.sized(request))).await;
                 created.map_err(|error| stack.error("network", name, error))?;
                 report(StackEvent::Done(format!("created network {name}")));
             }
-            Some(network) if network["Labels"][STACK_LABEL] != json!(stack.name) => {
+            Some(network) if stack_of(network) != Some(&stack.name) => {
                 let why = message(name, "exists already; `external: true` in the file uses it");
                 return Err(stack.error("network", name, why));
             }
@@ -52,20 +53,21 @@ pub(super) async fn create(
             }
             Some(_) => {}
         }
-        if let Some(why) = demand.shortage(existing.get(name).copied().unwrap_or(request)) {
+        if let Some(why) = demand.shortage(existing.get(name).unwrap_or(request)) {
             notice(why);
         }
     }
     Ok(())
 }
 
+fn stack_of(network: &AppNetwork) -> Option<&String> {
+    network.labels.as_ref()?.get(STACK_LABEL)
+}
+
 /// Whether a network has the settings of the request that would create it.
-fn has_settings(network: &Value, request: &Value) -> bool {
-    let is_same = |name: &str| {
-        network[name].as_bool().unwrap_or(false) == request[name].as_bool().unwrap_or(false)
-    };
-    let subnet = |network: &Value| {
-        let text = network["IPAM"]["Config"][0]["Subnet"].as_str()?;
+fn has_settings(network: &AppNetwork, request: &AppNetwork) -> bool {
+    let subnet = |network: &AppNetwork| {
+        let text = network.range()?.subnet.as_ref()?;
         text.parse::<Ipv4Net>().ok().map(|subnet| subnet.trunc())
     };
     let has_subnet = match (subnet(request), subnet(network)) {
@@ -74,5 +76,5 @@ fn has_settings(network: &Value, request: &Value) -> bool {
         }
         (wanted, present) => wanted.is_none() || wanted == present,
     };
-    is_same("Internal") && is_same("Attachable") && has_subnet
+    network.internal == request.internal && network.attachable == request.attachable && has_subnet
 }

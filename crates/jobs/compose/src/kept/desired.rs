@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::{new_metadata, object_name};
 use pontoon_docker_types::networks::builtin;
-use pontoon_docker_types::spec::{self, DockerServiceSpec, LABEL_VARIABLES, ReferenceKind};
-use pontoon_docker_types::{CreateRequests, manifests};
-use pontoon_model::ingress_label::{self, LABEL_ROUTES, LabelRoute};
+use pontoon_docker_types::spec::ReferenceKind;
+use pontoon_docker_types::{content_manifest, network_manifest};
 use pontoon_model::stack::{StackName, StackVersion};
 use serde_json::{Value, json};
 
-use super::prepare::{DEPLOYMENT_LABEL, salted_name, step_of};
+use super::prepare::{salted_name, step_of};
 use super::{directories, load_ready, notices};
 use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::lifetime::Lifetime;
 use crate::objects::STACK_LABEL;
-use crate::service::{ServiceDependency, StackService};
+use crate::service::{ServiceDependency, ServicePlaces, StackService};
 use crate::sidecars;
 use crate::stack::Stack;
 use crate::subnets::NetworkDemand;
@@ -68,34 +68,26 @@ pub struct DesiredObject {
 pub struct DesiredService {
     /// The name in the file. A step has that of its service.
     pub name: String,
-    pub spec: DockerServiceSpec,
+    pub spec: AppService,
     /// The names in the file of the sidecars, in the order of their containers.
     pub sidecars: Vec<String>,
     pub dependencies: Vec<ServiceDependency>,
-    pub is_step: bool,
     pub lifetime: Lifetime,
-    /// Its file, line and path.
-    pub place: String,
+    pub place: ServicePlaces,
 }
 
 impl DesiredService {
-    #[must_use]
-    pub fn routes(&self) -> Vec<LabelRoute> {
-        let label = self.spec.labels.get(LABEL_ROUTES);
-        label.and_then(|label| ingress_label::parse(label).ok()).unwrap_or_default()
-    }
-
     /// Whether it runs to its end once, as a migration does.
     #[must_use]
     pub fn runs_once(&self) -> bool {
-        self.spec.labels.contains_key(DEPLOYMENT_LABEL)
+        self.spec.marks.deployment.is_some()
     }
 
     /// The image of each container, by its name in the file.
     #[must_use]
     pub fn images(&self) -> Vec<(String, String)> {
         let names = std::iter::once(&self.name).chain(&self.sidecars).cloned();
-        names.zip(self.spec.containers().into_iter().map(|container| container.image)).collect()
+        names.zip(self.spec.configs().map(|config| config.image.clone())).collect()
     }
 }
 
@@ -125,14 +117,14 @@ impl DesiredStack {
             object.manifest["metadata"]["namespace"] = json!(name.namespace);
         }
 
-        let services = stack.services.iter().map(|service| typed(&stack, service));
-        let services = services.collect::<ComposeResult<Vec<_>>>()?;
+        let services =
+            Vec::from_iter(stack.services.iter().map(|service| with_sidecars(&stack, service)));
+        let step = |service: &StackService| {
+            let step = step_of(&stack, service, inputs.number)?;
+            Some(DesiredService { name: service.name.clone(), ..with_sidecars(&stack, &step) })
+        };
         let steps = stack.services.iter().filter(|_| inputs.former_images.is_none());
-        let steps =
-            steps.filter_map(|service| Some((service, step_of(&stack, service, inputs.number)?)));
-        let steps = steps.map(|(service, step)| typed_step(&stack, service, &step));
-        let steps = steps.collect::<ComposeResult<Vec<_>>>()?;
-
+        let steps = steps.filter_map(step).collect();
         notices.extend(notices::about(version, &services, inputs.hides_variables));
         let declared = stack.declared.iter().filter(|service| !stack.is_sidecar(service));
         let declared = declared.map(|service| stack.full_name(service)).collect();
@@ -182,7 +174,7 @@ fn name_variables(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<Desire
         let values = json!(service.variables);
         let name =
             salted_name(&format!("{}_{}-variables", stack.name, service.name), salt, &values);
-        service.spec["Labels"][LABEL_VARIABLES] = json!(object_name(&name));
+        service.spec.container.variables_secret = Some(object_name(&name));
 
         let metadata = new_metadata(&name, &labels);
         let manifest = json!({"metadata": metadata, "immutable": true, "stringData": values});
@@ -197,10 +189,9 @@ fn own_objects(
     nodes: u64,
     notices: &mut Vec<String>,
 ) -> ComposeResult<Vec<DesiredObject>> {
-    let mut requests = CreateRequests::default();
-    let mut names = Vec::new();
+    let mut manifests = Vec::new();
     for request in &stack.networks {
-        let name = request["Name"].as_str().unwrap_or_default();
+        let name = &request.name;
         if builtin::is_reserved(name) {
             let why =
                 format!("the network {name} exists already; `external: true` in the file uses it");
@@ -209,51 +200,31 @@ fn own_objects(
 
         let demand = NetworkDemand::of(&stack.services, request, nodes);
         notices.extend(demand.shortage(request).map(|why| stack.message("network", name, why)));
-        requests.networks.push(demand.sized(request));
-        names.push((ReferenceKind::Network, name));
+        manifests.push((ReferenceKind::Network, name, network_manifest(&demand.sized(request))));
     }
-    for (kind, all) in
-        [(ReferenceKind::Secret, &stack.secrets), (ReferenceKind::Config, &stack.configs)]
-    {
-        names
-            .extend(all.iter().map(|request| (kind, request["Name"].as_str().unwrap_or_default())));
+    for (kind, content) in stack.contents() {
+        manifests.push((kind, &content.name, content_manifest(kind, &content.request())));
     }
-    (requests.secrets, requests.configs) = (stack.secrets.clone(), stack.configs.clone());
 
-    let manifests =
-        manifests(&requests).map_err(|why| ComposeError::new(plain_message(&why.message)))?;
-    let object = |((kind, name), manifest): ((ReferenceKind, &str), Value)| DesiredObject {
-        kind,
-        name: name.to_owned(),
-        manifest,
-        place: stack.place(kind.name(), name),
-    };
-    Ok(names.into_iter().zip(manifests).map(object).collect())
+    let mut objects = Vec::new();
+    for (kind, name, manifest) in manifests {
+        let manifest = manifest.map_err(|why| ComposeError::new(plain_message(&why.message)))?;
+        let place = stack.place(kind.name(), name);
+        objects.push(DesiredObject { kind, name: name.clone(), manifest, place });
+    }
+    Ok(objects)
 }
 
-fn typed(stack: &Stack, service: &StackService) -> ComposeResult<DesiredService> {
-    let full_name = stack.full_name(&service.name);
-    let spec = spec::parse(sidecars::spec_with(service, &stack.sidecars));
-    Ok(DesiredService {
+fn with_sidecars(stack: &Stack, service: &StackService) -> DesiredService {
+    let sidecars = sidecars::of(service, &stack.sidecars);
+    DesiredService {
         name: service.name.clone(),
-        spec: spec.map_err(|why| stack.error("service", &full_name, why))?,
-        sidecars: sidecars::of(service, &stack.sidecars)
-            .map(|sidecar| sidecar.name.clone())
-            .collect(),
+        spec: sidecars::spec_with(service, &stack.sidecars),
+        sidecars: sidecars.map(|sidecar| sidecar.name.clone()).collect(),
         dependencies: service.dependencies.clone(),
-        is_step: false,
         lifetime: service.lifetime,
-        place: stack.place("service", &full_name),
-    })
-}
-
-fn typed_step(
-    stack: &Stack,
-    service: &StackService,
-    step: &StackService,
-) -> ComposeResult<DesiredService> {
-    let place = stack.place("service", &stack.full_name(&service.name));
-    Ok(DesiredService { name: service.name.clone(), is_step: true, place, ..typed(stack, step)? })
+        place: service.place.clone(),
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pontoon_docker_types::names::{new_metadata, object_name};
-use pontoon_docker_types::spec::{LABEL_DIRECTORIES, ReferenceKind, SecretDirectory};
+use pontoon_docker_types::spec::{ReferenceKind, SecretDirectory};
 use pontoon_model::stack::StackName;
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ pub(super) fn name_all(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<D
                 secrets.push(DesiredObject { kind: ReferenceKind::Secret, name, manifest, place });
             }
         }
-        service.spec["Labels"][LABEL_DIRECTORIES] = json!(json!(directories).to_string());
+        service.spec.container.directories = directories;
     }
     secrets
 }
@@ -68,7 +68,7 @@ mod tests {
         let files = json!({"bin/run": 0o755, "empty": 0o644});
         let expected = json!([{"Target": "/app", "Secret": secret.object_name(), "Files": files}]);
         for service in stack.services.iter().chain(&stack.steps) {
-            let label = &service.spec.labels[LABEL_DIRECTORIES];
+            let label = &service.spec.to_docker().labels["pontoon.directories"];
             assert_eq!(serde_json::from_str::<Value>(label).unwrap(), expected);
         }
         assert_ne!(with_script("#!b").objects[0].name, secret.name);

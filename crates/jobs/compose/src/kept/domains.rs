@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_model::ingress_label::{self, LABEL_ROUTES};
 use pontoon_model::stack::DomainTarget;
-use serde_json::json;
 
 use crate::error::{ComposeError, ComposeResult};
 use crate::service::StackService;
@@ -24,7 +22,7 @@ pub(super) fn add(
         };
         let has_site = |other: &&StackService| {
             other.name != *service
-                && other.routes().iter().any(|it| it.host == *host && it.path == "/")
+                && other.spec.routes.iter().any(|it| it.host == *host && it.path == "/")
         };
         if let Some(other) = stack.services.iter().find(has_site) {
             return Err(wrong(&format!("but the file gives it to {}", other.name)));
@@ -39,13 +37,8 @@ pub(super) fn add(
             return Err(wrong(&format!("which the stack does not have: it has {names}")));
         };
 
-        let label = &mut target.spec["Labels"][LABEL_ROUTES];
-        let routes = match label.as_str() {
-            Some(earlier) => format!("{earlier},{host}:{port}"),
-            None => format!("{host}:{port}"),
-        };
-        ingress_label::parse(&routes).map_err(|why| wrong(&format!("but {why}")))?;
-        *label = json!(routes);
+        let added = target.spec.routes.add(&format!("{host}:{port}"));
+        added.map_err(|why| wrong(&format!("but {why}")))?;
     }
     Ok(())
 }
@@ -68,7 +61,7 @@ mod tests {
         let routes = stack
             .services
             .iter()
-            .flat_map(|it| it.routes().into_iter().map(|route| (&it.name, route)));
+            .flat_map(|it| it.spec.routes.iter().map(|route| (&it.name, route)));
         Ok(Vec::from_iter(routes.map(|(name, it)| format!("{}→{name}:{}", it.host, it.port)))
             .join(" "))
     }

@@ -152,7 +152,7 @@ mod tests {
             let hidden =
                 services[1].variables.iter().map(|(name, value)| format!("{name}={value}"));
             assert_eq!(Vec::from_iter(hidden).join(" "), expected);
-            assert!(services[1].spec["TaskTemplate"]["ContainerSpec"]["Env"].is_null());
+            assert!(services[1].request()["TaskTemplate"]["ContainerSpec"]["Env"].is_null());
             assert!(services[0].variables.is_empty());
         }
     }

@@ -28,8 +28,7 @@ pub(super) fn about(
 
 /// A Compose file has no sizes, but the volumes of a namespace are claims, which do.
 fn unsized_claims(services: &[DesiredService]) -> Vec<String> {
-    let containers = services.iter().flat_map(|service| service.spec.containers());
-    let mounts = containers.flat_map(|container| container.mounts).filter(|mount| {
+    let mounts = services.iter().flat_map(|service| service.spec.mounts()).filter(|mount| {
         let options = &mount.volume_options;
         options.driver_config.name == DRIVER_DEFAULT_CLASS
             && !options.labels.is_empty()
@@ -41,7 +40,7 @@ fn unsized_claims(services: &[DesiredService]) -> Vec<String> {
             "the volume {name} claims 1Gi, which its disk may enforce; set `driver_opts: {{size: …}}`"
         )
     };
-    BTreeSet::from_iter(mounts.map(|mount| mount.source)).into_iter().map(notice).collect()
+    BTreeSet::from_iter(mounts.map(|mount| &mount.source)).into_iter().map(notice).collect()
 }
 
 /// Labels, names and paths are read by the cluster, so no Secret can hold them.
@@ -55,7 +54,7 @@ fn visible_secrets(version: &StackVersion, services: &[DesiredService]) -> Vec<S
 
     let mut notices = Vec::new();
     for service in services.iter().filter(|_| !secrets.is_empty()) {
-        let text = json!(service.spec).to_string();
+        let text = json!(service.spec.to_docker()).to_string();
         for (name, _) in secrets.iter().filter(|(_, value)| text.contains(value.as_str())) {
             notices.push(format!(
                 "{}: the role `view` can read the value of {name}: only `environment`, commands, \

@@ -7,27 +7,22 @@ use serde_json::{Value, json};
 use crate::service::StackService;
 use crate::stack::Stack;
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
 impl Stack {
     /// Each service with its image, the ports of its containers, its sites and its named volumes.
     #[must_use]
     pub fn outline(&self) -> Vec<Value> {
         let describe = |service: &StackService| {
-            let (container, routes) =
-                (&service.spec["TaskTemplate"]["ContainerSpec"], service.routes());
-            let published = items(&service.spec["EndpointSpec"]["Ports"])
-                .filter_map(|it| it["TargetPort"].as_u64());
-            let volumes = items(&container["Mounts"]).filter(|mount| mount["Type"] == "volume");
+            let routes = &service.spec.routes;
+            let published = service.spec.endpoint.ports.iter().map(|port| port.target_port);
+            let volumes =
+                service.spec.mounts().filter(|mount| mount.is_volume() && !mount.source.is_empty());
             json!({
                 "name": service.name,
                 "fullName": self.full_name(&service.name),
-                "image": container["Image"],
-                "ports": BTreeSet::from_iter(published.chain(routes.iter().map(|route| route.port.into()))),
+                "image": service.spec.container.config.image,
+                "ports": BTreeSet::from_iter(published.chain(routes.iter().map(|route| route.port))),
                 "sites": Vec::from_iter(routes.iter().map(|it| json!({"host": it.host, "port": it.port}))),
-                "volumes": Vec::from_iter(volumes.filter_map(|mount| mount["Source"].as_str())),
+                "volumes": Vec::from_iter(volumes.map(|mount| &mount.source)),
             })
         };
         self.services.iter().map(describe).collect()

@@ -2,32 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_docker_types::spec::{LABEL_DIRECTORIES, LABEL_SCHEDULE, LABEL_VARIABLES};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use pontoon_docker_types::app::{AppContainer, AppService, StackMarks};
+use pontoon_docker_types::spec::{ReplicatedJobMode, RestartSettings, ServiceMode, TaskNetwork};
+use pontoon_model::docker::Healthcheck;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::contents::AppContent;
 use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, content_name};
-use crate::objects::{JsonMembers, STACK_LABEL, put};
-use crate::service::{DependencyCondition, IMAGE_LABEL, ServiceDependency, StackService};
+use crate::objects::STACK_LABEL;
+use crate::service::{DependencyCondition, ServiceDependency, StackService};
 use crate::stack::Stack;
-
-/// The label of a job with the number of the deployment that has run it. An update would run a job
-/// again, so each deployment writes it once.
-pub const DEPLOYMENT_LABEL: &str = "com.docker.stack.deployment";
-/// The label of a step with the name of its service.
-pub const STEP_LABEL: &str = "com.docker.stack.step";
 
 /// Whether a service runs to its end once, as a migration does.
 fn runs_once(service: &StackService) -> bool {
-    service.is_job() && service.spec["Labels"][LABEL_SCHEDULE].is_null()
+    service.spec.is_job() && !service.spec.is_scheduled()
 }
 
 impl Stack {
     /// Lets each job run once in the deployment with this number.
     pub(super) fn mark_jobs(&mut self, number: u32) {
         for job in self.services.iter_mut().filter(|service| runs_once(service)) {
-            job.spec["Labels"][DEPLOYMENT_LABEL] = json!(number.to_string());
+            job.spec.marks.deployment = Some(number);
         }
     }
 
@@ -52,22 +51,24 @@ impl Stack {
     /// version get it. Those who can read a name do not know the `salt`.
     pub(super) fn name_by_content(&mut self, salt: &str) {
         let prefix = format!("{}_", self.name);
-        for (kind, requests) in [("Secret", &mut self.secrets), ("Config", &mut self.configs)] {
+        let rename = |contents: &mut Vec<AppContent>| {
             let mut renamed = BTreeMap::new();
-            for request in requests {
-                let own = request["Name"].as_str().filter(|name| name.starts_with(&prefix));
-                let Some(old) = own.map(str::to_owned) else { continue };
-                request["Name"] = json!(salted_name(&old, salt, &request["Data"]));
-                renamed.insert(old, request["Name"].clone());
+            for content in contents.iter_mut().filter(|it| it.name.starts_with(&prefix)) {
+                let name = salted_name(&content.name, salt, &json!(STANDARD.encode(&content.data)));
+                renamed.insert(std::mem::replace(&mut content.name, name.clone()), name);
             }
+            renamed
+        };
+        let secrets = rename(&mut self.secrets);
+        let configs = rename(&mut self.configs);
 
-            let (list, member) =
-                (format!("/TaskTemplate/ContainerSpec/{kind}s"), format!("{kind}Name"));
-            let all = self.services.iter_mut().chain(&mut self.sidecars);
-            let lists = all.filter_map(|service| service.spec.pointer_mut(&list)?.as_array_mut());
-            for file in lists.flatten() {
-                if let Some(new) = file[&member].as_str().and_then(|old| renamed.get(old)) {
-                    file[&member] = new.clone();
+        for service in self.services.iter_mut().chain(&mut self.sidecars) {
+            let container = &mut service.spec.container.config;
+            let of_secrets = container.secrets.iter_mut().map(|it| (&mut it.secret_name, &secrets));
+            let of_configs = container.configs.iter_mut().map(|it| (&mut it.config_name, &configs));
+            for (name, renamed) in of_secrets.chain(of_configs) {
+                if let Some(new) = renamed.get(name) {
+                    name.clone_from(new);
                 }
             }
         }
@@ -86,32 +87,50 @@ pub(super) fn step_of(stack: &Stack, service: &StackService, number: u32) -> Opt
     let changes = service.pre_deploy.as_ref()?;
     let name = format!("{}-step-{number}", service.name);
 
-    let mut labels = JsonMembers::new();
-    for label in [STACK_LABEL, IMAGE_LABEL, LABEL_VARIABLES, LABEL_DIRECTORIES] {
-        put(&mut labels, label, service.spec["Labels"][label].clone());
-    }
-    put(&mut labels, SERVICE_LABEL, name.as_str());
-    put(&mut labels, STEP_LABEL, service.name.as_str());
-    put(&mut labels, DEPLOYMENT_LABEL, number.to_string());
+    let original = &service.spec;
 
-    let mut task = service.spec["TaskTemplate"].clone();
-    task["RestartPolicy"] = json!({"Condition": "none"});
-    task["ContainerSpec"]["Healthcheck"] = json!({"Test": ["NONE"]});
+    let mut container =
+        AppContainer { privileged: false, devices: Vec::new(), ..original.container.clone() };
+    let config = &mut container.config;
+    config.healthcheck =
+        Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
     // Traefik's labels would send it requests.
-    task["ContainerSpec"]["Labels"] = json!({STACK_LABEL: labels[STACK_LABEL]});
-    for (member, value) in changes {
-        task["ContainerSpec"][member] = value.clone();
+    config.labels.retain(|label, _| label == STACK_LABEL);
+    config.args.clone_from(&changes.arguments);
+    if let Some(entrypoint) = &changes.entrypoint {
+        config.command.clone_from(entrypoint);
     }
-    for network in task.get_mut("Networks").and_then(Value::as_array_mut).into_iter().flatten() {
-        network["Aliases"] = json!([]);
+    if let Some(user) = &changes.user {
+        config.user.clone_from(user);
     }
 
-    let spec = json!({
-        "Name": stack.full_name(&name),
-        "Labels": labels,
-        "Mode": {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 1}},
-        "TaskTemplate": task,
-    });
+    let mut labels = config.labels.clone();
+    labels.insert(SERVICE_LABEL.to_owned(), name.clone());
+    let once = ReplicatedJobMode { max_concurrent: Some(1), total_completions: Some(1) };
+    let without_names = |network: &TaskNetwork| TaskNetwork {
+        target: network.target.clone(),
+        ..TaskNetwork::default()
+    };
+    let spec = AppService {
+        name: stack.full_name(&name),
+        labels,
+        container,
+        mode: ServiceMode { replicated_job: Some(once), ..ServiceMode::default() },
+        placement: original.placement.clone(),
+        restart_policy: Some(RestartSettings {
+            condition: "none".to_owned(),
+            ..RestartSettings::default()
+        }),
+        networks: original.networks.iter().map(without_names).collect(),
+        marks: StackMarks {
+            image: original.marks.image.clone(),
+            deployment: Some(number),
+            step_of: Some(service.name.clone()),
+            ..StackMarks::default()
+        },
+        ..AppService::default()
+    };
+
     // Unlike a service, the step is not tried again until the others are up.
     let awaited = |needed: &ServiceDependency| ServiceDependency {
         condition: needed.condition.max(DependencyCondition::Healthy),

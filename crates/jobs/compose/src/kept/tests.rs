@@ -69,7 +69,7 @@ secrets: {npm: {file: ~/.npmrc}, token: {environment: TOKEN}}";
     let stack = load_kept(&shop(), &version).unwrap();
     assert_eq!((stack.secrets.len(), stack.notices.len()), (0, 0));
     assert_eq!(
-        stack.services[0].spec["TaskTemplate"]["ContainerSpec"]["Env"],
+        stack.services[0].request()["TaskTemplate"]["ContainerSpec"]["Env"],
         json!(["A=1", "USED=yes"])
     );
 }
@@ -91,7 +91,7 @@ fn the_settings_of_a_dockerfile_are_literal() {
     assert!(version.files.is_empty());
     version.variables.insert("B".to_owned(), "${A} \"$$\": #ü\n".to_owned());
 
-    let spec = &load_kept(&shop(), &version).unwrap().services[0].spec;
+    let spec = &load_kept(&shop(), &version).unwrap().services[0].request();
     assert_eq!(spec["TaskTemplate"]["ContainerSpec"]["Env"], json!(["B=${A} \"$$\": #ü\n"]));
     assert_eq!(spec["Labels"]["pontoon.ready-port"], "8000");
 }
@@ -109,7 +109,7 @@ fn tasks_overlap_unless_they_share_something() {
     ] {
         let stack =
             of_text(&format!("services: {{web: {{image: a, {fields}}}}}\nvolumes: {{data: {{}}}}"));
-        assert_eq!(stack.services[0].spec["UpdateConfig"]["Order"], order, "{fields}");
+        assert_eq!(stack.services[0].request()["UpdateConfig"]["Order"], order, "{fields}");
     }
 }
 
@@ -134,10 +134,10 @@ fn a_changed_config_has_another_name() {
             "services: {{web: {{image: a, configs: [c]}}}}\nconfigs: {{c: {{content: {content}}}}}"
         ));
         stack.name_by_content("salt");
-        let used = &stack.services[0].spec["TaskTemplate"]["ContainerSpec"]["Configs"][0];
+        let used = &stack.services[0].request()["TaskTemplate"]["ContainerSpec"]["Configs"][0];
         assert_eq!(
             (&used["ConfigName"], &used["File"]["Name"]),
-            (&stack.configs[0]["Name"], &json!("c"))
+            (&json!(stack.configs[0].name), &json!("c"))
         );
         used["ConfigName"].clone()
     };
@@ -159,7 +159,7 @@ fn only_a_service_that_may_end_goes_on_after_an_early_exit() {
         let text = format!("services: {{a: {{image: a, {fields}}}, b: {{image: b, {other}}}}}");
         let service = &of_text(&text).services[0];
 
-        let goes_on = service.spec["UpdateConfig"]["FailureAction"] == "continue";
+        let goes_on = service.request()["UpdateConfig"]["FailureAction"] == "continue";
         assert_eq!(
             (service.lifetime, goes_on),
             (lifetime, lifetime != Lifetime::Lasting),
@@ -184,7 +184,7 @@ fn a_service_behind_a_public_one_waits_for_its_exposed_port() {
         let version = project(&text, &[], &StackVersion::default()).unwrap();
 
         let service = &load_ready(&shop(), &version, true).unwrap().services[0];
-        assert_eq!(service.spec["Labels"]["pontoon.expected-port"].as_str(), port, "{text}");
+        assert_eq!(service.request()["Labels"]["pontoon.expected-port"].as_str(), port, "{text}");
     }
 }
 

@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
 use super::ServiceContext;
 use super::reach::read_hosts;
 use crate::error::ComposeResult;
@@ -163,10 +160,7 @@ fn read_secrets(
             .get(&name)
             .ok_or_else(|| item.error("is not in the section `secrets`"))?;
         declared.problem.clone().map_or(Ok(()), Err)?;
-        let data = declared
-            .request
-            .as_ref()
-            .and_then(|request| STANDARD.decode(request["Data"].as_str()?).ok());
+        let data = declared.request.as_ref().map(|secret| secret.data.clone());
         secrets.insert(
             id.unwrap_or(name),
             data.ok_or_else(|| item.error("is external; a build needs a file or a variable"))?,

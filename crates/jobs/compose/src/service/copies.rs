@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use pontoon_docker_types::spec::{FileTarget, SecretUse};
 use pontoon_model::stack::VERSION_BYTES_MAX;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::mounts::clean;
-use super::{ServiceContext, ServiceDraft};
+use super::{ServiceContext, StackService};
+use crate::contents::AppContent;
 use crate::error::ComposeResult;
 use crate::fields::ComposeField;
 use crate::files::{FileLoader, normal};
@@ -38,9 +38,10 @@ const PLACEHOLDERS: [&str; 3] = [".gitignore", ".gitkeep", ".keep"];
 /// The files of a directory, by their paths in it.
 pub(crate) type CopiedDirectory = BTreeMap<String, CopiedFile>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CopiedFile {
     pub mode: u32,
+    #[serde(skip)]
     pub content: Vec<u8>,
 }
 
@@ -58,7 +59,7 @@ pub(super) fn read(
     item: &ComposeField<'_>,
     all_items: &[ComposeField<'_>],
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<bool> {
     let loader = context.scope.loader;
     let Some(bind) = ProjectBind::of(item, loader) else { return Ok(false) };
@@ -109,7 +110,7 @@ impl<'n> ProjectBind<'n> {
     fn copy_file(
         &self,
         context: &ServiceContext<'_>,
-        draft: &mut ServiceDraft,
+        draft: &mut StackService,
     ) -> Result<(), String> {
         let (scope, target) = (context.scope, &self.target);
         let content = scope.loader.bytes(&self.path).map_err(|error| error.to_string())?;
@@ -118,14 +119,16 @@ impl<'n> ProjectBind<'n> {
         }
 
         let name = content_name(&scope.scoped(&format!("{}{target}", context.name)));
-        let (labels, data) = (scope.labels([].into()), STANDARD.encode(content));
-        draft.bound_files.push(json!({"Name": name, "Labels": labels, "Data": data}));
-
-        let file = json!({"Name": target, "UID": "0", "GID": "0", "Mode": BOUND_FILE_MODE});
-        if let Value::Array(secrets) = draft.container.entry("Secrets").or_insert_with(|| json!([]))
-        {
-            secrets.push(json!({"File": file, "SecretName": name}));
-        }
+        let file = FileTarget {
+            name: target.clone(),
+            uid: "0".to_owned(),
+            gid: "0".to_owned(),
+            mode: BOUND_FILE_MODE,
+        };
+        let used = SecretUse { file, secret_id: String::new(), secret_name: name.clone() };
+        draft.spec.container.config.secrets.push(used);
+        let labels = scope.labels([].into());
+        draft.bound_files.push(AppContent { name, labels, templating: None, data: content });
         Ok(())
     }
 

@@ -1,71 +1,93 @@
 //! Reads the mode, resources, placement, updates and restart policy of a service.
 
-use serde_json::{Value, json};
+use pontoon_docker_types::error::ServicePart;
+use pontoon_docker_types::spec::{
+    GlobalMode, LogDriver, PlacementPreference, ReplicatedJobMode, ReplicatedMode, ResourceAmounts,
+    RestartSettings, ServiceMode, SpreadPreference, TaskResources, UpdateSettings, is_default,
+};
+use pontoon_model::docker::DockerPlatform;
 
-use super::{ServiceContext, ServiceDraft, hardware};
-use crate::error::ComposeResult;
+use super::{ServiceContext, StackService, hardware};
+use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::fields::{ComposeField, FieldReader};
-use crate::objects::{JsonMembers, put};
+
+/// How long a new task of a kept stack must keep running, in nanoseconds.
+pub(crate) const MONITOR: u64 = 3_000_000_000;
 
 /// Reads `deploy`, and the older fields that correspond to parts of it.
 pub(super) fn read(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     let field = fields.take("deploy");
     let mut deploy = field.as_ref().map(ComposeField::reader).transpose()?.unwrap_or_default();
-    draft.labels.extend(deploy.read("labels", ComposeField::labels)?.unwrap_or_default());
-    put(&mut draft.service, "Mode", read_mode(&mut deploy, fields)?);
-    put(&mut draft.endpoint, "Mode", deploy.read("endpoint_mode", ComposeField::text)?);
-    let resources = read_resources(&mut deploy, fields, context, draft)?;
-    put(&mut draft.task, "Resources", resources);
-    put(&mut draft.task, "Placement", read_placement(&mut deploy, fields)?);
-    put(&mut draft.task, "RestartPolicy", read_restart(&mut deploy, fields)?);
-    for (name, member) in [("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")]
-    {
-        if let Some(field) = deploy.take(name) {
-            draft.service.insert(member.to_owned(), read_update(&field)?);
+
+    for (name, value) in deploy.value("labels", ComposeField::labels)? {
+        if let Err(error) = draft.spec.set_label(&name, &value) {
+            let place = draft.place.of_part(&ServicePart::Label(name));
+            return Err(ComposeError::new(format!("{place}: {}", plain_message(&error.message))));
         }
     }
-    if let Some(field) = fields.take("logging") {
-        let mut fields = field.reader()?;
-        let mut driver = JsonMembers::new();
-        put(&mut driver, "Name", fields.read("driver", ComposeField::text)?);
-        put(&mut driver, "Options", json!(fields.read("options", ComposeField::labels)?));
-        fields.finish(&[], context.notices)?;
-        put(&mut draft.task, "LogDriver", driver);
-    }
+    draft.spec.mode = read_mode(&mut deploy, fields)?;
+    draft.spec.endpoint.mode = deploy.value("endpoint_mode", ComposeField::text)?;
+    draft.spec.container.resources = read_resources(&mut deploy, fields, context, draft)?;
+    read_placement(&mut deploy, fields, draft)?;
+
+    let spec = &mut draft.spec;
+    spec.restart_policy = Some(read_restart(&mut deploy, fields)?).filter(|it| !is_default(it));
+    let monitor = if context.scope.loader.kept.is_some() { MONITOR } else { 0 };
+    spec.update_config = deploy.read("update_config", |field| read_update(field, monitor))?;
+    spec.rollback_config = deploy.read("rollback_config", |field| read_update(field, monitor))?;
+    spec.container.log_driver = fields.read("logging", read_logging)?.filter(|it| !is_default(it));
     deploy.finish(&[], context.notices)
 }
 
-fn read_mode(deploy: &mut FieldReader<'_>, fields: &mut FieldReader<'_>) -> ComposeResult<Value> {
+fn read_logging(field: &ComposeField<'_>) -> ComposeResult<LogDriver> {
+    let mut fields = field.reader()?;
+    let name = fields.value("driver", |driver| match driver.text()? {
+        name if ["", "json-file", "local", "none"].contains(&name.as_str()) => Ok(name),
+        name => Err(driver.error(format!(
+            "LogDriver.Name {name:?} is not supported: use json-file, local or none, and read the \
+             logs with `docker service logs`"
+        ))),
+    })?;
+    let options = fields.value("options", ComposeField::labels)?;
+    fields.finish(&[], &mut Vec::new())?;
+    Ok(LogDriver { name, options })
+}
+
+fn read_mode(
+    deploy: &mut FieldReader<'_>,
+    fields: &mut FieldReader<'_>,
+) -> ComposeResult<ServiceMode> {
     let scale = fields.take("scale");
     let replicas = deploy.take("replicas").or(scale);
     let count = replicas.as_ref().map(ComposeField::count).transpose()?;
-    let mode = deploy.take("mode");
-    let name = mode.as_ref().map(ComposeField::text).transpose()?;
-    let name = name.unwrap_or_else(|| "replicated".to_owned());
-    Ok(match (name.as_str(), replicas) {
-        ("replicated", _) => match count {
-            Some(count) => json!({"Replicated": {"Replicas": count}}),
-            None => json!({"Replicated": {}}),
-        },
+    let mut mode = ServiceMode::default();
+    deploy.skip_value("mode", "replicated");
+    let Some(field) = deploy.take("mode") else {
+        mode.replicated = Some(ReplicatedMode { replicas: count });
+        return Ok(mode);
+    };
+
+    match (field.text()?.as_str(), replicas) {
         ("replicated-job", _) => {
-            let count = count.unwrap_or(1);
-            json!({"ReplicatedJob": {"MaxConcurrent": count, "TotalCompletions": count}})
+            let count = count.or(Some(1));
+            mode.replicated_job =
+                Some(ReplicatedJobMode { max_concurrent: count, total_completions: count });
         }
-        ("global" | "global-job", Some(replicas)) => {
+        (name @ ("global" | "global-job"), Some(replicas)) => {
             return Err(replicas.error(format!("a service with the mode {name} has no replicas")));
         }
-        ("global", None) => json!({"Global": {}}),
-        ("global-job", None) => json!({"GlobalJob": {}}),
-        (_, _) => {
+        ("global", None) => mode.global = Some(GlobalMode {}),
+        ("global-job", None) => mode.global_job = Some(GlobalMode {}),
+        (name, _) => {
             let known = "replicated, global, replicated-job, global-job";
-            let why = format!("{name} must be one of {known}");
-            return Err(mode.map_or_else(|| crate::ComposeError::new(&why), |f| f.error(&why)));
+            return Err(field.error(format!("{name} must be one of {known}")));
         }
-    })
+    }
+    Ok(mode)
 }
 
 /// Reads limits and reservations. Those in `deploy` take precedence over those of the service.
@@ -73,124 +95,111 @@ fn read_resources(
     deploy: &mut FieldReader<'_>,
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
-) -> ComposeResult<JsonMembers> {
-    let (mut limits, mut reservations) = (JsonMembers::new(), JsonMembers::new());
-    put(&mut limits, "NanoCPUs", fields.read("cpus", ComposeField::cpus)?);
-    put(&mut limits, "MemoryBytes", fields.read("mem_limit", ComposeField::bytes)?);
+    draft: &mut StackService,
+) -> ComposeResult<TaskResources> {
+    let mut resources = TaskResources::default();
+    let TaskResources { limits, reservations, .. } = &mut resources;
+    limits.memory_bytes = fields.value("mem_limit", ComposeField::bytes)?;
+    limits.nano_cpus = fields.value("cpus", ComposeField::cpus)?;
     // Negative numbers mean unlimited.
-    let processes = fields.read("pids_limit", ComposeField::integer)?;
-    put(&mut limits, "Pids", processes.filter(|limit| *limit > 0));
-    put(&mut reservations, "MemoryBytes", fields.read("mem_reservation", ComposeField::bytes)?);
-    if let Some(field) = deploy.take("resources") {
-        let mut resources = field.reader()?;
-        for (name, amounts) in [("limits", &mut limits), ("reservations", &mut reservations)] {
-            if let Some(field) = resources.take(name) {
-                let mut fields = field.reader()?;
-                if name == "reservations" {
-                    hardware::read_reservations(&mut fields, amounts, context.notices, draft)?;
-                }
-                read_amounts(fields, amounts, context)?;
-            }
-        }
-        resources.finish(&[], context.notices)?;
-    }
-    let mut resources = JsonMembers::new();
+    limits.pids = fields.value("pids_limit", ComposeField::integer)?.max(0);
+    reservations.memory_bytes = fields.value("mem_reservation", ComposeField::bytes)?;
+
+    let mut section = deploy.value("resources", ComposeField::reader)?;
+    read_amounts(section.value("limits", ComposeField::reader)?, limits, context)?;
+    let mut reserved = section.value("reservations", ComposeField::reader)?;
+    reservations.generic_resources =
+        hardware::read_reservations(&mut reserved, context.notices, draft)?;
+    read_amounts(reserved, reservations, context)?;
+    section.finish(&[], context.notices)?;
+
     if let Some(field) = fields.take("memswap_limit") {
-        let memory = limits.get("MemoryBytes").and_then(Value::as_i64);
-        let swap = match (field.node.text(), memory) {
+        resources.swap_bytes = Some(match (field.node.text(), limits.memory_bytes) {
             (Some("-1"), _) => -1,
-            (_, Some(memory)) => field.bytes()?.saturating_sub(memory).max(0),
-            (_, None) => return Err(field.error("needs the field `mem_limit`")),
-        };
-        put(&mut resources, "SwapBytes", swap);
+            (_, 0) => return Err(field.error("needs the field `mem_limit`")),
+            (_, memory) => field.bytes()?.saturating_sub(memory).max(0),
+        });
     }
-    put(&mut resources, "Limits", limits);
-    put(&mut resources, "Reservations", reservations);
     Ok(resources)
 }
 
-/// What to use instead of devices as limits.
-const DEVICES_ADVICE: &str = "move it to `reservations`";
-
 fn read_amounts(
     mut fields: FieldReader<'_>,
-    amounts: &mut JsonMembers,
+    amounts: &mut ResourceAmounts,
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<()> {
-    put(amounts, "NanoCPUs", fields.read("cpus", ComposeField::cpus)?);
-    put(amounts, "MemoryBytes", fields.read("memory", ComposeField::bytes)?);
-    put(amounts, "Pids", fields.read("pids", ComposeField::integer)?.filter(|most| *most >= 0));
-    fields.finish(
-        &[("devices", DEVICES_ADVICE), ("generic_resources", DEVICES_ADVICE)],
-        context.notices,
-    )
+    amounts.nano_cpus = fields.read("cpus", ComposeField::cpus)?.unwrap_or(amounts.nano_cpus);
+    amounts.memory_bytes =
+        fields.read("memory", ComposeField::bytes)?.unwrap_or(amounts.memory_bytes);
+    let processes = fields.read("pids", ComposeField::integer)?;
+    amounts.pids = processes.filter(|most| *most >= 0).unwrap_or(amounts.pids);
+    let advice = "move it to `reservations`";
+    fields.finish(&[("devices", advice), ("generic_resources", advice)], context.notices)
 }
 
 /// Reads constraints and preferences, and `platform`.
 fn read_placement(
     deploy: &mut FieldReader<'_>,
     fields: &mut FieldReader<'_>,
-) -> ComposeResult<JsonMembers> {
-    let mut placement = JsonMembers::new();
-    if let Some(field) = deploy.take("placement") {
-        let mut fields = field.reader()?;
-        put(&mut placement, "Constraints", fields.read("constraints", ComposeField::texts)?);
-        let most = fields.read("max_replicas_per_node", ComposeField::count)?;
-        put(&mut placement, "MaxReplicas", most);
-        let mut preferences = Vec::new();
-        for item in fields.read("preferences", ComposeField::items)?.unwrap_or_default() {
-            let mut fields = item.reader()?;
-            let label = fields.read("spread", ComposeField::text)?.unwrap_or_default();
-            fields.finish(&[], &mut Vec::new())?;
-            preferences.push(json!({"Spread": {"SpreadDescriptor": label}}));
-        }
-        put(&mut placement, "Preferences", preferences);
-        fields.finish(&[], &mut Vec::new())?;
+    draft: &mut StackService,
+) -> ComposeResult<()> {
+    let placement = &mut draft.spec.placement;
+    let mut section = deploy.value("placement", ComposeField::reader)?;
+    placement.constraints = section.value("constraints", ComposeField::texts)?;
+    if let Some(most) = section.read("max_replicas_per_node", ComposeField::count)? {
+        placement.max_replicas = most;
+        draft.is_exclusive = true;
     }
+    for item in section.value("preferences", ComposeField::items)? {
+        let mut fields = item.reader()?;
+        let spread_descriptor = fields.value("spread", ComposeField::text)?;
+        fields.finish(&[], &mut Vec::new())?;
+        placement
+            .preferences
+            .push(PlacementPreference { spread: SpreadPreference { spread_descriptor } });
+    }
+    section.finish(&[], &mut Vec::new())?;
+
     if let Some(platform) = fields.take_filled("platform") {
         let platform = platform.text()?;
-        let mut parts = platform.split('/');
-        let mut wanted = JsonMembers::new();
-        put(&mut wanted, "OS", parts.next());
-        put(&mut wanted, "Architecture", parts.next());
-        put(&mut placement, "Platforms", vec![Value::Object(wanted)]);
+        let mut parts = platform.split('/').map(str::to_owned);
+        let os = parts.next().unwrap_or_default();
+        placement
+            .platforms
+            .push(DockerPlatform { os, architecture: parts.next().unwrap_or_default() });
     }
-    Ok(placement)
+    Ok(())
 }
 
 /// Reads `restart_policy`, or else `restart`.
 fn read_restart(
     deploy: &mut FieldReader<'_>,
     fields: &mut FieldReader<'_>,
-) -> ComposeResult<JsonMembers> {
-    let mut policy = JsonMembers::new();
+) -> ComposeResult<RestartSettings> {
+    let mut policy = RestartSettings::default();
     let restart = fields.take_filled("restart");
     if let Some(field) = deploy.take("restart_policy") {
         let mut fields = field.reader()?;
-        let written = fields.read("condition", ComposeField::text)?;
-        put(
-            &mut policy,
-            "Condition",
-            written.as_deref().map(|name| condition(name).unwrap_or(name)),
-        );
-        put(&mut policy, "Delay", fields.read("delay", ComposeField::duration)?);
-        put(&mut policy, "MaxAttempts", fields.read("max_attempts", ComposeField::count)?);
-        put(&mut policy, "Window", fields.read("window", ComposeField::duration)?);
+        let written = fields.value("condition", ComposeField::text)?;
+        policy.condition = condition(&written).map_or(written, str::to_owned);
+        policy.delay = fields.read("delay", ComposeField::period)?;
+        policy.max_attempts = fields.read("max_attempts", ComposeField::count)?;
+        policy.window = fields.read("window", ComposeField::period)?;
         fields.finish(&[], &mut Vec::new())?;
         return Ok(policy);
     }
+
     let Some(restart) = restart else { return Ok(policy) };
     let text = restart.text()?;
     let (name, attempts) = text.split_once(':').unwrap_or((&text, ""));
     let known = "no, always, on-failure, unless-stopped";
     let condition =
         condition(name).ok_or_else(|| restart.error(format!("{text:?} must be one of {known}")))?;
-    put(&mut policy, "Condition", condition);
+    condition.clone_into(&mut policy.condition);
     if !attempts.is_empty() {
         let attempts = attempts.parse::<u64>();
         let attempts = attempts.map_err(|_| restart.error(format!("{text:?} has no number")))?;
-        put(&mut policy, "MaxAttempts", attempts);
+        policy.max_attempts = Some(attempts);
     }
     Ok(policy)
 }
@@ -205,20 +214,20 @@ fn condition(policy: &str) -> Option<&'static str> {
     }
 }
 
-fn read_update(field: &ComposeField<'_>) -> ComposeResult<Value> {
+fn read_update(field: &ComposeField<'_>, default_monitor: u64) -> ComposeResult<UpdateSettings> {
     let mut fields = field.reader()?;
-    let mut config = JsonMembers::new();
-    let parallelism = fields.read("parallelism", ComposeField::count)?;
-    put(&mut config, "Parallelism", parallelism.unwrap_or(1));
-    put(&mut config, "Delay", fields.read("delay", ComposeField::duration)?);
-    put(&mut config, "Monitor", fields.read("monitor", ComposeField::duration)?);
-    put(&mut config, "FailureAction", fields.read("failure_action", ComposeField::text)?);
-    put(&mut config, "Order", fields.read("order", ComposeField::text)?);
-    if let Some(field) = fields.take("max_failure_ratio") {
+    let ratio = |field: &ComposeField<'_>| {
         let ratio = field.text()?.parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
-        let ratio = ratio.ok_or_else(|| field.error("must be a number from 0 to 1"))?;
-        put(&mut config, "MaxFailureRatio", ratio);
-    }
+        ratio.ok_or_else(|| field.error("must be a number from 0 to 1"))
+    };
+    let config = UpdateSettings {
+        parallelism: fields.read("parallelism", ComposeField::count)?.unwrap_or(1),
+        delay: fields.value("delay", ComposeField::period)?,
+        monitor: fields.read("monitor", ComposeField::period)?.unwrap_or(default_monitor),
+        failure_action: fields.value("failure_action", ComposeField::text)?,
+        order: fields.value("order", ComposeField::text)?,
+        max_failure_ratio: fields.value("max_failure_ratio", ratio)?,
+    };
     fields.finish(&[], &mut Vec::new())?;
-    Ok(Value::Object(config))
+    Ok(config)
 }

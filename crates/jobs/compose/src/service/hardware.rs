@@ -1,12 +1,11 @@
 //! Reads the GPUs and the generic resources that a service asks for.
 
-use pontoon_docker_types::spec::{DeviceRequest, GenericResource, LABEL_DEVICES};
-use serde_json::{Value, json};
+use pontoon_docker_types::spec::{DeviceRequest, DiscreteResource, GenericResource};
+use pontoon_model::docker::DeviceMapping;
 
-use super::ServiceDraft;
+use super::StackService;
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
-use crate::objects::{JsonMembers, put};
 
 /// `count` for all devices.
 const ALL: i64 = -1;
@@ -14,7 +13,7 @@ const ALL: i64 = -1;
 /// Reads `gpus`, which is `all` or a list of requests.
 pub(super) fn read_gpus(
     fields: &mut FieldReader<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     let Some(field) = fields.take("gpus") else { return Ok(()) };
     let gpu = || vec!["gpu".to_owned()];
@@ -31,10 +30,9 @@ pub(super) fn read_gpus(
 /// Reads `devices` and `generic_resources` of the reservations.
 pub(super) fn read_reservations(
     fields: &mut FieldReader<'_>,
-    reservations: &mut JsonMembers,
     notices: &mut Vec<String>,
-    draft: &mut ServiceDraft,
-) -> ComposeResult<()> {
+    draft: &mut StackService,
+) -> ComposeResult<Vec<GenericResource>> {
     for item in fields.read("devices", ComposeField::items)?.unwrap_or_default() {
         read_request(&item, Vec::new(), draft)?;
     }
@@ -43,15 +41,14 @@ pub(super) fn read_reservations(
     for item in fields.read("generic_resources", ComposeField::items)?.unwrap_or_default() {
         resources.extend(read_generic(&item, notices)?);
     }
-    put(reservations, "GenericResources", resources);
-    Ok(())
+    Ok(resources)
 }
 
 /// `capabilities` are those that the request has in any case.
 fn read_request(
     item: &ComposeField<'_>,
     mut capabilities: Vec<String>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     let mut fields = item.reader()?;
     capabilities.extend(fields.read("capabilities", ComposeField::texts)?.unwrap_or_default());
@@ -78,11 +75,10 @@ fn read_request(
 fn add(
     request: &DeviceRequest,
     field: &ComposeField<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     for name in request.cdi_names().map_err(|error| field.error(error.message))? {
-        let devices = draft.labels.entry(LABEL_DEVICES.to_owned()).or_default();
-        *devices = if devices.is_empty() { name } else { format!("{devices},{name}") };
+        draft.spec.container.devices.push(DeviceMapping::cdi(&name));
     }
     Ok(())
 }
@@ -90,7 +86,7 @@ fn add(
 fn read_generic(
     item: &ComposeField<'_>,
     notices: &mut Vec<String>,
-) -> ComposeResult<Option<Value>> {
+) -> ComposeResult<Option<GenericResource>> {
     let mut fields = item.reader()?;
     let discrete = fields.take("discrete_resource_spec");
     fields.finish(&[("named_resource_spec", "ask for a number of devices")], notices)?;
@@ -105,5 +101,7 @@ fn read_generic(
         notices.push(item.message(format!("has no effect: {advice}")));
         return Ok(None);
     }
-    Ok((value > 0).then(|| json!({"DiscreteResourceSpec": {"Kind": kind, "Value": value}})))
+    let value = i64::try_from(value).map_err(|_| discrete.error("is too large"))?;
+    let discrete_resource_spec = DiscreteResource { kind, value };
+    Ok((value > 0).then_some(GenericResource { discrete_resource_spec }))
 }

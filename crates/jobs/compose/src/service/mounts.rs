@@ -2,16 +2,17 @@
 
 use std::path::Path;
 
+use pontoon_docker_types::error::ServicePart;
+use pontoon_docker_types::spec::{BindSettings, TaskMount, TmpfsSettings};
 use pontoon_go_compat::size;
-use serde_json::{Value, json};
 
-use super::{ServiceContext, ServiceDraft, copies};
+use super::{ServiceContext, StackService, copies};
 use crate::error::{ComposeError, ComposeResult, collect_all};
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::normal;
 use crate::limits;
 use crate::merge::keep_last;
-use crate::objects::{DeclaredVolume, JsonMembers, own_path, put};
+use crate::objects::own_path;
 use crate::short::ShortMount;
 
 const VOLUME: &str = "volume";
@@ -31,7 +32,7 @@ const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "rshared", "rslave", "sh
 pub(super) fn read(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     let loader = context.scope.loader;
     let limited = |field: &ComposeField<'_>, count| limits::MOUNTS.check(loader, field, count);
@@ -43,18 +44,23 @@ pub(super) fn read(
     collect_all(results.map(|result| result.map_err(ComposeError::about_mount)))?;
 
     // Of two mounts at one path, the later one counts.
-    keep_last(&mut draft.mounts, |mount| mount["Target"].to_string());
+    let mounts = &mut draft.spec.container.config.mounts;
+    keep_last(mounts, |mount| mount.target.clone());
 
     if let Some(field) = fields.take("tmpfs") {
         let texts = field.texts()?;
         limited(&field, texts.len())?;
-        draft.mounts.extend(texts.iter().map(|text| read_tmpfs(text)));
+        for mount in texts.iter().map(|text| read_tmpfs(text)) {
+            draft.place.add(ServicePart::Mount(mount.target.clone()), &field);
+            mounts.push(mount);
+        }
     }
     let size = fields.read("shm_size", ComposeField::bytes)?;
-    let is_mounted = draft.mounts.iter().any(|mount| mount["Target"] == SHARED_MEMORY);
-    if let Some(size) = size.filter(|_| !is_mounted) {
-        let options = json!({"SizeBytes": size, "Mode": SHARED_MEMORY_MODE});
-        draft.mounts.push(json!({"Type": TMPFS, "Target": SHARED_MEMORY, "TmpfsOptions": options}));
+    let is_mounted = mounts.iter().any(|mount| mount.target == SHARED_MEMORY);
+    if let Some(size_bytes) = size.filter(|_| !is_mounted) {
+        let tmpfs_options =
+            TmpfsSettings { size_bytes, mode: SHARED_MEMORY_MODE, options: Vec::new() };
+        mounts.push(TaskMount { tmpfs_options, ..TaskMount::tmpfs(SHARED_MEMORY) });
     }
     Ok(())
 }
@@ -63,7 +69,7 @@ fn read_item(
     item: &ComposeField<'_>,
     all_items: &[ComposeField<'_>],
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     if context.scope.loader.kept.is_some() && copies::read(item, all_items, context, draft)? {
         return Ok(());
@@ -74,9 +80,10 @@ fn read_item(
         None => read_long(item, context)?,
     };
     if item.node.text().is_some_and(|text| text.starts_with(['.', '~'])) {
-        draft.directories.extend(mount.get("Source").and_then(Value::as_str).map(str::to_owned));
+        draft.directories.push(mount.source.clone());
     }
-    draft.mounts.push(Value::Object(mount));
+    draft.place.add(ServicePart::Mount(mount.target.clone()), item);
+    draft.spec.container.config.mounts.push(mount);
     Ok(())
 }
 
@@ -84,105 +91,92 @@ fn read_short(
     item: &ComposeField<'_>,
     text: &str,
     context: &mut ServiceContext<'_>,
-) -> ComposeResult<JsonMembers> {
-    let mount = ShortMount::parse(text);
-    let mount =
-        mount.ok_or_else(|| item.error(format!("{text:?} is not SOURCE:TARGET:OPTIONS")))?;
-    let mut members = JsonMembers::new();
-    put(&mut members, "Target", clean(mount.target));
-    let mut options = JsonMembers::new();
-    let kind = if mount.is_path() {
-        put(&mut members, "Source", bind_source(item, mount.source, context)?);
-        BIND
-    } else {
-        if let Some(volume) = volume(item, mount.source, context)? {
-            put(&mut members, "Source", volume.name.as_str());
-            options.clone_from(&volume.options);
-        }
-        VOLUME
+) -> ComposeResult<TaskMount> {
+    let short = ShortMount::parse(text);
+    let short =
+        short.ok_or_else(|| item.error(format!("{text:?} is not SOURCE:TARGET:OPTIONS")))?;
+    let target = clean(short.target);
+    let mut mount = match short.is_path() {
+        true => TaskMount::bind(&bind_source(item, short.source, context)?, &target),
+        false => volume(item, short.source, &target, context)?,
     };
-    put(&mut members, "Type", kind);
-    for option in mount.options {
+    for option in short.options {
         match option {
-            "ro" => put(&mut members, "ReadOnly", true),
-            "rw" => drop(members.remove("ReadOnly")),
-            "nocopy" if kind == VOLUME => put(&mut options, "NoCopy", true),
-            _ if PROPAGATIONS.contains(&option) && kind == BIND => {
-                put(&mut options, "Propagation", recursive(option));
+            "ro" => mount.read_only = true,
+            "rw" => mount.read_only = false,
+            "nocopy" if mount.is_volume() => mount.volume_options.no_copy = true,
+            _ if PROPAGATIONS.contains(&option) && mount.is_bind() => {
+                mount.bind_options.propagation = recursive(option);
             }
             _ if OPTIONS_WITHOUT_EFFECT.contains(&option) => {}
             _ => context.notices.push(item.message(format!("the option {option:?} has no effect"))),
         }
     }
-    put(&mut members, options_name(kind), options);
-    Ok(members)
+    Ok(mount)
 }
 
 fn read_long(
     item: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
-) -> ComposeResult<JsonMembers> {
+) -> ComposeResult<TaskMount> {
     let mut fields = item.reader()?;
     let kind = fields.read("type", ComposeField::text)?.unwrap_or_else(|| VOLUME.to_owned());
-    let source = fields.read("source", ComposeField::text)?.unwrap_or_default();
-    let target = fields.read("target", ComposeField::text)?;
-    let mut members = JsonMembers::new();
-    put(&mut members, "Type", kind.as_str());
-    put(&mut members, "Target", target.as_deref().map(clean));
-    put(&mut members, "ReadOnly", fields.read("read_only", ComposeField::flag)?);
-    let mut options = JsonMembers::new();
-    match kind.as_str() {
-        BIND => put(&mut members, "Source", bind_source(item, &source, context)?),
-        VOLUME => {
-            if let Some(volume) = volume(item, &source, context)? {
-                put(&mut members, "Source", volume.name.as_str());
-                options.clone_from(&volume.options);
-            }
+    let source = fields.value("source", ComposeField::text)?;
+    let target = clean(&fields.value("target", ComposeField::text)?);
+    let mut options = fields.value(&kind, ComposeField::reader)?;
+    let mut mount = match kind.as_str() {
+        BIND => {
+            let mount = TaskMount::bind(&bind_source(item, &source, context)?, &target);
+            TaskMount { bind_options: read_bind_options(options)?, ..mount }
         }
-        // The API reports types that it does not support.
-        _ => put(&mut members, "Source", source.as_str()),
-    }
-    if kind == VOLUME
-        && let Some(field) = fields.take(VOLUME)
-    {
-        let mut fields = field.reader()?;
-        put(&mut options, "NoCopy", fields.read("nocopy", ComposeField::flag)?);
-        put(&mut options, "Subpath", fields.read("subpath", ComposeField::text)?);
-        fields.finish(&[("labels", "write them in the section `volumes`")], context.notices)?;
-    }
-    if kind == BIND
-        && let Some(field) = fields.take(BIND)
-    {
-        let mut fields = field.reader()?;
-        let propagation = fields.read("propagation", ComposeField::text)?;
-        put(&mut options, "Propagation", propagation.as_deref().map(recursive));
-        let creates = fields.read("create_host_path", ComposeField::flag)?;
-        put(&mut options, "CreateMountpoint", creates);
-        let recursion = fields.read("recursive", ComposeField::text)?;
-        put(&mut options, "NonRecursive", recursion.as_deref() == Some("disabled"));
-        put(&mut options, "ReadOnlyNonRecursive", recursion.as_deref() == Some("writable"));
-        fields.finish(&[("selinux", "")], context.notices)?;
-    }
-    if kind == TMPFS
-        && let Some(field) = fields.take(TMPFS)
-    {
-        let mut fields = field.reader()?;
-        put(&mut options, "SizeBytes", fields.read("size", ComposeField::bytes)?);
-        put(&mut options, "Mode", fields.read("mode", ComposeField::small)?);
-        fields.finish(&[], context.notices)?;
-    }
-    put(&mut members, options_name(&kind), options);
+        VOLUME => {
+            let mut mount = volume(item, &source, &target, context)?;
+            mount.volume_options.no_copy = options.value("nocopy", ComposeField::flag)?;
+            mount.volume_options.subpath = options.value("subpath", ComposeField::text)?;
+            options
+                .finish(&[("labels", "write them in the section `volumes`")], context.notices)?;
+            mount
+        }
+        TMPFS => {
+            let mut mount = TaskMount { source: source.clone(), ..TaskMount::tmpfs(&target) };
+            mount.tmpfs_options.size_bytes = options.value("size", ComposeField::bytes)?;
+            mount.tmpfs_options.mode = options.value("mode", ComposeField::small)?;
+            options.finish(&[], context.notices)?;
+            mount
+        }
+        _ => {
+            let advice = "mount a volume, a bind or a tmpfs";
+            return Err(item.error(format!("the type {kind:?} is not supported: {advice}")));
+        }
+    };
+    mount.read_only = fields.value("read_only", ComposeField::flag)?;
+
     let other = "it is for mounts of another type";
     let unused =
         [("consistency", ""), (BIND, other), ("image", other), (TMPFS, other), (VOLUME, other)];
     fields.finish(&unused, context.notices)?;
-    if target.is_none() {
+    if target.is_empty() {
         return Err(item.error("needs the field `target`"));
     }
-    if kind == BIND && source.is_empty() {
+    if mount.is_bind() && source.is_empty() {
         return Err(item.error("needs the field `source`"));
     }
-    Ok(members)
+    Ok(mount)
+}
+
+fn read_bind_options(mut fields: FieldReader<'_>) -> ComposeResult<BindSettings> {
+    let propagation = fields.value("propagation", |field| match field.text()? {
+        name if name.is_empty() || PROPAGATIONS.contains(&name.as_str()) => Ok(recursive(&name)),
+        _ => Err(field.error("is not supported: use rprivate, rslave or rshared")),
+    })?;
+    let create_mountpoint = fields.value("create_host_path", ComposeField::flag)?;
+    if let Some(field) = fields.take("recursive")
+        && ["disabled", "writable"].contains(&field.text()?.as_str())
+    {
+        return Err(field.error("is not supported: submounts are included, with the same access"));
+    }
+    fields.finish(&[("selinux", "")], &mut Vec::new())?;
+    Ok(BindSettings { propagation, create_mountpoint })
 }
 
 /// A path in the container without `..`, which the API refuses.
@@ -198,14 +192,6 @@ fn recursive(propagation: &str) -> String {
     match propagation {
         "private" | "shared" | "slave" => format!("r{propagation}"),
         _ => propagation.to_owned(),
-    }
-}
-
-fn options_name(kind: &str) -> &'static str {
-    match kind {
-        BIND => "BindOptions",
-        TMPFS => "TmpfsOptions",
-        _ => "VolumeOptions",
     }
 }
 
@@ -229,40 +215,40 @@ fn bind_source(
     Ok(path)
 }
 
-/// The declaration of a volume; `None` for one without a name.
-fn volume<'c>(
+/// The mount of a declared volume, or of an anonymous one if the name is empty.
+fn volume(
     item: &ComposeField<'_>,
     name: &str,
-    context: &ServiceContext<'c>,
-) -> ComposeResult<Option<&'c DeclaredVolume>> {
+    target: &str,
+    context: &ServiceContext<'_>,
+) -> ComposeResult<TaskMount> {
     if name.is_empty() {
-        return Ok(None);
+        return Ok(TaskMount::volume("", target));
     }
-    let volume = context.objects.volumes.get(name);
     let why = || item.error(format!("{name} is not declared in the section `volumes` of the file"));
-    volume.map(Some).ok_or_else(why)
+    let volume = context.objects.volumes.get(name).ok_or_else(why)?;
+    Ok(TaskMount {
+        volume_options: volume.options.clone(),
+        ..TaskMount::volume(&volume.name, target)
+    })
 }
 
 /// Reads `TARGET:size=64m,mode=1770,uid=5,exec`. The API knows which other options there are.
-fn read_tmpfs(text: &str) -> Value {
+fn read_tmpfs(text: &str) -> TaskMount {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
-    let (mut read, mut others) = (JsonMembers::new(), Vec::new());
+    let mut mount = TaskMount::tmpfs(target);
+    let settings = &mut mount.tmpfs_options;
     let options = options.split(',').map(str::trim);
     for option in options.filter(|one| !one.is_empty() && !TMPFS_DEFAULTS.contains(one)) {
-        let member = match option.split_once('=') {
-            Some(("size", size)) => size::parse_binary(size).map(|size| ("SizeBytes", size)),
-            Some(("mode", mode)) => i64::from_str_radix(mode, 8).ok().map(|mode| ("Mode", mode)),
-            _ => None,
-        };
-        match member {
-            Some((name, value)) => put(&mut read, name, value),
-            None => others.push(json!(option.splitn(2, '=').collect::<Vec<_>>())),
+        match option.split_once('=') {
+            Some(("size", size)) if let Some(size) = size::parse_binary(size) => {
+                settings.size_bytes = size
+            }
+            Some(("mode", mode)) if let Ok(mode) = u32::from_str_radix(mode, 8) => {
+                settings.mode = mode
+            }
+            _ => settings.options.push(option.splitn(2, '=').map(str::to_owned).collect()),
         }
     }
-    put(&mut read, "Options", others);
-    let mut mount = JsonMembers::new();
-    put(&mut mount, "Type", TMPFS);
-    put(&mut mount, "Target", target);
-    put(&mut mount, "TmpfsOptions", read);
-    Value::Object(mount)
+    mount
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use serde_json::Value;
+use pontoon_docker_types::error::ServicePart;
+use pontoon_docker_types::spec::PublishedPort;
 
-use super::ServiceContext;
+use super::{ServiceContext, ServicePlaces};
 use crate::error::ComposeResult;
 use crate::fields::ComposeField;
 use crate::limits;
-use crate::objects::{JsonMembers, put};
 use crate::short::{ShortPorts, pairs};
 
 const INGRESS: &str = "ingress";
@@ -18,19 +18,20 @@ const INGRESS: &str = "ingress";
 pub(super) fn read(
     field: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
-) -> ComposeResult<Vec<Value>> {
+    places: &mut ServicePlaces,
+) -> ComposeResult<Vec<PublishedPort>> {
     let mut ports = Vec::new();
     for item in field.items()? {
+        let earlier = ports.len();
         read_port(&item, context, &mut ports)?;
+        for port in &ports[earlier..] {
+            places.add(ServicePart::Port(port.published_port), &item);
+        }
         limits::PORTS.check(context.scope.loader, field, ports.len())?;
     }
     let mut seen = BTreeSet::new();
-    let key = |port: &Value| {
-        ["PublishedPort", "TargetPort", "Protocol", "PublishMode"]
-            .map(|name| port[name].to_string())
-    };
-    ports.retain(|port| seen.insert(key(port)));
-    ports.sort_by_key(|port| port["PublishedPort"].as_u64());
+    ports.retain(|port| seen.insert(PublishedPort { name: String::new(), ..port.clone() }));
+    ports.sort_by_key(|port| port.published_port);
     Ok(ports)
 }
 
@@ -49,22 +50,27 @@ fn port_name(text: &str) -> String {
 }
 
 /// A port in Docker's API. The number 0 publishes any port.
-pub(super) fn published_port(numbers: (u16, u16), protocol: &str, mode: &str, name: &str) -> Value {
-    let (published, target) = numbers;
+pub(super) fn published_port(
+    numbers: (u16, u16),
+    protocol: &str,
+    mode: &str,
+    name: &str,
+) -> PublishedPort {
+    let (published_port, target_port) = numbers;
     let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_lowercase() };
-    let mut port = JsonMembers::new();
-    put(&mut port, "Name", port_name(name));
-    put(&mut port, "Protocol", protocol);
-    put(&mut port, "TargetPort", target);
-    put(&mut port, "PublishedPort", (published != 0).then_some(published));
-    put(&mut port, "PublishMode", mode);
-    Value::Object(port)
+    PublishedPort {
+        name: port_name(name),
+        protocol,
+        target_port,
+        published_port,
+        publish_mode: mode.to_owned(),
+    }
 }
 
 fn read_port(
     item: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
-    ports: &mut Vec<Value>,
+    ports: &mut Vec<PublishedPort>,
 ) -> ComposeResult<()> {
     if let Some(text) = item.node.text() {
         let ShortPorts { address, ports: numbers, protocol } =

@@ -2,49 +2,50 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use pontoon_docker_types::spec::{ConfigUse, DockerContainerSpec, FileTarget, SecretUse};
+use pontoon_model::docker::Healthcheck;
+use serde::{Deserialize, Serialize};
 
 use super::environment::{read_environment, read_labels};
-use super::{ServiceContext, ServiceDraft};
+use super::{ServiceContext, StackService};
+use crate::contents::AppContent;
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
 use crate::limits;
-use crate::objects::{DeclaredObject, JsonMembers, ProjectScope, put};
+use crate::objects::{DeclaredObject, ProjectScope};
 
 /// The permissions of the files of secrets and configs.
 const FILE_MODE: u32 = 0o444;
+
+/// What a pre-deploy command changes in the container of its service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreDeploy {
+    pub entrypoint: Option<Vec<String>>,
+    pub arguments: Vec<String>,
+    pub user: Option<String>,
+}
 
 /// Reads the fields about the program.
 pub(super) fn read(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
-    let container = &mut draft.container;
-    let (program, arguments) = read_command(fields, context)?;
-    put(container, "Command", program);
-    put(container, "Args", arguments);
-    for (name, member) in [
-        ("hostname", "Hostname"),
-        ("working_dir", "Dir"),
-        ("user", "User"),
-        ("stop_signal", "StopSignal"),
-    ] {
-        put(container, member, fields.read(name, ComposeField::text)?);
-    }
-    for (name, member) in
-        [("tty", "TTY"), ("stdin_open", "OpenStdin"), ("read_only", "ReadOnly"), ("init", "Init")]
-    {
-        put(container, member, fields.read(name, ComposeField::flag)?);
-    }
-    put(container, "Groups", fields.read("group_add", ComposeField::texts)?);
-    put(container, "StopGracePeriod", fields.read("stop_grace_period", ComposeField::duration)?);
-    let labels = read_labels(fields, context)?;
-    put(container, "Labels", context.scope.labels(labels));
-    put(container, "Env", read_environment(fields, context)?);
-    if let Some(field) = fields.take("healthcheck") {
-        put(container, "Healthcheck", read_health(&field, context)?);
-    }
+    let container = &mut draft.spec.container.config;
+    (container.command, container.args) = read_command(fields, context)?;
+    container.hostname = fields.value("hostname", ComposeField::text)?;
+    container.dir = fields.value("working_dir", ComposeField::text)?;
+    container.user = fields.value("user", ComposeField::text)?;
+    container.stop_signal = fields.value("stop_signal", ComposeField::text)?;
+    container.tty = fields.value("tty", ComposeField::flag)?;
+    container.open_stdin = fields.value("stdin_open", ComposeField::flag)?;
+    container.read_only = fields.value("read_only", ComposeField::flag)?;
+    container.init = fields.value("init", ComposeField::flag)?;
+    container.groups = fields.value("group_add", ComposeField::texts)?;
+    container.stop_grace_period = fields.read("stop_grace_period", ComposeField::period)?;
+    container.labels = context.scope.labels(read_labels(fields, context)?);
+    container.env = read_environment(fields, context)?;
+    container.healthcheck = fields.value("healthcheck", |field| read_health(field, context))?;
     read_contents(fields, context, container)
 }
 
@@ -52,7 +53,7 @@ pub(super) fn read(
 fn read_contents(
     fields: &mut FieldReader<'_>,
     context: &ServiceContext<'_>,
-    container: &mut JsonMembers,
+    container: &mut DockerContainerSpec,
 ) -> ComposeResult<()> {
     let (scope, objects) = (context.scope, context.objects);
     let secrets = read_files(fields.take("secrets"), "Secret", &objects.secrets, scope)?;
@@ -60,38 +61,40 @@ fn read_contents(
 
     let hidden = configs.extract_if(.., |(config, _)| config.is_hidden(scope));
     let hidden = Vec::from_iter(hidden.map(|(config, mut file)| {
-        let path = file["Name"].as_str().unwrap_or_default().trim_start_matches('/');
-        file["Name"] = json!(format!("/{path}"));
+        file.name = format!("/{}", file.name.trim_start_matches('/'));
         (config, file)
     }));
-    for (kind, files) in [("Secret", [secrets, hidden].concat()), ("Config", configs)] {
-        let used = |(object, file): (&DeclaredObject, Value)| json!({"File": file, (format!("{kind}Name")): object.name});
-        put(container, &format!("{kind}s"), Vec::from_iter(files.into_iter().map(used)));
+    for (secret, file) in secrets.into_iter().chain(hidden) {
+        let secret_name = secret.name.clone();
+        container.secrets.push(SecretUse { file, secret_id: String::new(), secret_name });
+    }
+    for (config, file) in configs {
+        let config_name = config.name.clone();
+        container.configs.push(ConfigUse { file, config_id: String::new(), config_name });
     }
     Ok(())
 }
 
-/// Reads `x-pre_deploy`, as the members that it replaces in the container.
+/// Reads `x-pre_deploy`.
 pub(super) fn read_pre_deploy(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-) -> ComposeResult<Option<JsonMembers>> {
+) -> ComposeResult<Option<PreDeploy>> {
     let Some(field) = fields.take("x-pre_deploy") else { return Ok(None) };
     if context.scope.loader.kept.is_none() {
         context.notices.push(field.message("has no effect: only `pontoon deploy` runs it"));
         return Ok(None);
     }
 
-    let (mut fields, mut changes) = (field.reader()?, JsonMembers::new());
+    let mut fields = field.reader()?;
     let (program, arguments) = read_command(&mut fields, context)?;
     if program.is_empty() && arguments.is_empty() {
         return Err(field.error("needs the field `command`"));
     }
-    put(&mut changes, "Command", program);
-    put(&mut changes, "User", fields.read("user", ComposeField::text)?);
-    changes.insert("Args".to_owned(), json!(arguments));
+    let entrypoint = Some(program).filter(|words| !words.is_empty());
+    let user = fields.read("user", ComposeField::text)?.filter(|user| !user.is_empty());
     fields.refuse_others("is not supported; a step has `command`, `entrypoint` and `user`")?;
-    Ok(Some(changes))
+    Ok(Some(PreDeploy { entrypoint, arguments, user }))
 }
 
 /// Reads `entrypoint` and `command`.
@@ -128,9 +131,9 @@ fn read_command(
 fn read_health(
     field: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
-) -> ComposeResult<JsonMembers> {
+) -> ComposeResult<Option<Healthcheck>> {
     let mut fields = field.reader()?;
-    let mut health = JsonMembers::new();
+
     let test = match fields.take("test") {
         None => Vec::new(),
         Some(test) => {
@@ -141,22 +144,27 @@ fn read_health(
             shell.into_iter().chain(words).collect()
         }
     };
-    if fields.read("disable", ComposeField::flag)? == Some(true) {
-        health.insert("Test".to_owned(), json!(["NONE"]));
-    } else {
-        put(&mut health, "Test", test);
-    }
-    for (name, member) in [
-        ("interval", "Interval"),
-        ("timeout", "Timeout"),
-        ("start_period", "StartPeriod"),
-        ("start_interval", "StartInterval"),
+    let is_disabled = fields.value("disable", ComposeField::flag)?;
+    let test = if is_disabled { vec!["NONE".to_owned()] } else { test };
+    let mut is_stated = !test.is_empty();
+    let mut health = Healthcheck { test, ..Healthcheck::default() };
+    for (name, time) in [
+        ("interval", &mut health.interval),
+        ("timeout", &mut health.timeout),
+        ("start_period", &mut health.start_period),
+        ("start_interval", &mut health.start_interval),
     ] {
-        put(&mut health, member, fields.read(name, ComposeField::duration)?);
+        if let Some(value) = fields.read(name, ComposeField::duration)? {
+            *time = value;
+            is_stated = true;
+        }
     }
-    put(&mut health, "Retries", fields.read("retries", ComposeField::count)?);
+    if let Some(retries) = fields.read("retries", ComposeField::count)? {
+        health.retries = i64::try_from(retries).unwrap_or(i64::MAX);
+        is_stated = true;
+    }
     fields.finish(&[], &mut Vec::new())?;
-    Ok(health)
+    Ok(is_stated.then_some(health))
 }
 
 /// Reads `secrets` or `configs`: files in the container. The IDs are added when the service is
@@ -164,9 +172,9 @@ fn read_health(
 fn read_files<'d>(
     field: Option<ComposeField<'_>>,
     kind: &str,
-    declared: &'d BTreeMap<String, DeclaredObject>,
+    declared: &'d BTreeMap<String, DeclaredObject<AppContent>>,
     scope: &ProjectScope<'_>,
-) -> ComposeResult<Vec<(&'d DeclaredObject, Value)>> {
+) -> ComposeResult<Vec<(&'d DeclaredObject<AppContent>, FileTarget)>> {
     let Some(field) = field else { return Ok(Vec::new()) };
     let (items, mut files) = (field.items()?, Vec::new());
     limits::MOUNTS.check(scope.loader, &field, items.len())?;
@@ -191,13 +199,13 @@ fn read_files<'d>(
         };
         object.problem.clone().map_or(Ok(()), Err)?;
         let root = || "0".to_owned();
-        let file = json!({
-            "Name": target.unwrap_or(source),
-            "UID": uid.unwrap_or_else(root),
-            "GID": gid.unwrap_or_else(root),
-            "Mode": mode.unwrap_or(FILE_MODE),
-        });
-        files.retain(|(_, earlier): &(_, Value)| earlier["Name"] != file["Name"]);
+        let file = FileTarget {
+            name: target.unwrap_or(source),
+            uid: uid.unwrap_or_else(root),
+            gid: gid.unwrap_or_else(root),
+            mode: mode.unwrap_or(FILE_MODE),
+        };
+        files.retain(|(_, earlier): &(_, FileTarget)| earlier.name != file.name);
         files.push((object, file));
     }
     files.sort_by_key(|(object, _)| &object.name);

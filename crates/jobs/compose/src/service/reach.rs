@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use pontoon_docker_types::spec::{DnsSettings, TaskNetwork};
 
-use super::{DependencyCondition, ServiceContext, ServiceDependency, ServiceDraft, ports};
+use super::{DependencyCondition, ServiceContext, ServiceDependency, StackService, ports};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
 use crate::merge::as_hosts;
-use crate::objects::{DeclaredObject, JsonMembers, put};
+use crate::networks::AppNetwork;
+use crate::objects::DeclaredObject;
 use crate::short::pair;
 use crate::yaml::YamlMap;
 
@@ -37,31 +38,25 @@ const NETWORK_WITHOUT_EFFECT: FieldsWithoutEffect = &[
 pub(super) fn read(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
-    let networks = read_networks(fields, context, draft)?;
-    let is_in_host = networks.iter().any(|network| network["Target"] == HOST_NETWORK);
-    put(&mut draft.task, "Networks", networks);
+    draft.spec.networks = read_networks(fields, context, draft)?;
     if let Some(field) = fields.take("ports") {
-        let ports = ports::read(&field, context)?;
-        if is_in_host && !ports.is_empty() {
+        let ports = ports::read(&field, context, &mut draft.place)?;
+        if draft.spec.uses_host_network() && !ports.is_empty() {
             let why = "has no effect: containers open the ports of their node themselves";
             context.notices.push(field.message(why));
         } else {
-            put(&mut draft.endpoint, "Ports", ports);
+            draft.spec.endpoint.ports = ports;
         }
     }
-    let mut resolver = JsonMembers::new();
-    for (name, member) in [("dns", "Nameservers"), ("dns_search", "Search"), ("dns_opt", "Options")]
-    {
-        let mut texts = fields.read(name, ComposeField::texts)?.unwrap_or_default();
+    let config = &mut draft.spec.container.config;
+    let DnsSettings { nameservers, search, options } = &mut config.dns_config;
+    for (name, texts) in [("dns", nameservers), ("dns_search", search), ("dns_opt", options)] {
+        *texts = fields.value(name, ComposeField::texts)?;
         texts.retain(|text| !text.is_empty());
-        put(&mut resolver, member, texts);
     }
-    put(&mut draft.container, "DNSConfig", resolver);
-    if let Some(field) = fields.take("extra_hosts") {
-        put(&mut draft.container, "Hosts", read_hosts(&field)?);
-    }
+    config.hosts = fields.value("extra_hosts", read_hosts)?;
     Ok(())
 }
 
@@ -80,8 +75,8 @@ fn is_empty(field: &ComposeField<'_>) -> bool {
 fn read_networks(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
-) -> ComposeResult<Vec<Value>> {
+    draft: &mut StackService,
+) -> ComposeResult<Vec<TaskNetwork>> {
     let field = fields.take("networks").filter(|field| !is_empty(field));
     let mut default = DEFAULT_NETWORK.to_owned();
     if let Some(mode) = fields.take_filled("network_mode") {
@@ -95,7 +90,12 @@ fn read_networks(
                 let why = "has no effect without a network";
                 context.notices.extend(fields.take("ports").map(|ports| ports.message(why)));
             }
-            HOST_NETWORK => return Ok(vec![json!({"Target": HOST_NETWORK})]),
+            HOST_NETWORK => {
+                return Ok(vec![TaskNetwork {
+                    target: HOST_NETWORK.to_owned(),
+                    ..TaskNetwork::default()
+                }]);
+            }
             other if let Some(service) = other.strip_prefix("service:") => {
                 let (service, condition) = (service.to_owned(), DependencyCondition::Started);
                 let place = mode.place();
@@ -112,50 +112,62 @@ fn read_networks(
             }
         }
     }
-    let mut attachments = Vec::new();
-    match &field {
-        Some(field) if field.node.map().is_some() => {
-            for (name, field) in field.entries()? {
-                let mut fields = field.reader()?;
-                let aliases = fields.read("aliases", ComposeField::texts)?.unwrap_or_default();
-                let options = fields.read("driver_opts", ComposeField::labels)?;
-                fields.finish(NETWORK_WITHOUT_EFFECT, context.notices)?;
-                attachments.push((name.to_owned(), aliases, json!(options)));
-            }
-        }
-        Some(field) => {
-            let names = field.texts()?.into_iter();
-            attachments.extend(names.map(|name| (name, Vec::new(), Value::Null)));
-        }
-        None => attachments.push((default, Vec::new(), Value::Null)),
-    }
+    let attachments = match &field {
+        Some(field) => read_attachments(field, context)?,
+        None => vec![TaskNetwork { target: default, ..TaskNetwork::default() }],
+    };
     let further = context.objects.aliases.get(context.name);
     let mut networks = Vec::new();
-    for (name, mut aliases, options) in attachments {
+    for attachment in attachments {
+        let TaskNetwork { target: name, mut aliases } = attachment;
         let Some(network) = context.objects.networks.get(&name) else {
             let why = format!("{name} is not declared in the section `networks` of the file");
             return Err(field.map_or_else(|| crate::ComposeError::new(&why), |f| f.error(&why)));
         };
         network.problem.clone().map_or(Ok(()), Err)?;
-        let mut attachment = JsonMembers::new();
-        put(&mut attachment, "Target", network.name.as_str());
-        put(&mut attachment, "DriverOpts", options);
-        if network.name != HOST_NETWORK {
-            aliases.extend(further.into_iter().flatten().cloned());
-            aliases.retain(|alias| alias != context.name);
-            aliases.push(context.name.to_owned());
-            put(&mut attachment, "Aliases", with_domain(aliases, network));
+        aliases.extend(further.into_iter().flatten().cloned());
+        aliases.retain(|alias| alias != context.name);
+        aliases.push(context.name.to_owned());
+        if network.name == HOST_NETWORK {
+            aliases.clear();
         }
         draft.networks.insert(name);
-        networks.push(Value::Object(attachment));
+        networks.push(TaskNetwork {
+            target: network.name.clone(),
+            aliases: with_domain(aliases, network),
+        });
     }
-    networks.sort_by_key(|network| network["Target"].as_str().map(str::to_owned));
+    networks.sort_by(|left, right| left.target.cmp(&right.target));
     Ok(networks)
+}
+
+/// Reads `networks`. The targets are the names in the file.
+fn read_attachments(
+    field: &ComposeField<'_>,
+    context: &mut ServiceContext<'_>,
+) -> ComposeResult<Vec<TaskNetwork>> {
+    if field.node.map().is_none() {
+        let plain = |target| TaskNetwork { target, ..TaskNetwork::default() };
+        return Ok(field.texts()?.into_iter().map(plain).collect());
+    }
+    let mut attachments = Vec::new();
+    for (name, field) in field.entries()? {
+        let mut fields = field.reader()?;
+        let aliases = fields.value("aliases", ComposeField::texts)?;
+        if let Some(options) = fields.take("driver_opts").filter(|options| !is_empty(options)) {
+            return Err(
+                options.error("is not supported: networks have no options for each service")
+            );
+        }
+        fields.finish(NETWORK_WITHOUT_EFFECT, context.notices)?;
+        attachments.push(TaskNetwork { target: name.to_owned(), aliases });
+    }
+    Ok(attachments)
 }
 
 /// Adds the names `ALIAS.NETWORK` if the network has a dot. The cluster answers them only for the
 /// name that the network has there.
-fn with_domain(aliases: Vec<String>, network: &DeclaredObject) -> Vec<String> {
+fn with_domain(aliases: Vec<String>, network: &DeclaredObject<AppNetwork>) -> Vec<String> {
     let domain = network.wanted.contains('.').then_some(&network.wanted);
     let qualified = aliases.iter().filter_map(|alias| Some(format!("{alias}.{}", domain?)));
     let known: BTreeSet<&String> = aliases.iter().collect();

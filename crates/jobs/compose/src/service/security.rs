@@ -1,41 +1,41 @@
-//! Reads the privileges of a service's containers. Docker's API has no fields for privileged
-//! services and for devices, so they are sent as labels of the service.
+//! Reads the privileges of a service's containers.
 
 use std::collections::BTreeSet;
 
-use pontoon_docker_types::spec::{LABEL_DEVICES, LABEL_PRIVILEGED};
-use serde_json::{Value, json};
+use pontoon_docker_types::app::parse_device;
+use pontoon_docker_types::spec::ContainerPrivileges;
+use pontoon_model::docker::Ulimit;
 
-use super::ServiceDraft;
-use crate::error::ComposeResult;
+use super::StackService;
+use crate::error::{ComposeResult, plain_message};
 use crate::fields::{ComposeField, FieldReader};
-use crate::objects::{JsonMembers, put};
 
 const ALL: &str = "ALL";
 
 /// Reads the fields about privileges and limits of processes.
-pub(super) fn read(fields: &mut FieldReader<'_>, draft: &mut ServiceDraft) -> ComposeResult<()> {
+pub(super) fn read(fields: &mut FieldReader<'_>, draft: &mut StackService) -> ComposeResult<()> {
     let add = fields.read("cap_add", ComposeField::texts)?.unwrap_or_default();
     let drop = fields.read("cap_drop", ComposeField::texts)?.unwrap_or_default();
     let (add, mut drop) = (capabilities(&add), capabilities(&drop));
     drop.retain(|capability| !add.contains(capability));
-    let container = &mut draft.container;
-    put(container, "CapabilityAdd", json!(add));
-    put(container, "CapabilityDrop", json!(drop));
-    put(container, "Sysctls", json!(fields.read("sysctls", ComposeField::labels)?));
-    put(container, "OomScoreAdj", fields.read("oom_score_adj", ComposeField::integer)?);
-    if let Some(field) = fields.take("ulimits") {
-        put(container, "Ulimits", read_ulimits(&field)?);
-    }
-    if let Some(field) = fields.take("security_opt") {
-        put(container, "Privileges", read_privileges(&field)?);
-    }
-    if fields.read("privileged", ComposeField::flag)? == Some(true) {
-        draft.labels.insert(LABEL_PRIVILEGED.to_owned(), "true".to_owned());
-    }
-    if let Some(field) = fields.take("devices") {
-        let devices = field.items()?.iter().map(read_device).collect::<ComposeResult<Vec<_>>>()?;
-        draft.labels.insert(LABEL_DEVICES.to_owned(), devices.join(","));
+    let container = &mut draft.spec.container;
+    let config = &mut container.config;
+    config.capability_add = Vec::from_iter(add);
+    config.capability_drop = Vec::from_iter(drop);
+    config.sysctls = fields.value("sysctls", ComposeField::labels)?;
+    config.oom_score_adj = fields.value("oom_score_adj", ComposeField::integer)?;
+    config.ulimits = fields.value("ulimits", read_ulimits)?;
+    config.privileges = fields.value("security_opt", read_privileges)?;
+    container.privileged = fields.value("privileged", ComposeField::flag)?;
+
+    let devices = fields.read("devices", ComposeField::items)?;
+    draft.is_exclusive |= devices.is_some();
+    for item in devices.unwrap_or_default() {
+        for text in read_device(&item)?.split(',').filter(|text| !text.is_empty()) {
+            let device =
+                parse_device(text).map_err(|error| item.error(plain_message(&error.message)))?;
+            container.devices.push(device);
+        }
     }
     Ok(())
 }
@@ -52,7 +52,7 @@ fn capabilities(names: &[String]) -> BTreeSet<String> {
     if names.contains(ALL) { BTreeSet::from([ALL.to_owned()]) } else { names }
 }
 
-fn read_ulimits(field: &ComposeField<'_>) -> ComposeResult<Vec<Value>> {
+fn read_ulimits(field: &ComposeField<'_>) -> ComposeResult<Vec<Ulimit>> {
     let mut limits = Vec::new();
     for (name, field) in field.entries()? {
         let (soft, hard) = if field.node.text().is_some() {
@@ -66,26 +66,22 @@ fn read_ulimits(field: &ComposeField<'_>) -> ComposeResult<Vec<Value>> {
             let both = soft.zip(hard);
             both.ok_or_else(|| field.error("needs the fields `soft` and `hard`"))?
         };
-        limits.push(json!({"Name": name, "Soft": soft, "Hard": hard}));
+        limits.push(Ulimit { name: name.to_owned(), soft, hard });
     }
     Ok(limits)
 }
 
 /// Reads `security_opt`: `NAME`, `NAME:VALUE` or `NAME=VALUE`.
-fn read_privileges(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
-    let mut privileges = JsonMembers::new();
+fn read_privileges(field: &ComposeField<'_>) -> ComposeResult<ContainerPrivileges> {
+    let mut privileges = ContainerPrivileges::default();
     for item in field.items()? {
         let text = item.text()?;
         let (name, value) = text.split_once(['=', ':']).unwrap_or((&text, ""));
         match (name, value) {
-            ("no-new-privileges", "" | "true") => put(&mut privileges, "NoNewPrivileges", true),
+            ("no-new-privileges", "" | "true") => privileges.no_new_privileges = true,
             ("no-new-privileges", "false") => {}
-            ("seccomp", "unconfined") => {
-                privileges.insert("Seccomp".to_owned(), json!({"Mode": "unconfined"}));
-            }
-            ("apparmor", "unconfined") => {
-                privileges.insert("AppArmor".to_owned(), json!({"Mode": "disabled"}));
-            }
+            ("seccomp", "unconfined") => "unconfined".clone_into(&mut privileges.seccomp.mode),
+            ("apparmor", "unconfined") => "disabled".clone_into(&mut privileges.app_armor.mode),
             // The defaults, and SELinux labels, which containers do not have here.
             ("seccomp" | "apparmor", "default" | "builtin" | "docker-default") | ("label", _) => {}
             _ => {

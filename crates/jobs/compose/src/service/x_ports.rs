@@ -1,54 +1,51 @@
-//! Reads `x-ports`, Uncloud's extension of Compose files: routes by host name, which become the
-//! label `pontoon.io/ingress`, and published ports.
+//! Reads `x-ports`, Uncloud's extension of Compose files: routes by hostname, and published ports.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use pontoon_docker_types::error::ServicePart;
+use pontoon_docker_types::spec::PublishedPort;
 use pontoon_model::ingress_label::{self, LABEL_ROUTES};
-use serde_json::Value;
 
-use super::{ServiceContext, ServiceDraft, ports};
+use super::{ServiceContext, StackService, ports};
 use crate::error::ComposeResult;
 use crate::fields::FieldReader;
-use crate::objects::put;
 
 const FORMS: &str = "write HOST:PORT/https, HOST:PORT/http or PORT:PORT/tcp@host";
 
 /// An item of `x-ports`.
 #[derive(Debug, PartialEq)]
 enum ExtensionPort {
-    /// A part of the label.
-    Route(String),
-    Published(Value),
+    Route { host: String, text: String },
+    Published(PublishedPort),
 }
 
 /// Adds `x-ports` to what `ports` and the labels say.
 pub(super) fn read(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
-    draft: &mut ServiceDraft,
+    draft: &mut StackService,
 ) -> ComposeResult<()> {
     let Some(field) = fields.take("x-ports") else { return Ok(()) };
-    let mut networks = draft.task.get("Networks").and_then(Value::as_array).into_iter().flatten();
-    let is_in_host = networks.any(|network| network["Target"] == "host");
-    let mut routes: Vec<String> = draft.labels.remove(LABEL_ROUTES).into_iter().collect();
-    let earlier = draft.endpoint.get("Ports").and_then(Value::as_array);
-    let mut published = earlier.cloned().unwrap_or_default();
-    let mut seen: BTreeSet<String> = published.iter().map(Value::to_string).collect();
+    let is_in_host = draft.spec.uses_host_network();
+    let mut seen = BTreeSet::from_iter(draft.spec.endpoint.ports.clone());
     for item in field.items()? {
         match parse(&item.text()?).map_err(|why| item.error(why))? {
-            ExtensionPort::Route(route) => routes.push(route),
+            ExtensionPort::Route { host, text } => {
+                let added = draft.spec.routes.add(&text);
+                added.map_err(|why| item.error(format!("the label {LABEL_ROUTES}: {why}")))?;
+                draft.place.add(ServicePart::Route(host), &item);
+            }
             ExtensionPort::Published(_) if is_in_host => {
                 let why = "has no effect: containers open the ports of their node themselves";
                 context.notices.push(item.message(why));
             }
-            ExtensionPort::Published(port) if !seen.insert(port.to_string()) => {}
-            ExtensionPort::Published(port) => published.push(port),
+            ExtensionPort::Published(port) if !seen.insert(port.clone()) => {}
+            ExtensionPort::Published(port) => {
+                draft.place.add(ServicePart::Port(port.published_port), &item);
+                draft.spec.endpoint.ports.push(port);
+            }
         }
-    }
-    put(&mut draft.endpoint, "Ports", published);
-    if !routes.is_empty() {
-        draft.labels.insert(LABEL_ROUTES.to_owned(), routes.join(","));
     }
     Ok(())
 }
@@ -101,5 +98,6 @@ fn route(
         return Err(format!("nodes serve {scheme} on port {usual}, not on {port}"));
     }
     let route = format!("{host}:{target}/{scheme}");
-    ingress_label::parse(&route).map(|_| ExtensionPort::Route(route))
+    ingress_label::parse(&route)
+        .map(|_| ExtensionPort::Route { host: host.to_lowercase(), text: route })
 }

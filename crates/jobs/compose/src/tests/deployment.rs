@@ -61,6 +61,9 @@ fn comparable(requests: impl Iterator<Item = (String, Value)>) -> BTreeMap<Strin
                 file[member] = json!("");
             }
         }
+        if let Some(isolation) = request.pointer_mut("/TaskTemplate/ContainerSpec/Isolation") {
+            assert_eq!(isolation.take(), "default");
+        }
         (format!("{path} {}", request["Name"]), without_empty(&request))
     };
     requests.map(comparable).collect()
@@ -236,7 +239,7 @@ async fn images_stay_while_their_registry_does_not_answer() {
     let mock = engine();
     let engine = mock.start(directory.path(), "docker.sock").await;
     std::fs::write(directory.path().join("p.yaml"), "services: {a: {image: 'x/a:1'}}").unwrap();
-    let (image, platforms) = ("x/a:1@sha256:0", json!([{"OS": "linux"}]));
+    let (image, platforms) = ("x/a:1@sha256:0", json!([{"Architecture": "", "OS": "linux"}]));
     let service = json!({
         "Name": "p_a",
         "Labels": {"com.docker.stack.image": "x/a:1"},

@@ -180,7 +180,7 @@ fn wrong_projects_are_refused() {
 fn the_documents_of_a_file_are_merged() {
     let text = "---\nservices: {a: {image: a, scale: 2}}\n---\nservices: {a: {image: b}}\n---\n";
     let stack = loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", text)]).unwrap();
-    let spec = &stack.services[0].spec;
+    let spec = &stack.services[0].request();
     assert_eq!(spec["TaskTemplate"]["ContainerSpec"]["Image"], "b");
     assert_eq!(spec["Mode"]["Replicated"]["Replicas"], 2);
 }

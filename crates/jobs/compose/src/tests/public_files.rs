@@ -83,7 +83,7 @@ fn their_fields_have_the_meaning_that_users_expect() {
 
     let cadvisor = spec("prometheus", "cadvisor");
     assert_eq!(cadvisor["Labels"]["pontoon.privileged"], "true");
-    assert_eq!(cadvisor["Labels"]["pontoon.devices"], "/dev/kmsg:/dev/kmsg");
+    assert_eq!(cadvisor["Labels"]["pontoon.devices"], "/dev/kmsg");
     let exporter = spec("prometheus", "nodeexporter");
     let exclude = exporter["TaskTemplate"]["ContainerSpec"]["Args"][1].as_str().unwrap();
     assert!(exclude.ends_with("etc)($|/)"), "{exclude}");

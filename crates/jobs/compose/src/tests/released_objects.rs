@@ -28,11 +28,9 @@ secrets: {key: {file: a.env}}
 configs: {page: {name: other, content: hello}}";
 
 fn service_objects(service: &DesiredService, namespace: &str) -> Value {
-    let mut spec = service.spec.clone();
-    // A deployment does this when it pins the images.
-    spec.change_container(1, |_| ());
+    let spec = &service.spec;
     let target = ServiceTarget::new(namespace, &spec.name);
-    let objects = spec::build(&spec, &target, &AssumedReferences);
+    let objects = spec::render(spec, &target, &AssumedReferences);
     let objects = objects.map(|objects| (objects.workload, objects.service, objects.labels));
 
     let dependencies = service.dependencies.iter();

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pontoon_compose::{DesiredService, DesiredStack};
-use pontoon_model::ingress_label::{LABEL_ROUTES, LabelRoute, Scheme};
+use pontoon_docker_types::app::Routes;
+use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::stack_previews::{Preview, SITE_USER, slug};
 use pontoon_routes::ingress::own::names::{
     BASIC_AUTH, BASIC_AUTH_SECRET, REDIRECT, RESPONSE_HEADERS,
@@ -18,10 +19,10 @@ const NO_INDEX: &str = "X-Robots-Tag: noindex";
 type Targets<'t> = BTreeSet<(String, &'t str, u16)>;
 
 /// Returns a variable with the URL of each service that has a site.
-pub(super) fn rename(desired: &mut DesiredStack, preview: &Preview) -> Vec<String> {
+pub(super) fn rename(desired: &mut DesiredStack, preview: &Preview) -> Result<Vec<String>, String> {
     let (hosts, mut urls) = (new_hosts(&desired.services, preview), Vec::new());
     for service in &mut desired.services {
-        let mut routes = service.routes();
+        let mut routes = service.spec.routes.to_vec();
         for route in &mut routes {
             route.host = hosts[&route.host].clone();
             if !preview.password.is_empty() {
@@ -29,22 +30,20 @@ pub(super) fn rename(desired: &mut DesiredStack, preview: &Preview) -> Vec<Strin
             }
         }
 
-        let labels = &mut service.spec.labels;
-        labels.remove(LABEL_ROUTES);
         let Some(first) = routes.first() else { continue };
         let name = slug(&service.name).replace('-', "_").to_uppercase();
         urls.push(format!("PONTOON_URL_{name}={}://{}", schemes(first)[0], place(first)));
 
         let items = BTreeSet::from_iter(routes.iter().flat_map(label_items));
-        labels.insert(LABEL_ROUTES.to_owned(), Vec::from_iter(items).join(","));
-        set_options(labels, &preview.password);
+        service.spec.routes = Routes::parse(&Vec::from_iter(items).join(","))?;
+        set_options(&mut service.spec.labels, &preview.password);
     }
 
     if urls.is_empty() {
         let advice = "it publishes no port, so give a service a host name with `x-ports`";
         desired.notices.push(format!("the preview has no site: {advice}"));
     }
-    urls
+    Ok(urls)
 }
 
 /// The new name of each host, after the service with its shortest path. Hosts with the same routes,
@@ -52,7 +51,7 @@ pub(super) fn rename(desired: &mut DesiredStack, preview: &Preview) -> Vec<Strin
 fn new_hosts(services: &[DesiredService], preview: &Preview) -> BTreeMap<String, String> {
     let mut old: BTreeMap<String, Targets<'_>> = BTreeMap::new();
     for service in services {
-        for LabelRoute { host, path, port, .. } in service.routes() {
+        for LabelRoute { host, path, port, .. } in service.spec.routes.iter().cloned() {
             old.entry(host).or_default().insert((path, service.name.as_str(), port));
         }
     }

@@ -20,7 +20,7 @@ pub(crate) fn isolated(file: &str) -> DesiredStack {
     let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
     let mut desired =
         DesiredStack::of(&StackName::new("default", "shop-a"), &version, &inputs).unwrap();
-    isolate(&mut desired, &preview);
+    isolate(&mut desired, &preview).unwrap();
     desired
 }
 
@@ -90,12 +90,15 @@ fn services_that_share_a_host_still_do() {
     );
     let [api, web] = [0, 1].map(|position| &desired.services[position].spec);
 
-    assert_eq!(api.labels[LABEL_ROUTES], "a-web.p.test/api:81/https");
-    assert_eq!(web.labels[LABEL_ROUTES], "a-web-2.p.test:90/https,a-web.p.test:80/https");
-    assert_eq!(api.labels[BASIC_AUTH], "preview:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=");
-    assert_eq!(api.labels[RESPONSE_HEADERS], "X-Robots-Tag: noindex");
+    assert_eq!(api.to_docker().labels[LABEL_ROUTES], "a-web.p.test/api:81/https");
     assert_eq!(
-        api.task_template.container_spec.env,
+        web.to_docker().labels[LABEL_ROUTES],
+        "a-web-2.p.test:90/https,a-web.p.test:80/https"
+    );
+    assert_eq!(api.to_docker().labels[BASIC_AUTH], "preview:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=");
+    assert_eq!(api.to_docker().labels[RESPONSE_HEADERS], "X-Robots-Tag: noindex");
+    assert_eq!(
+        api.container.config.env,
         ["PONTOON_URL_API=https://a-web.p.test/api", "PONTOON_URL_WEB=https://a-web.p.test"]
     );
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_docker_types::spec::DockerServiceSpec;
+use pontoon_docker_types::app::AppService;
 use pontoon_model::grant::{GrantKind, Grants};
 
 /// Successive ports need one grant. One that the cluster chooses is named after its container's.
-pub(crate) fn published(spec: &DockerServiceSpec) -> Grants {
-    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+pub(crate) fn published(spec: &AppService) -> Grants {
+    let ports = spec.endpoint.ports.iter();
     let ports = ports.filter(|port| port.publish_mode != "host").map(|port| {
         let protocol = if port.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };
         match port.published_port {

@@ -41,7 +41,7 @@ pub(crate) fn cache_with(stacks: &[&DesiredStack]) -> Cache {
         }
         for service in &stack.services {
             let target = ServiceTarget::new(namespace, &service.spec.name);
-            let mut objects = spec::build(&service.spec, &target, &AssumedReferences).unwrap();
+            let mut objects = spec::render(&service.spec, &target, &AssumedReferences).unwrap();
             set_labels(&mut objects.workload, &objects.labels);
             insert(&mut cache, objects.kind.resource(), objects.workload);
             if let Some(endpoint) = objects.service {

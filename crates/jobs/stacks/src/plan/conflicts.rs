@@ -8,8 +8,9 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_compose::DesiredStack;
 use pontoon_controllers::gateway_routes;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{DockerServiceSpec, PublishedPort, published_ports};
+use pontoon_docker_types::spec::{PublishedPort, published_ports};
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem;
 use pontoon_model::names::{INGRESS_CLASS, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
@@ -19,7 +20,7 @@ use pontoon_model::stack::StackName;
 use pontoon_model::stack_plan::Harm;
 use pontoon_services::{host_ports, named};
 
-use super::{LINES_MAX, Specs, routes, site_name, sites};
+use super::{LINES_MAX, Specs, site_name, sites};
 use crate::site::CONFLICTS;
 
 /// The proxy gives these up to any service that publishes them.
@@ -41,7 +42,7 @@ pub(super) fn find(
     cache: &Cache,
 ) -> Vec<Harm> {
     let neighbours = Neighbours { stack: &desired.name, is_preview: desired.is_preview, cache };
-    let wanted = Vec::from_iter(after.values().flat_map(|spec| routes(spec)));
+    let wanted = Vec::from_iter(after.values().flat_map(|spec| spec.routes.to_vec()));
     let mut harms = Vec::from_iter(after.keys().filter_map(|name| neighbours.taken_name(name)));
     harms.extend(wanted.iter().filter_map(|route| neighbours.taken_site(route)));
 
@@ -72,8 +73,8 @@ pub(super) fn find(
 }
 
 /// The ports whose numbers the file chooses.
-pub(super) fn ports_of(spec: &DockerServiceSpec) -> impl Iterator<Item = &PublishedPort> {
-    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+pub(super) fn ports_of(spec: &AppService) -> impl Iterator<Item = &PublishedPort> {
+    let ports = spec.endpoint.ports.iter();
     ports.filter(|port| port.published_port != 0)
 }
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_cache::{Cache, Key};
-use pontoon_compose::{DesiredObject, DesiredService, DesiredStack, STEP_LABEL};
+use pontoon_compose::{DesiredObject, DesiredService, DesiredStack};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::contents::content;
-use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_SCHEDULE, LABEL_VARIABLES};
 use pontoon_model::stack_plan::{PlannedAction, PlannedChange, PlannedKind};
 use pontoon_services::{UpdateEffect, effect, named};
 
@@ -55,7 +55,7 @@ pub(super) fn changes(
         } else if let Some(successor) = successors.get(name) {
             let detail = format!("makes way for {successor}");
             changes.push(PlannedChange { gap: true, ..line(PlannedAction::Remove, name, &detail) });
-        } else if !spec.labels.contains_key(STEP_LABEL) {
+        } else if !spec.is_step() {
             changes.push(line(PlannedAction::Remove, name, ""));
         }
     }
@@ -74,8 +74,8 @@ fn is_rewritten(object: &DesiredObject, namespace: &str, cache: &Cache) -> bool 
         .is_some_and(|wanted| present().is_some_and(|present| present != wanted))
 }
 
-fn size(spec: &DockerServiceSpec) -> String {
-    match (spec.labels.get(LABEL_SCHEDULE), spec.mode.tasks_at_once()) {
+fn size(spec: &AppService) -> String {
+    match (&spec.options.schedule, spec.mode.tasks_at_once()) {
         (Some(schedule), _) => format!("on the schedule {schedule}"),
         (None, None) => "on each node".to_owned(),
         (None, Some(1)) => String::new(),
@@ -84,7 +84,7 @@ fn size(spec: &DockerServiceSpec) -> String {
 }
 
 fn update(
-    old: &DockerServiceSpec,
+    old: &AppService,
     service: &DesiredService,
     effect: UpdateEffect,
     rewritten: &BTreeSet<String>,
@@ -117,10 +117,8 @@ fn update(
 
 /// Whether an update ends all tasks of a server before it starts one. Each node has a gap of its own
 /// in a global service.
-fn stops_all_first(old: &DockerServiceSpec, new: &DockerServiceSpec) -> bool {
-    let is_server = new.mode.replicated_job.is_none()
-        && new.mode.global_job.is_none()
-        && !new.labels.contains_key(LABEL_SCHEDULE);
+fn stops_all_first(old: &AppService, new: &AppService) -> bool {
+    let is_server = !new.is_job();
     let tasks = old.mode.tasks_at_once().min(new.mode.tasks_at_once()).unwrap_or(1);
     let config = new.update_config.as_ref();
     let at_once = config.map_or(1, |config| config.parallelism);
@@ -131,20 +129,20 @@ fn stops_all_first(old: &DockerServiceSpec, new: &DockerServiceSpec) -> bool {
         && (at_once == 0 || at_once >= tasks)
 }
 
-fn images(spec: &DockerServiceSpec) -> Vec<String> {
-    spec.containers().into_iter().map(|container| container.image).collect()
+fn images(spec: &AppService) -> Vec<String> {
+    spec.configs().map(|container| container.image.clone()).collect()
 }
 
-fn variables(spec: &DockerServiceSpec) -> (Option<&String>, BTreeSet<(String, String)>) {
-    (spec.labels.get(LABEL_VARIABLES), written(spec).collect())
+fn variables(spec: &AppService) -> (Option<&String>, BTreeSet<(String, String)>) {
+    (spec.container.variables_secret.as_ref(), written(spec).collect())
 }
 
 /// The names of its secrets and configs.
-fn files(spec: &DockerServiceSpec) -> BTreeSet<String> {
+fn files(spec: &AppService) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for container in spec.containers() {
-        names.extend(container.secrets.into_iter().map(|secret| secret.secret_name));
-        names.extend(container.configs.into_iter().map(|config| config.config_name));
+    for container in spec.configs() {
+        names.extend(container.secrets.iter().map(|secret| secret.secret_name.clone()));
+        names.extend(container.configs.iter().map(|config| config.config_name.clone()));
     }
     names
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_cache::{Cache, Key};
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_VARIABLES};
+use pontoon_docker_types::app::AppService;
 use pontoon_model::resource::SECRETS;
 use pontoon_model::stack::{StackVersion, VARIABLE_COMMIT};
 use pontoon_model::stack_plan::{PlannedChange, PlannedKind};
@@ -46,11 +46,12 @@ fn of_stack(version: &StackVersion) -> BTreeMap<String, &String> {
 
 /// The values of each variable in the containers of a service.
 fn of_service(
-    spec: &DockerServiceSpec,
+    spec: &AppService,
     desired: &DesiredStack,
     cache: &Cache,
 ) -> BTreeMap<String, BTreeSet<String>> {
-    let hidden = spec.labels.get(LABEL_VARIABLES).and_then(|name| in_secret(name, desired, cache));
+    let hidden =
+        spec.container.variables_secret.as_ref().and_then(|name| in_secret(name, desired, cache));
     let all = written(spec).chain(hidden.into_iter().flatten());
 
     let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -61,8 +62,8 @@ fn of_service(
 }
 
 /// The user's variables whose values are in a specification.
-pub(super) fn written(spec: &DockerServiceSpec) -> impl Iterator<Item = (String, String)> {
-    let lines = spec.containers().into_iter().flat_map(|container| container.env);
+pub(super) fn written(spec: &AppService) -> impl Iterator<Item = (String, String)> {
+    let lines = spec.configs().flat_map(|container| &container.env);
     lines.filter_map(|line| {
         let (name, value) = line.split_once('=')?;
         (name != VARIABLE_COMMIT).then(|| (name.to_owned(), value.to_owned()))

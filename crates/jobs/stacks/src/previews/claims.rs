@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_backoff::Schedule;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY, STORAGE_CLASS_LOCAL,
 };
@@ -151,7 +151,9 @@ impl Provision<'_> {
         let services = {
             let cache = host.view.read();
             let workloads = workloads_of(&name, &cache);
-            Vec::from_iter(workloads.filter_map(|workload| spec::read(workload, None, &*cache)))
+            Vec::from_iter(
+                workloads.filter_map(|workload| AppService::read(workload, None, &*cache)),
+            )
         };
         let wanted = volumes.iter().map(Mounted::name).collect();
         let sources = originals::find(self.desired, &wanted, &name.name, &services)?;

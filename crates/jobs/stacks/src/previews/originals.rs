@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_SCHEDULE};
+use pontoon_docker_types::app::AppService;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_services::mounted::{Mounted, Storage};
 
@@ -26,11 +26,11 @@ pub(super) fn find(
     desired: &DesiredStack,
     wanted: &BTreeSet<String>,
     parent: &str,
-    services: &[DockerServiceSpec],
+    services: &[AppService],
 ) -> Result<BTreeMap<String, Mounted>, String> {
     let mut originals = counterparts(desired, parent, services);
     let used = BTreeSet::from_iter(originals.values().map(Mounted::id));
-    let lasting = services.iter().filter(|spec| !spec.labels.contains_key(LABEL_SCHEDULE));
+    let lasting = services.iter().filter(|spec| !spec.is_scheduled());
     let mut unused = Mounted::by_id(lasting);
     unused.retain(|id, volume| !used.contains(id) && volume.storage() != Storage::Elsewhere);
 
@@ -67,7 +67,7 @@ fn is_own(volume: &Mounted) -> bool {
 fn counterparts(
     desired: &DesiredStack,
     parent: &str,
-    services: &[DockerServiceSpec],
+    services: &[AppService],
 ) -> BTreeMap<String, Mounted> {
     let (mut by_name, mut by_place) = (BTreeMap::new(), BTreeMap::new());
     for spec in services {

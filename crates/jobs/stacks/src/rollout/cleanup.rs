@@ -6,7 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
 use pontoon_cache::{Cache, CachedObject, Key};
-use pontoon_compose::{DesiredStack, STEP_LABEL, StackEvent, StackReporter};
+use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
+use pontoon_docker_types::app::LABEL_STEP;
 use pontoon_docker_types::names::{object_name, shown_labels};
 use pontoon_docker_types::spec::{self, ReferenceKind};
 use pontoon_model::docker::{PreviousService, previous_revision};
@@ -21,7 +22,7 @@ use crate::needs::{own_name, workloads_of};
 
 /// Removes the jobs of steps, also those that still run.
 pub(crate) async fn remove_steps(account: &Account<'_>, report: &StackReporter<'_>) {
-    let is_step = |workload: &CachedObject| shown_labels(workload.meta()).contains_key(STEP_LABEL);
+    let is_step = |workload: &CachedObject| shown_labels(workload.meta()).contains_key(LABEL_STEP);
     for why in remove_services(account, is_step, &drop).await {
         report(StackEvent::Notice(why));
     }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pontoon_cache::{Cache, CachedObject};
-use pontoon_compose::{DesiredService, DesiredStack, STEP_LABEL};
+use pontoon_compose::{DesiredService, DesiredStack};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
 use pontoon_services::{FoundService, named};
@@ -19,10 +19,10 @@ use crate::needs::{own_name, workloads_of};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a service must not share with its successor: published ports, and what it writes to.
-fn holdings(spec: &DockerServiceSpec) -> BTreeSet<String> {
-    let mounts = spec.containers().into_iter().flat_map(|container| container.mounts);
+fn holdings(spec: &AppService) -> BTreeSet<String> {
+    let mounts = spec.mounts();
     let written = mounts.filter(|mount| !mount.read_only && !mount.source.is_empty());
-    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = spec.endpoint.ports.iter();
     let ports = ports.filter(|port| port.published_port != 0);
 
     let ports = ports.map(|port| format!("port {}", port.published_port));
@@ -35,16 +35,14 @@ pub(crate) fn displaced_by(
     service: &DesiredService,
     cache: &Cache,
 ) -> BTreeSet<String> {
-    let read = |found: FoundService| spec::read(&found.workload, found.service(), cache);
+    let read = |found: FoundService| AppService::read(&found.workload, found.service(), cache);
     let present = named(cache, &desired.name.namespace, &service.spec.name).and_then(read);
     let gained = &holdings(&service.spec) - &present.as_ref().map(holdings).unwrap_or_default();
-    if gained.is_empty() || service.is_step {
+    if gained.is_empty() || service.spec.is_step() {
         return BTreeSet::new();
     }
 
-    let is_in_the_way = |old: DockerServiceSpec| {
-        !old.labels.contains_key(STEP_LABEL) && !holdings(&old).is_disjoint(&gained)
-    };
+    let is_in_the_way = |old: AppService| !old.is_step() && !holdings(&old).is_disjoint(&gained);
     workloads_of(&desired.name, cache)
         .filter(|workload| !desired.declared.contains(own_name(workload)))
         .filter(|workload| read(FoundService::of(cache, workload)).is_some_and(is_in_the_way))

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use pontoon_compose::DesiredService;
-use pontoon_docker_types::spec::LABEL_READY_PORT;
 use pontoon_model::task_runs::UNHEALTHY_SUFFIX;
 use pontoon_services::tasks::Task;
 
@@ -24,7 +23,7 @@ pub(super) async fn describe(
     timeout: Duration,
 ) -> String {
     let (error, seconds) = (&task.status.error, timeout.as_secs());
-    let port = service.spec.labels.get(LABEL_READY_PORT).filter(|port| *port != "0");
+    let port = service.spec.options.ready_port.filter(|port| *port != 0);
     let mut what = match (has_failed(&task.status), port) {
         (true, _) if error.ends_with(UNHEALTHY_SUFFIX) => {
             "has failed its health check; a slow start needs `start_period`".to_owned()
@@ -44,7 +43,7 @@ pub(super) async fn describe(
     if !lines.is_empty() {
         what += &format!(", after printing:\n{}", lines.join("\n"));
     }
-    let subject = if service.is_step { "the step before" } else { "the service" };
+    let subject = if service.spec.is_step() { "the step before" } else { "the service" };
     format!("{subject} {} {what}", service.name)
 }
 

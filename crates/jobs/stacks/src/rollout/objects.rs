@@ -27,15 +27,21 @@ pub(super) fn check_external(
     services: &[&DesiredService],
 ) -> Result<(), String> {
     for service in services {
-        let networks = service.spec.task_template.networks.iter().map(|network| &network.target);
+        let networks = service.spec.networks.iter().map(|network| &network.target);
         let networks = networks.filter(|name| !builtin::is_reserved(name));
         let mut named = Vec::from_iter(networks.map(|name| (ReferenceKind::Network, name.clone())));
-        for container in service.spec.containers() {
+        for container in service.spec.configs() {
             named.extend(
-                container.secrets.into_iter().map(|used| (ReferenceKind::Secret, used.secret_name)),
+                container
+                    .secrets
+                    .iter()
+                    .map(|used| (ReferenceKind::Secret, used.secret_name.clone())),
             );
             named.extend(
-                container.configs.into_iter().map(|used| (ReferenceKind::Config, used.config_name)),
+                container
+                    .configs
+                    .iter()
+                    .map(|used| (ReferenceKind::Config, used.config_name.clone())),
             );
         }
 

@@ -1,7 +1,7 @@
 //! How far a service has come, from its update and its tasks. Pure.
 
 use pontoon_compose::DependencyCondition;
-use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_SCHEDULE};
+use pontoon_docker_types::app::AppService;
 use pontoon_model::docker::{UpdateState, UpdateStatus};
 use pontoon_services::tasks::{DesiredState, TaskState, TaskStatus};
 
@@ -27,14 +27,13 @@ pub(super) fn has_failed(task: &TaskStatus) -> bool {
 impl Progress {
     /// The tasks are those with the present specification.
     pub(super) fn new(
-        spec: &DockerServiceSpec,
+        spec: &AppService,
         update: Option<&UpdateStatus>,
         tasks: &[&TaskStatus],
     ) -> Self {
         let count = |state| tasks.iter().filter(|task| task.state == state).count() as u64;
-        let is_job = spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some();
-        let restarts =
-            spec.task_template.restart_policy.as_ref().map_or("", |policy| &policy.condition);
+        let is_job = spec.is_job();
+        let restarts = spec.restart_policy.as_ref().map_or("", |policy| &policy.condition);
 
         let newest = tasks.iter().max_by_key(|task| (task.since, !task.error.is_empty()));
         let newest = newest.filter(|task| task.state != TaskState::Running);
@@ -99,9 +98,9 @@ impl Progress {
 }
 
 /// How many tasks should run. A global service has one on each node that is suitable.
-fn wanted(spec: &DockerServiceSpec, tasks: &[&TaskStatus]) -> u64 {
+fn wanted(spec: &AppService, tasks: &[&TaskStatus]) -> u64 {
     // Nobody waits for a service that runs on a schedule.
-    if spec.labels.contains_key(LABEL_SCHEDULE) {
+    if spec.is_scheduled() {
         return 0;
     }
     if spec.mode.global.is_some() || spec.mode.global_job.is_some() {
@@ -148,7 +147,11 @@ mod tests {
             exit_code: None,
         };
         let tasks = Vec::from_iter(states.iter().map(task));
-        Progress::new(&spec, update.as_ref(), &Vec::from_iter(&tasks))
+        Progress::new(
+            &AppService::from_docker(spec).unwrap(),
+            update.as_ref(),
+            &Vec::from_iter(&tasks),
+        )
     }
 
     #[test]

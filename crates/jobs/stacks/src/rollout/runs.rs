@@ -51,13 +51,12 @@ pub(crate) fn leave_out_ended(desired: &mut DesiredStack, cache: &Cache) {
         let mut tasks = tasks_named(service, &desired.name.namespace, cache);
         tasks.sort_by_key(|task| task.status.since);
 
-        let template = &service.spec.task_template;
         let runs = tasks.iter().map(|task| PastRun {
-            has_image: image_of(task) == Some(template.container_spec.image.as_str()),
+            has_image: image_of(task) == Some(service.spec.container.config.image.as_str()),
             is_current: task.is_current,
             state: task.status.state,
         });
-        let policy = template.restart_policy.as_ref();
+        let policy = service.spec.restart_policy.as_ref();
         is_job(runs, policy.is_some_and(|policy| policy.condition != "none"))
     };
 

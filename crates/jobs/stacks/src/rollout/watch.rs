@@ -7,7 +7,7 @@ use std::time::Duration;
 use pontoon_cache::CacheChange;
 use pontoon_compose::{DependencyCondition, DesiredService, Lifetime, StackEvent};
 use pontoon_controllers::volumes::nodes_meeting;
-use pontoon_docker_types::spec::LABEL_SCHEDULE;
+use pontoon_docker_types::app::AppService;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
 use pontoon_services::mounted::constraints;
@@ -50,7 +50,7 @@ fn update_of(found: &FoundService) -> Option<UpdateStatus> {
 pub(super) fn tasks_of(account: &Account<'_>, service: &DesiredService) -> Vec<Task> {
     let cache = account.access.view.read();
     let found = named(&cache, &account.stack.namespace, &service.spec.name);
-    let found = found.filter(|_| !service.spec.labels.contains_key(LABEL_SCHEDULE));
+    let found = found.filter(|_| !service.spec.is_scheduled());
     let all = found.into_iter().flat_map(|found| tasks(&cache, &found));
     all.filter(|task| task.is_current).collect()
 }
@@ -83,8 +83,7 @@ impl<'w> Watch<'w> {
         }
 
         let earlier = present_specs(rollout.desired, &rollout.account.access.view.read());
-        let earlier =
-            earlier.into_iter().map(|spec| (spec.name, spec.task_template.placement.constraints));
+        let earlier = earlier.into_iter().map(|spec| (spec.name, spec.placement.constraints));
         let impatient_at = now + patience;
         Self {
             rollout,
@@ -225,7 +224,7 @@ impl<'w> Watch<'w> {
 
         // An autoscaler or a webhook may have changed what was written.
         let cache = self.rollout.account.access.view.read();
-        let stored = pontoon_docker_types::spec::read(&found.workload, None, &*cache);
+        let stored = AppService::read(&found.workload, None, &*cache);
         let mut tasks = tasks(&cache, &found);
         tasks.retain(|task| {
             task.is_current && (self.is_crash(task) || present_pod(task, &cache).is_some())

@@ -10,8 +10,9 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, Key};
 use pontoon_compose::{DesiredService, DesiredStack, Lifetime};
 use pontoon_controllers::ingress::users_of;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::id;
-use pontoon_docker_types::spec::{self, DockerServiceSpec, LABEL_SCHEDULE, published_ports};
+use pontoon_docker_types::spec::{self, published_ports};
 use pontoon_model::names::{ANNOTATION_SERVES_HANDOVERS, LABEL_DOCKER_SERVICE};
 use pontoon_model::one_off::is_one_off;
 use pontoon_model::pod_state::PodExt;
@@ -37,10 +38,10 @@ pub(super) fn use_running_images(desired: &mut DesiredStack, cache: &Cache) {
     desired.steps.clear();
     for service in &mut desired.services {
         let found = named(cache, &desired.name.namespace, &service.spec.name);
-        let present = found.and_then(|found| spec::read(&found.workload, None, cache));
-        let running = present.iter().flat_map(DockerServiceSpec::containers);
-        for (position, running) in running.take(1 + service.sidecars.len()).enumerate() {
-            service.spec.change_container(position, |container| container.image = running.image);
+        let present = found.and_then(|found| AppService::read(&found.workload, None, cache));
+        let running = present.iter().flat_map(AppService::configs);
+        for (container, running) in service.spec.containers_mut().zip(running) {
+            container.config.image.clone_from(&running.image);
         }
     }
 }
@@ -50,7 +51,7 @@ pub(super) fn check(desired: &DesiredStack, cache: &Cache) -> Result<(), String>
     let stack = &desired.name;
     let own = BTreeSet::from_iter(workloads_of(stack, cache).map(|entry| &entry.meta().name));
     for workload in workloads_of(stack, cache) {
-        let Some(spec) = spec::read(workload, None, cache) else { continue };
+        let Some(spec) = AppService::read(workload, None, cache) else { continue };
         let service = RunningService {
             stack,
             cache,
@@ -92,7 +93,7 @@ struct RunningService<'s> {
     stack: &'s StackName,
     cache: &'s Cache,
     found: FoundService,
-    spec: DockerServiceSpec,
+    spec: AppService,
     desired: Option<&'s DesiredService>,
     pods: Vec<Arc<Pod>>,
 }
@@ -111,7 +112,7 @@ impl RunningService<'_> {
 
         if has_port {
             Some(PUBLISHES)
-        } else if self.spec.labels.contains_key(LABEL_SCHEDULE) {
+        } else if self.spec.is_scheduled() {
             Some("runs on a schedule")
         } else {
             self.spec.mode.global.is_some().then_some("runs on each node")
@@ -119,7 +120,7 @@ impl RunningService<'_> {
     }
 
     fn unfinished_work(&self) -> Option<&'static str> {
-        let policy = self.spec.task_template.restart_policy.as_ref();
+        let policy = self.spec.restart_policy.as_ref();
         let is_meant_to_end = self.desired.is_some_and(|desired| match desired.lifetime {
             Lifetime::Lasting => false,
             Lifetime::MayEnd => policy.is_some_and(|policy| policy.condition == "none"),
@@ -180,7 +181,7 @@ impl RunningService<'_> {
         let is_shared =
             |uid: String| self.cache.related::<Pod>(&Relation::MemberOf(uid)).any(is_foreign);
 
-        let networks = self.spec.task_template.networks.iter();
+        let networks = self.spec.networks.iter();
         let why = "shares a network with tasks outside the stack, which could not wake it";
         networks
             .filter_map(|network| id::to_uid(&network.target))

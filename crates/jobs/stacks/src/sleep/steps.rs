@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
 use pontoon_compose::DesiredService;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::sleep::{ANNOTATION_SLEEPING_SERVER, is_marked};
@@ -153,7 +153,7 @@ impl Situation<'_> {
     }
 
     fn has_site(&self, workload: &str) -> bool {
-        let mut sites = self.services.iter().filter(|service| !service.routes().is_empty());
+        let mut sites = self.services.iter().filter(|service| !service.spec.routes.is_empty());
         sites.any(|service| object_name(&service.spec.name) == workload)
     }
 
@@ -162,8 +162,8 @@ impl Situation<'_> {
     fn is_terminating_with_mounts(&self, workload: &Workload) -> bool {
         let has_mounts = || {
             let entry = workload.metadata.uid.as_ref().and_then(|uid| self.cache.by_uid(uid));
-            let spec = entry.and_then(|(_, entry)| spec::read(entry, None, self.cache));
-            let mut containers = spec.iter().flat_map(DockerServiceSpec::containers);
+            let spec = entry.and_then(|(_, entry)| AppService::read(entry, None, self.cache));
+            let mut containers = spec.iter().flat_map(AppService::configs);
             containers.any(|container| !container.mounts.is_empty())
         };
         is_stopped(workload) && self.runs(workload) && has_mounts()

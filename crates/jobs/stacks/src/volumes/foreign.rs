@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::spec::{self, DockerServiceSpec};
+use pontoon_docker_types::app::AppService;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_model::stack_plan::Harm;
 use pontoon_services::workloads_in;
@@ -17,11 +17,7 @@ fn declared_by(volume: &Mounted) -> Option<&String> {
     volume.mount.volume_options.labels.get(LABEL_DOCKER_STACK)
 }
 
-pub(super) fn find(
-    desired: &DesiredStack,
-    present: &[DockerServiceSpec],
-    cache: &Cache,
-) -> Vec<Harm> {
+pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
     let (known, prefix) = (Mounted::by_id(present), format!("{}_", desired.name.name));
     let is_suspect = |volume: &Mounted| {
         declared_by(volume).is_some()
@@ -36,7 +32,7 @@ pub(super) fn find(
     }
 
     let workloads = workloads_in(cache, Some(&desired.name.namespace));
-    let specs = workloads.filter_map(|workload| spec::read(workload, None, cache));
+    let specs = workloads.filter_map(|workload| AppService::read(workload, None, cache));
     let mut owners = BTreeMap::new();
     for volume in specs.flat_map(|spec| Mounted::all(&spec)) {
         let owner = declared_by(&volume).filter(|owner| **owner != desired.name.label());

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use pontoon_compose::{DesiredService, DesiredStack};
-use pontoon_docker_types::names::{object_name, text};
-use pontoon_docker_types::spec::DockerServiceSpec;
-use pontoon_model::docker;
-use pontoon_model::names::LABEL_VOLUME_GROUP;
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::object_name;
 use pontoon_model::stack_volumes::VolumeGroup;
 
 use super::mounted::{Mounted, Storage, VolumeId, constraints};
@@ -54,29 +52,27 @@ pub(super) fn label(desired: &mut DesiredStack) {
         for member in &members {
             let DesiredService { name, spec, .. } = &mut desired.services[*member];
             group.all_replicas = members.len() > 1 && fits_one_node(spec);
-            spec.labels.insert(LABEL_VOLUME_GROUP.to_owned(), text(&group));
+            spec.marks.volume_group = Some(group.clone());
             for step in desired.steps.iter_mut().filter(|step| step.name == *name) {
-                step.spec.labels.insert(LABEL_VOLUME_GROUP.to_owned(), text(&group));
+                step.spec.marks.volume_group = Some(group.clone());
             }
         }
     }
 }
 
 /// Whether its label puts all replicas of a service on one node.
-pub(super) fn has_all_replicas(spec: &DockerServiceSpec) -> bool {
-    let group: Option<VolumeGroup> = docker::annotation(Some(&spec.labels), LABEL_VOLUME_GROUP);
-    group.is_some_and(|group| group.all_replicas)
+pub(super) fn has_all_replicas(spec: &AppService) -> bool {
+    spec.marks.volume_group.as_ref().is_some_and(|group| group.all_replicas)
 }
 
 /// Whether the file lets all tasks of a service run on one node.
-pub(super) fn fits_one_node(spec: &DockerServiceSpec) -> bool {
-    let task = &spec.task_template;
-    let mut ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+pub(super) fn fits_one_node(spec: &AppService) -> bool {
+    let mut ports = spec.endpoint.ports.iter();
     let spreads = ports.any(|port| port.publish_mode == "host")
-        || task.networks.iter().any(|network| network.target == "host")
-        || !task.placement.preferences.is_empty();
+        || spec.uses_host_network()
+        || !spec.placement.preferences.is_empty();
 
-    let most = match task.placement.max_replicas {
+    let most = match spec.placement.max_replicas {
         _ if spreads => 1,
         0 => u64::MAX,
         most => most,

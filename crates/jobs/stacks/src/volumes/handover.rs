@@ -10,8 +10,8 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::{object_name, text};
-use pontoon_docker_types::spec::DockerServiceSpec;
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::docker_volumes::has_run;
 use pontoon_model::names::{
@@ -88,18 +88,14 @@ pub(super) fn inherits(
 }
 
 /// A node that would have to hand over an unnamed volume of this service, and whose version cannot.
-pub(super) fn outdated_node(
-    namespace: &str,
-    spec: &DockerServiceSpec,
-    cache: &Cache,
-) -> Option<String> {
+pub(super) fn outdated_node(namespace: &str, spec: &AppService, cache: &Cache) -> Option<String> {
     let unnamed = Vec::from_iter(Mounted::all(spec).into_iter().filter(Mounted::is_unnamed));
     node_without_handovers(namespace, spec, &unnamed, cache)
 }
 
 fn node_without_handovers(
     namespace: &str,
-    spec: &DockerServiceSpec,
+    spec: &AppService,
     volumes: &[Mounted],
     cache: &Cache,
 ) -> Option<String> {
@@ -114,7 +110,7 @@ fn node_without_handovers(
 /// The tasks that have run without some of these volumes, each with those that it lacks.
 fn tasks_lacking(
     namespace: &str,
-    spec: &DockerServiceSpec,
+    spec: &AppService,
     volumes: &[Mounted],
     cache: &Cache,
 ) -> Vec<(Arc<Pod>, Vec<Mounted>)> {

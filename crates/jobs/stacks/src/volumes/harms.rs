@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_cache::Cache;
-use pontoon_compose::{DesiredService, DesiredStack, IMAGE_LABEL};
+use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::nodes_meeting;
-use pontoon_docker_types::spec::{DockerServiceSpec, LABEL_VARIABLES};
+use pontoon_docker_types::app::AppService;
 use pontoon_image::{ImageConfig, ImageReference};
 use pontoon_model::names::LABEL_LEAVE_VOLUMES;
 use pontoon_model::pod_state::PodExt;
@@ -29,15 +29,11 @@ struct Comparison<'c> {
     /// The desired services, with names for their unnamed volumes.
     services: Vec<DesiredService>,
     /// What each of them is now.
-    predecessors: Vec<Option<&'c DockerServiceSpec>>,
+    predecessors: Vec<Option<&'c AppService>>,
 }
 
 /// At most one harm for each volume.
-pub(super) fn find(
-    desired: &DesiredStack,
-    present: &[DockerServiceSpec],
-    cache: &Cache,
-) -> Vec<Harm> {
+pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
     let predecessors =
         desired.services.iter().map(|service| predecessor(desired, service, present));
     let predecessors = Vec::from_iter(predecessors);
@@ -90,7 +86,7 @@ pub(super) fn release_nodes(desired: &mut DesiredStack, is_way_back: bool, cache
 fn out_of_reach(
     namespace: &str,
     service: &DesiredService,
-    old: Option<&DockerServiceSpec>,
+    old: Option<&AppService>,
     cache: &Cache,
 ) -> Vec<Finding> {
     let spec = &service.spec;
@@ -121,9 +117,9 @@ fn out_of_reach(
 fn predecessor<'p>(
     desired: &DesiredStack,
     service: &DesiredService,
-    present: &'p [DockerServiceSpec],
-) -> Option<&'p DockerServiceSpec> {
-    let is_renamed = |old: &&DockerServiceSpec| renamed_to(desired, old, present) == [service];
+    present: &'p [AppService],
+) -> Option<&'p AppService> {
+    let is_renamed = |old: &&AppService| renamed_to(desired, old, present) == [service];
     let namesake = present.iter().find(|old| old.name == service.spec.name);
     namesake.or_else(|| present.iter().find(is_renamed))
 }
@@ -131,8 +127,8 @@ fn predecessor<'p>(
 /// The added services that have the image of `old`, if that is removed.
 pub(super) fn renamed_to<'d>(
     desired: &'d DesiredStack,
-    old: &DockerServiceSpec,
-    present: &[DockerServiceSpec],
+    old: &AppService,
+    present: &[AppService],
 ) -> Vec<&'d DesiredService> {
     if desired.declared.contains(&old.name) {
         return Vec::new();
@@ -140,7 +136,7 @@ pub(super) fn renamed_to<'d>(
 
     // A built image is named after its service.
     let built = build_prefix(&desired.name.namespace, &desired.name.name);
-    let repository = |spec: &DockerServiceSpec| match &spec.task_template.container_spec.image {
+    let repository = |spec: &AppService| match &spec.container.config.image {
         image if image.starts_with(&built) => Some(built.clone()),
         image => image.parse::<ImageReference>().ok().map(|image| image.name()),
     };
@@ -153,12 +149,12 @@ pub(super) fn renamed_to<'d>(
 fn with_names(
     desired: &DesiredStack,
     service: &DesiredService,
-    present: Option<&DockerServiceSpec>,
+    present: Option<&AppService>,
 ) -> DesiredService {
     let volumes = present.into_iter().flat_map(Mounted::all);
     let volumes = volumes.filter(|volume| volume.container == 0 && is_of_image(volume));
     let volumes = volumes.map(|volume| volume.path()).collect();
-    let image = service.spec.task_template.container_spec.image.clone();
+    let image = service.spec.container.config.image.clone();
     let configs = &ImageConfigs::from([(image, ImageConfig { volumes, ..ImageConfig::default() })]);
 
     let naming =
@@ -167,12 +163,12 @@ fn with_names(
 }
 
 /// Whether two versions of a service have the same image, command, variables and files.
-fn has_same_program(old: &DockerServiceSpec, new: &DockerServiceSpec) -> bool {
-    let program = |spec: &DockerServiceSpec| {
-        let labels = [IMAGE_LABEL, LABEL_VARIABLES].map(|name| spec.labels.get(name).cloned());
-        let container = spec.task_template.container_spec.clone();
-        let secrets = container.secrets.into_iter().map(|secret| secret.secret_name);
-        let configs = container.configs.into_iter().map(|config| config.config_name);
+fn has_same_program(old: &AppService, new: &AppService) -> bool {
+    let program = |spec: &AppService| {
+        let labels = [spec.marks.image.clone(), spec.container.variables_secret.clone()];
+        let container = spec.container.config.clone();
+        let secrets = container.secrets.iter().map(|secret| secret.secret_name.clone());
+        let configs = container.configs.iter().map(|config| config.config_name.clone());
         let settings = BTreeSet::from_iter(secrets.chain(configs).chain(container.env));
         (labels, container.command, container.args, settings)
     };
@@ -185,11 +181,7 @@ impl Comparison<'_> {
     }
 
     /// The volumes of a service that none of its possible successors keeps.
-    fn dropped_by_all(
-        &self,
-        successors: &[&DesiredService],
-        old: &DockerServiceSpec,
-    ) -> Vec<Finding> {
+    fn dropped_by_all(&self, successors: &[&DesiredService], old: &AppService) -> Vec<Finding> {
         let successors = successors.iter().map(|new| with_names(self.desired, new, Some(old)));
         let mut by_successor = successors.map(|new| self.dropped(&new, old));
 
@@ -201,11 +193,11 @@ impl Comparison<'_> {
     }
 
     /// The volumes that a service loses, unless it has filled the one in their place.
-    fn dropped(&self, service: &DesiredService, old: &DockerServiceSpec) -> Vec<Finding> {
-        let (new, containers) = (Mounted::all(&service.spec), service.spec.containers());
+    fn dropped(&self, service: &DesiredService, old: &AppService) -> Vec<Finding> {
+        let new = Mounted::all(&service.spec);
         let finding = |volume: Mounted| {
             let (name, path, user) = (volume.name(), volume.path(), &service.name);
-            let container = containers.get(volume.container)?;
+            let container = service.spec.configs().nth(volume.container)?;
             let successor =
                 new.iter().find(|new| new.container == volume.container && new.path() == path);
             let is_meant = match successor {
@@ -248,11 +240,10 @@ impl Comparison<'_> {
     }
 
     /// The new volumes that take the place of a writable path of the host, or of a share.
-    fn unbound(&self, service: &DesiredService, old: &DockerServiceSpec) -> Vec<Finding> {
-        let containers = old.containers();
+    fn unbound(&self, service: &DesiredService, old: &AppService) -> Vec<Finding> {
         let finding = |volume: Mounted| {
             let (name, path, user) = (volume.name(), volume.path(), &service.name);
-            let mut mounts = containers.get(volume.container)?.mounts.iter();
+            let mut mounts = old.configs().nth(volume.container)?.mounts.iter();
             let source =
                 outside_source(mounts.find(|mount| absolute_path(&mount.target) == path)?)?;
 
@@ -267,7 +258,7 @@ impl Comparison<'_> {
     }
 
     /// The volumes that get another driver, also after their service or stack was removed.
-    fn hidden(&self, service: &DesiredService, old: Option<&DockerServiceSpec>) -> Vec<Finding> {
+    fn hidden(&self, service: &DesiredService, old: Option<&AppService>) -> Vec<Finding> {
         let former = Mounted::by_id(old);
         let mut volumes = Mounted::all(&service.spec);
         volumes.retain(|volume| {

@@ -157,8 +157,8 @@ fn services_are_grouped_through_others() {
     let shared =
         r#"{"allReplicas":true,"constraints":["node.role==worker"],"volumes":["shop_x","shop_y"]}"#;
     let all = stack.steps.iter().chain(&stack.services);
-    let labels = all.map(|service| service.spec.labels.get(LABEL_VOLUME_GROUP));
-    let labels = Vec::from_iter(labels.map(|label| label.map_or("", String::as_str)));
+    let labels = all.map(|service| service.spec.to_docker().labels.remove(LABEL_VOLUME_GROUP));
+    let labels = Vec::from_iter(labels.map(Option::unwrap_or_default));
     assert_eq!(labels, [shared, shared, shared, shared, r#"{"volumes":["shop_z"]}"#, ""]);
 }
 

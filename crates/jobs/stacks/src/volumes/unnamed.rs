@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pontoon_compose::DesiredService;
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::{
-    DRIVER_DEFAULT_CLASS, DockerContainerSpec, DockerServiceSpec, SecretDirectory, TaskMount,
+    DRIVER_DEFAULT_CLASS, DockerContainerSpec, SecretDirectory, TaskMount,
 };
 use pontoon_image::{Digest, ImageConfig};
 use pontoon_model::names::{
@@ -17,7 +18,7 @@ use pontoon_model::stack::{LABEL_PREVIEW_OF, StackName};
 use pontoon_model::volumes::absolute_path;
 
 use super::ImageConfigs;
-use super::mounted::{ACCESS_MODE, Mounted, SLOT, VOLUME};
+use super::mounted::{ACCESS_MODE, Mounted, SLOT};
 
 /// The values of [`LABEL_UNNAMED_VOLUME`].
 const OF_IMAGE: &str = "image";
@@ -48,23 +49,23 @@ pub(super) struct Naming<'n> {
     pub stack: &'n StackName,
     pub configs: &'n ImageConfigs,
     /// The service as it runs now.
-    pub present: Option<&'n DockerServiceSpec>,
+    pub present: Option<&'n AppService>,
     pub is_way_back: bool,
     pub has_step: bool,
 }
 
 impl Naming<'_> {
     /// Returns the specification with the names, and notices. Each run of a job gets new volumes.
-    pub(super) fn apply(&self, service: &DesiredService) -> (DockerServiceSpec, Vec<String>) {
+    pub(super) fn apply(&self, service: &DesiredService) -> (AppService, Vec<String>) {
         self.apply_to(&service.spec, std::iter::once(&service.name).chain(&service.sidecars))
     }
 
     /// The same for a specification whose containers have these names in the file.
     pub(super) fn apply_to<'s>(
         &self,
-        original: &DockerServiceSpec,
+        original: &AppService,
         names: impl Iterator<Item = &'s String>,
-    ) -> (DockerServiceSpec, Vec<String>) {
+    ) -> (AppService, Vec<String>) {
         let (mut spec, mut notices) = (original.clone(), Vec::new());
         if spec.mode.replicated.is_none() && spec.mode.global.is_none() {
             return (spec, notices);
@@ -72,8 +73,9 @@ impl Naming<'_> {
 
         let kept = self.present.map(Mounted::all).unwrap_or_default();
         for (position, (name, container)) in names.zip(original.containers()).enumerate() {
-            let targets = targets(&container, &original.directories(position));
-            for (path, origin) in self.paths(name, &container, &targets, &kept, &mut notices) {
+            let targets = targets(&container.config, &container.directories);
+            for (path, origin) in self.paths(name, &container.config, &targets, &kept, &mut notices)
+            {
                 if !self.can_keep(&spec, &kept) {
                     notices.push(format!(
                         "each task of {name} starts with a new {path}: outside the namespace \
@@ -92,7 +94,9 @@ impl Naming<'_> {
                          volumes that the Compose file or --volume names"
                     ));
                 }
-                spec.change_container(position, |container| put(container, mount));
+                if let Some(container) = spec.containers_mut().nth(position) {
+                    put(&mut container.config, mount);
+                }
                 stop_first(&mut spec);
             }
         }
@@ -136,7 +140,7 @@ impl Naming<'_> {
     }
 
     /// Other namespaces have only claims, which all tasks of a service share.
-    fn can_keep(&self, spec: &DockerServiceSpec, kept: &[Mounted]) -> bool {
+    fn can_keep(&self, spec: &AppService, kept: &[Mounted]) -> bool {
         let had_one = self.present.is_some_and(|present| present.mode.tasks_at_once() == Some(1));
         match spec.mode.tasks_at_once() {
             _ if self.stack.namespace == NAMESPACE_DEFAULT => true,
@@ -155,13 +159,8 @@ impl Naming<'_> {
         format!("{stack}_{container}-{directory}-{digest:.6}")
     }
 
-    fn mount(&self, spec: &DockerServiceSpec, name: &str, path: &str, origin: &str) -> TaskMount {
-        let mut mount = TaskMount {
-            r#type: VOLUME.to_owned(),
-            source: self.stem(name, path),
-            target: path.to_owned(),
-            ..TaskMount::default()
-        };
+    fn mount(&self, spec: &AppService, name: &str, path: &str, origin: &str) -> TaskMount {
+        let mut mount = TaskMount::volume(&self.stem(name, path), path);
         let options = &mut mount.volume_options;
         options.labels.insert(LABEL_DOCKER_STACK.to_owned(), self.stack.label());
         options.labels.insert(LABEL_UNNAMED_VOLUME.to_owned(), origin.to_owned());
@@ -214,7 +213,7 @@ pub(super) fn is_ephemeral(
 }
 
 fn is_anonymous(mount: &TaskMount) -> bool {
-    mount.r#type == VOLUME
+    mount.is_volume()
         && mount.source.is_empty()
         && !mount.read_only
         && mount.volume_options.driver_config.options.is_empty()
@@ -241,7 +240,7 @@ fn put(container: &mut DockerContainerSpec, mut mount: TaskMount) {
 }
 
 /// Whatever the file says: its author has not chosen to let two tasks open these files.
-fn stop_first(spec: &mut DockerServiceSpec) {
+fn stop_first(spec: &mut AppService) {
     for config in [&mut spec.update_config, &mut spec.rollback_config].into_iter().flatten() {
         if config.order == "start-first" {
             "stop-first".clone_into(&mut config.order);

@@ -3,7 +3,7 @@
 
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
-use pontoon_docker_types::spec::DockerServiceSpec;
+use pontoon_docker_types::app::AppService;
 
 use super::harms::renamed_to;
 use super::mounted::{Mounted, tasks};
@@ -45,7 +45,7 @@ pub(super) fn check(
 /// The volumes that a running service would get if it were deployed again.
 fn unsaved(
     desired: &DesiredStack,
-    old: &DockerServiceSpec,
+    old: &AppService,
     configs: &ImageConfigs,
     cache: &Cache,
 ) -> Vec<Mounted> {
@@ -75,8 +75,7 @@ fn provides_for(
             && new.path() == path
             && handover::inherits(desired, service, new, cache)
     };
-    let container = service.spec.containers().into_iter().nth(volume.container);
-    container
-        .is_some_and(|container| is_ephemeral(&container, configs.get(&container.image), &path))
+    let container = service.spec.configs().nth(volume.container);
+    container.is_some_and(|container| is_ephemeral(container, configs.get(&container.image), &path))
         || Mounted::all(&service.spec).iter().any(is_heir)
 }

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::container::DockerContainerSpec;
 use super::draft::{TemplateDraft, put};
-use super::own_labels::OwnLabels;
 use super::service::{LogDriver, TaskResources};
 use super::{logs, mounts, pod, program, resources, security};
 use crate::error::{DockerError, DockerResult};
@@ -105,11 +104,9 @@ pub fn change_resources(
 
 fn write(bare: &BareContainer, draft: &mut TemplateDraft) -> DockerResult<()> {
     let BareContainer { container, privileged, devices, .. } = bare;
-    let own =
-        OwnLabels { privileged: *privileged, devices: devices.clone(), ..OwnLabels::default() };
     program::write(container, draft)?;
     pod::write(container, draft)?;
-    security::write(container, &own, draft)?;
+    security::write(container, *privileged, devices, draft)?;
     resources::write(&bare.resources, draft)?;
     mounts::write(&container.mounts, draft)?;
     logs::write(&bare.log_driver, draft)

@@ -3,17 +3,18 @@
 use pontoon_model::docker::UpdateConfig;
 
 use super::service::{DockerServiceSpec, RestartSettings, UpdateSettings};
+use crate::app::AppService;
 
 const SECOND: u64 = 1_000_000_000;
 
 /// Removes the defaults that a client has read and sends back with an update. They change nothing,
 /// so they must not replace the tasks.
-pub fn forget_returned_defaults(new: &mut DockerServiceSpec, old: &DockerServiceSpec) {
-    let (mut sent, mut inspected) = (new.clone(), old.clone());
+pub fn forget_returned_defaults(new: &mut AppService, old: &AppService) {
+    let (mut sent, mut inspected) = (new.to_docker(), old.to_docker());
     insert_defaults(&mut sent);
     insert_defaults(&mut inspected);
     if sent.task_template.restart_policy == inspected.task_template.restart_policy {
-        new.task_template.restart_policy.clone_from(&old.task_template.restart_policy);
+        new.restart_policy.clone_from(&old.restart_policy);
     }
     if sent.update_config == inspected.update_config {
         new.update_config.clone_from(&old.update_config);
@@ -22,8 +23,8 @@ pub fn forget_returned_defaults(new: &mut DockerServiceSpec, old: &DockerService
         new.rollback_config.clone_from(&old.rollback_config);
     }
     // Docker's client adds this tag to images without one.
-    let present = &old.task_template.container_spec.image;
-    let image = &mut new.task_template.container_spec.image;
+    let present = &old.container.config.image;
+    let image = &mut new.container.config.image;
     if image.strip_suffix(":latest") == Some(present.as_str()) {
         image.clone_from(present);
     }

@@ -1,5 +1,5 @@
-//! Read-only directories in a container, each with the files of one Secret. Swarm has no field for
-//! them, so they come as JSON in a label. The pod's volumes for them are `directory-N`.
+//! Read-only directories in a container, each with the files of one Secret. The pod's volumes for
+//! them are `directory-N`.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::draft::TemplateDraft;
-use super::own_labels::LABEL_DIRECTORIES;
-use crate::error::{DockerResult, invalid};
 
 /// The directory in the volume that is mounted. The volume's root has only symlinks to the files.
 const SUBDIRECTORY: &str = "files";
 
-/// An item of the label.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct SecretDirectory {
     /// The path in the container.
@@ -25,11 +22,7 @@ pub struct SecretDirectory {
     pub files: BTreeMap<String, u32>,
 }
 
-/// Adds the directories in the label's value to a template.
-pub(super) fn write(label: &str, draft: &mut TemplateDraft) -> DockerResult<()> {
-    let directories: Vec<SecretDirectory> = serde_json::from_str(label)
-        .map_err(|why| invalid(format!("the label {LABEL_DIRECTORIES}: {why}")))?;
-
+pub(super) fn write(directories: &[SecretDirectory], draft: &mut TemplateDraft) {
     for (index, SecretDirectory { target, secret, files }) in directories.iter().enumerate() {
         let items = files.iter().enumerate().map(|(key, (path, mode))| {
             json!({"key": key.to_string(), "path": format!("{SUBDIRECTORY}/{path}"), "mode": mode})
@@ -42,5 +35,4 @@ pub(super) fn write(label: &str, draft: &mut TemplateDraft) -> DockerResult<()> 
             json!({"name": name, "mountPath": target, "subPath": SUBDIRECTORY, "readOnly": true}),
         );
     }
-    Ok(())
 }

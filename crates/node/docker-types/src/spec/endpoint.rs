@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::draft::{Members, TemplateDraft, TemplateSource, put};
 use super::service::{EndpointSpec, PublishedPort};
-use crate::error::{DockerError, DockerResult, invalid};
+use crate::error::{DockerError, DockerResult, InPart, ServicePart, invalid};
 use crate::names::{Labels, set_annotation};
 
 pub(crate) const MODE_VIP: &str = "vip";
@@ -182,7 +182,8 @@ fn service_ports(ports: &[&PublishedPort]) -> DockerResult<Vec<Value>> {
         let protocol = protocol(port)?;
         let PublishedPort { target_port, published_port, .. } = **port;
         if published_port != 0 && !published.insert((protocol, published_port)) {
-            return Err(invalid("EndpointSpec: duplicate published ports provided"));
+            let error = invalid("EndpointSpec: duplicate published ports provided");
+            return Err(error).in_part(ServicePart::Port(published_port));
         }
         let mut candidates = [target_port, published_port].into_iter().chain(1..=u16::MAX);
         let is_free = |number: &u16| *number != 0 && !numbers.contains(&(protocol, *number));

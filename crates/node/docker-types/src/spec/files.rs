@@ -10,7 +10,7 @@ use serde_json::json;
 use super::container::{ConfigUse, DockerContainerSpec, FileTarget, SecretUse};
 use super::draft::{TemplateDraft, TemplateSource};
 use super::references::{ReferenceKind, ReferencedObject, References};
-use crate::error::{DockerResult, invalid};
+use crate::error::{DockerResult, InPart, ServicePart, invalid};
 use crate::names;
 
 /// The key with the content, in the data of the Secret or ConfigMap.
@@ -31,7 +31,7 @@ pub(super) fn write(
     for (index, used) in spec.secrets.iter().enumerate() {
         let object = object(references, ReferenceKind::Secret, &used.secret_id, &used.secret_name);
         let volume = format!("{SECRET_PREFIX}{index}");
-        write_file(&volume, SECRETS_DIRECTORY, &used.file, draft)?;
+        write_file(&volume, SECRETS_DIRECTORY, &used.file, draft).in_part(ServicePart::Secrets)?;
         let items = [item(&used.file)];
         let source = json!({"secretName": object, "items": items});
         draft.volumes.push(json!({"name": volume, "secret": source}));
@@ -39,7 +39,7 @@ pub(super) fn write(
     for (index, used) in spec.configs.iter().enumerate() {
         let object = object(references, ReferenceKind::Config, &used.config_id, &used.config_name);
         let volume = format!("{CONFIG_PREFIX}{index}");
-        write_file(&volume, CONFIGS_DIRECTORY, &used.file, draft)?;
+        write_file(&volume, CONFIGS_DIRECTORY, &used.file, draft).in_part(ServicePart::Configs)?;
         let source = json!({"name": object, "items": [item(&used.file)]});
         draft.volumes.push(json!({"name": volume, "configMap": source}));
     }

@@ -13,7 +13,7 @@ use super::container::{BindSettings, TaskMount, TmpfsSettings, VolumeDriver, Vol
 use super::draft::{Members, TemplateDraft, TemplateSource, put};
 use super::template;
 use super::volume_options::DRIVER;
-use crate::error::{DockerError, DockerResult, invalid};
+use crate::error::{DockerError, DockerResult, InPart, ServicePart, invalid};
 
 const PREFIX: &str = "mount-";
 const VOLUME: &str = "volume";
@@ -40,65 +40,96 @@ const PROPAGATIONS: [(&str, &str); 3] =
 const FROM_HOST: &str = "HostToContainer";
 const BIDIRECTIONAL: &str = "Bidirectional";
 
-/// Checks Pontoon's options in the volumes of a service, and makes them labels.
-pub(super) fn take_options(mounts: &mut [TaskMount]) -> DockerResult<()> {
-    for mount in mounts {
-        mount.take_volume_options().map_err(|why| invalid(format!("Mounts: {why}")))?;
-        let mut labels = mount.volume_options.labels.keys();
-        if let Some(option) = labels.find(|key| is_option(key) && mount.source.is_empty()) {
+impl TaskMount {
+    /// A mount of the volume with this name, or of an anonymous volume if the name is empty.
+    pub fn volume(name: &str, target: &str) -> Self {
+        Self::new(VOLUME, name, target)
+    }
+
+    pub fn bind(path: &str, target: &str) -> Self {
+        Self::new(BIND, path, target)
+    }
+
+    pub fn tmpfs(target: &str) -> Self {
+        Self::new(TMPFS, "", target)
+    }
+
+    fn new(kind: &str, source: &str, target: &str) -> Self {
+        Self {
+            r#type: kind.to_owned(),
+            source: source.to_owned(),
+            target: target.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub fn is_volume(&self) -> bool {
+        self.r#type == VOLUME
+    }
+
+    pub fn is_bind(&self) -> bool {
+        self.r#type == BIND
+    }
+
+    /// Checks Pontoon's options in a volume of a service, and makes them labels.
+    pub(crate) fn take_service_options(&mut self) -> DockerResult<()> {
+        self.take_volume_options().map_err(|why| invalid(format!("Mounts: {why}")))?;
+        let mut labels = self.volume_options.labels.keys();
+        if let Some(option) = labels.find(|key| is_option(key) && self.source.is_empty()) {
             let why = "each task gets a new volume unless that has a name";
             return Err(invalid(format!("Mounts: {option} needs a named volume: {why}")));
         }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Writes the mounts.
 pub(super) fn write(mounts: &[TaskMount], draft: &mut TemplateDraft) -> DockerResult<()> {
     for (index, mount) in mounts.iter().enumerate() {
-        let name = format!("{PREFIX}{index}");
-        for (what, path) in [("mount target", &mount.target), ("mount source", &mount.source)] {
-            draft.check_placeholders(what, path)?;
-        }
-        if !mount.target.starts_with('/') {
-            let target = &mount.target;
-            return Err(invalid(format!("Mounts: the target {target:?} is not an absolute path")));
-        }
-        check_options(mount)?;
-        let options = &mount.volume_options;
-        for text in options.labels.values().chain(options.driver_config.options.values()) {
-            draft.check_placeholders("volume option", text)?;
-        }
-        let propagation = &mount.bind_options.propagation;
-        // The mounts below a bind always propagate as it does.
-        let propagation =
-            PROPAGATIONS.iter().find(|(it, _)| it == propagation || it[1..] == **propagation);
-        let propagation = propagation.map(|(_, kubernetes)| *kubernetes);
-        let is_privileged = draft.security.get("privileged") == Some(&json!(true));
-        let is_shared = propagation == Some(BIDIRECTIONAL) && !is_privileged;
-        let (mut volume, settings) = match mount.r#type.as_str() {
-            VOLUME => write_volume(mount)?,
-            BIND => (write_bind(mount)?, is_shared.then(shared_bind)),
-            TMPFS => write_tmpfs(mount)?,
-            other => {
-                return Err(DockerError::bad_request(format!("invalid MountType: {other:?}")));
-            }
-        };
-        volume.insert("name".to_owned(), json!(name));
-        draft.volumes.push(Value::Object(volume));
-        draft.settings.volumes.extend(settings.map(|settings| (name.clone(), settings)));
-        let mut mounted = Members::new();
-        put(&mut mounted, "name", name);
-        put(&mut mounted, "mountPath", mount.target.as_str());
-        put(&mut mounted, "readOnly", mount.read_only);
-        put(&mut mounted, "subPath", mount.volume_options.subpath.as_str());
-        put(
-            &mut mounted,
-            "mountPropagation",
-            if is_shared { Some(FROM_HOST) } else { propagation },
-        );
-        draft.mounts.push(Value::Object(mounted));
+        let written = write_mount(format!("{PREFIX}{index}"), mount, draft);
+        written.in_part(ServicePart::Mount(mount.target.clone()))?;
     }
+    Ok(())
+}
+
+fn write_mount(name: String, mount: &TaskMount, draft: &mut TemplateDraft) -> DockerResult<()> {
+    for (what, path) in [("mount target", &mount.target), ("mount source", &mount.source)] {
+        draft.check_placeholders(what, path)?;
+    }
+    if !mount.target.starts_with('/') {
+        let target = &mount.target;
+        return Err(invalid(format!("Mounts: the target {target:?} is not an absolute path")));
+    }
+    check_options(mount)?;
+    let options = &mount.volume_options;
+    for text in options.labels.values().chain(options.driver_config.options.values()) {
+        draft.check_placeholders("volume option", text)?;
+    }
+    let propagation = &mount.bind_options.propagation;
+    // The mounts below a bind always propagate as it does.
+    let propagation =
+        PROPAGATIONS.iter().find(|(it, _)| it == propagation || it[1..] == **propagation);
+    let propagation = propagation.map(|(_, kubernetes)| *kubernetes);
+    let is_privileged = draft.security.get("privileged") == Some(&json!(true));
+    let is_shared = propagation == Some(BIDIRECTIONAL) && !is_privileged;
+    let (mut volume, settings) = match mount.r#type.as_str() {
+        VOLUME => write_volume(mount)?,
+        BIND => (write_bind(mount)?, is_shared.then(shared_bind)),
+        TMPFS => write_tmpfs(mount)?,
+        other => {
+            return Err(DockerError::bad_request(format!("invalid MountType: {other:?}")));
+        }
+    };
+    volume.insert("name".to_owned(), json!(name));
+    draft.volumes.push(Value::Object(volume));
+    draft.settings.volumes.extend(settings.map(|settings| (name.clone(), settings)));
+    let mut mounted = Members::new();
+    put(&mut mounted, "name", name);
+    put(&mut mounted, "mountPath", mount.target.as_str());
+    put(&mut mounted, "readOnly", mount.read_only);
+    put(&mut mounted, "subPath", mount.volume_options.subpath.as_str());
+    put(&mut mounted, "mountPropagation", if is_shared { Some(FROM_HOST) } else { propagation });
+    draft.mounts.push(Value::Object(mounted));
     Ok(())
 }
 

@@ -8,7 +8,8 @@ use super::draft::{TemplateDraft, TemplateSource};
 use super::service::{
     DockerTaskSpec, PlacementPreference, PlacementSettings, RestartSettings, SpreadPreference,
 };
-use crate::error::{DockerError, DockerResult};
+use crate::app::AppService;
+use crate::error::{DockerError, DockerResult, InPart, ServicePart};
 use crate::names::text;
 
 /// The value of [`ANNOTATION_RESTART`] for Swarm's default restart policy, which differs from that
@@ -16,9 +17,13 @@ use crate::names::text;
 const DEFAULTS: &str = "{}";
 
 /// Writes placement and restart policy.
-pub(super) fn write(task: &DockerTaskSpec, draft: &mut TemplateDraft) -> DockerResult<()> {
-    let placement = &task.placement;
-    placement.constraints.iter().try_for_each(|constraint| check_constraint(constraint))?;
+pub(super) fn write(service: &AppService, draft: &mut TemplateDraft) -> DockerResult<()> {
+    let placement = &service.placement;
+    placement
+        .constraints
+        .iter()
+        .try_for_each(|constraint| check_constraint(constraint))
+        .in_part(ServicePart::Placement)?;
     let spread = placement.preferences.iter().map(|one| one.spread.spread_descriptor.clone());
     let placement = TaskPlacement {
         constraints: placement.constraints.clone(),
@@ -29,21 +34,21 @@ pub(super) fn write(task: &DockerTaskSpec, draft: &mut TemplateDraft) -> DockerR
     if placement != TaskPlacement::default() {
         draft.annotations.insert(ANNOTATION_PLACEMENT.to_owned(), text(&placement));
     }
-    let restart = match &task.restart_policy {
-        Some(settings) => text(&restart_policy(settings)?),
+    let restart = match &service.restart_policy {
+        Some(settings) => text(&restart_policy(settings).in_part(ServicePart::RestartPolicy)?),
         None => DEFAULTS.to_owned(),
     };
     draft.annotations.insert(ANNOTATION_RESTART.to_owned(), restart);
-    if task.force_update != 0 {
-        let count = task.force_update.to_string();
+    if service.force_update != 0 {
+        let count = service.force_update.to_string();
         draft.annotations.insert(ANNOTATION_FORCE_UPDATE.to_owned(), count);
     }
     Ok(())
 }
 
 /// The warnings about preferences that are not labels. Swarm accepts them, and passes over them.
-pub fn placement_warnings(task: &DockerTaskSpec) -> Vec<String> {
-    let preferences = task.placement.preferences.iter().map(|one| &one.spread.spread_descriptor);
+pub fn placement_warnings(service: &AppService) -> Vec<String> {
+    let preferences = service.placement.preferences.iter().map(|one| &one.spread.spread_descriptor);
     let why = "tasks are spread only over labels of the nodes, such as node.labels.zone";
     let warning = |text: &String| format!("the placement preference {text:?} has no effect: {why}");
     preferences.filter(|text| label_name(text).is_none()).map(warning).collect()

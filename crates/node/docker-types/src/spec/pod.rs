@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::container::DockerContainerSpec;
 use super::draft::{TemplateDraft, TemplateSource, put};
-use crate::error::{DockerResult, invalid};
+use crate::error::{DockerResult, InPart, ServicePart, invalid};
 use crate::names::text;
 
 /// Docker's grace period, in seconds.
@@ -21,9 +21,9 @@ const NDOTS: &str = "ndots:0";
 pub(super) fn write(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> DockerResult<()> {
     draft.pod.insert("enableServiceLinks".to_owned(), json!(false));
     draft.pod.insert("automountServiceAccountToken".to_owned(), json!(false));
-    write_grace_period(spec.stop_grace_period, draft)?;
-    write_hostname(&spec.hostname, draft)?;
-    write_resolver(spec, draft)
+    write_grace_period(spec.stop_grace_period, draft).in_part(ServicePart::GracePeriod)?;
+    write_hostname(&spec.hostname, draft).in_part(ServicePart::Hostname)?;
+    write_resolver(spec, draft).in_part(ServicePart::Dns)
 }
 
 /// Reads the settings of the pod.
@@ -80,7 +80,7 @@ fn write_hostname(hostname: &str, draft: &mut TemplateDraft) -> DockerResult<()>
 
 /// Writes `/etc/hosts` and the settings of the resolver.
 fn write_resolver(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> DockerResult<()> {
-    let aliases = spec.hosts.iter().map(|line| host_alias(line));
+    let aliases = spec.hosts.iter().map(|line| host_alias(line).in_part(ServicePart::ExtraHosts));
     // All lines are in one place, which keeps their order.
     match aliases.collect::<DockerResult<Vec<_>>>()?.into_iter().collect::<Option<Vec<Value>>>() {
         Some(aliases) => put(&mut draft.pod, "hostAliases", aliases),

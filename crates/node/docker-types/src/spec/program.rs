@@ -7,14 +7,14 @@ use serde_json::json;
 
 use super::container::DockerContainerSpec;
 use super::draft::{TemplateDraft, TemplateSource, put};
-use crate::error::{DockerResult, invalid};
+use crate::error::{DockerResult, InPart, ServicePart, invalid};
 
 /// The shortest times of a health check, in nanoseconds.
 const HEALTH_MIN: i64 = 1_000_000;
 
 /// Writes the program of a container.
 pub(super) fn write(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> DockerResult<()> {
-    check_image(&spec.image)?;
+    check_image(&spec.image).in_part(ServicePart::Image)?;
     let container = &mut draft.container;
     put(container, "image", spec.image.as_str());
     put(container, "command", escaped(&spec.command));
@@ -23,13 +23,13 @@ pub(super) fn write(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> Do
     put(container, "tty", spec.tty);
     put(container, "stdin", spec.open_stdin);
     if !spec.stop_signal.is_empty() {
-        check_signal(&spec.stop_signal)?;
+        check_signal(&spec.stop_signal).in_part(ServicePart::StopSignal)?;
         put(container, "lifecycle", json!({"stopSignal": spec.stop_signal}));
     }
-    write_env(&spec.env, draft)?;
+    write_env(&spec.env, draft).in_part(ServicePart::Environment)?;
     write_user(spec, draft);
     if let Some(check) = &spec.healthcheck {
-        check_health(check)?;
+        check_health(check).in_part(ServicePart::Healthcheck)?;
         draft.settings.healthcheck = Some(check.clone());
     }
     draft.settings.labels.clone_from(&spec.labels);

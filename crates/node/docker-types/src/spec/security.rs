@@ -1,16 +1,17 @@
 //! What a container may do: capabilities, profiles, sysctls, limits of processes and devices.
 
+use pontoon_model::docker::DeviceMapping;
 use serde_json::json;
 
 use super::container::{ContainerPrivileges, DockerContainerSpec, SecurityMode};
 use super::draft::{Members, TemplateDraft, TemplateSource, put};
-use super::own_labels::OwnLabels;
 use crate::error::{DockerResult, invalid};
 
 /// Writes capabilities, sysctls, limits of processes, and profiles.
 pub(super) fn write(
     spec: &DockerContainerSpec,
-    own: &OwnLabels,
+    privileged: bool,
+    devices: &[DeviceMapping],
     draft: &mut TemplateDraft,
 ) -> DockerResult<()> {
     let sysctls = spec.sysctls.iter().map(|(name, value)| json!({"name": name, "value": value}));
@@ -21,7 +22,7 @@ pub(super) fn write(
     put(&mut capabilities, "drop", spec.capability_drop.clone());
     put(security, "capabilities", capabilities);
     put(security, "readOnlyRootFilesystem", spec.read_only);
-    put(security, "privileged", own.privileged);
+    put(security, "privileged", privileged);
     if spec.privileges.no_new_privileges {
         security.insert("allowPrivilegeEscalation".to_owned(), json!(false));
     }
@@ -36,7 +37,7 @@ pub(super) fn write(
         let (soft, hard) = (limit.soft, limit.hard);
         return Err(invalid(format!("ContainerSpec: the ulimit {soft}:{hard} has no name")));
     }
-    draft.settings.devices.clone_from(&own.devices);
+    draft.settings.devices = devices.to_vec();
     draft.settings.ulimits.clone_from(&spec.ulimits);
     draft.settings.oom_score_adj = (spec.oom_score_adj != 0).then_some(spec.oom_score_adj);
     Ok(())

@@ -75,6 +75,15 @@ impl ServiceMode {
         replicated.or_else(|| Some(self.replicated_job.as_ref()?.max_concurrent.unwrap_or(1)))
     }
 
+    pub fn is_job(&self) -> bool {
+        self.replicated_job.is_some() || self.global_job.is_some()
+    }
+
+    /// Whether each node has one task.
+    pub fn is_global(&self) -> bool {
+        self.global.is_some() || self.global_job.is_some()
+    }
+
     /// The name of the mode in the filter `mode`.
     pub fn name(&self) -> &'static str {
         match self {
@@ -237,7 +246,7 @@ pub struct EndpointSpec {
 }
 
 /// A published port.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PublishedPort {
     #[serde(skip_serializing_if = "is_default")]

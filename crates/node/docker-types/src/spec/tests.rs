@@ -10,8 +10,10 @@ use serde_json::{Value, json};
 use super::references::ReferencedObject;
 use super::{
     DockerServiceSpec, EndpointSpec, ReferenceKind, References, ServiceObjects, ServiceTarget,
-    build, parse, read,
+    parse, read, render,
 };
+use crate::app::AppService;
+use crate::error::DockerResult;
 use crate::names::{object_name, set_labels};
 
 /// All secrets, configs and networks exist.
@@ -341,4 +343,12 @@ fn wrong_values_are_refused_by_name() {
         let error = build(&spec, &ServiceTarget::new("default", "x"), &AllExist).unwrap_err();
         assert!(error.message.contains(message), "{path}: {}", error.message);
     }
+}
+
+fn build(
+    spec: &DockerServiceSpec,
+    target: &ServiceTarget,
+    references: &dyn References,
+) -> DockerResult<ServiceObjects> {
+    render(&AppService::from_docker(spec.clone())?, target, references)
 }

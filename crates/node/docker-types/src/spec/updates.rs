@@ -4,26 +4,33 @@ use pontoon_model::docker::{self, UpdateConfig, UpdatePolicy};
 use pontoon_model::names::ANNOTATION_UPDATE;
 use pontoon_model::object::Meta;
 
-use super::service::{DockerServiceSpec, UpdateSettings};
+use super::service::UpdateSettings;
 use super::workload::WorkloadKind;
-use crate::error::{DockerError, DockerResult, invalid};
+use crate::app::AppService;
+use crate::error::{DockerError, DockerResult, InPart, ServicePart, invalid};
 use crate::names::text;
 
 /// The value of the workload's annotation. Without configurations, it means Swarm's defaults.
 /// `None` for workloads whose controller has other update strategies.
-pub(super) fn write(kind: WorkloadKind, spec: &DockerServiceSpec) -> DockerResult<Option<String>> {
-    let DockerServiceSpec { update_config, rollback_config, .. } = spec;
+pub(super) fn write(kind: WorkloadKind, spec: &AppService) -> DockerResult<Option<String>> {
+    let AppService { update_config, rollback_config, .. } = spec;
     let is_served = matches!(kind, WorkloadKind::Deployment | WorkloadKind::DaemonSet);
     if !is_served {
         return match update_config.as_ref().or(rollback_config.as_ref()) {
             None => Ok(None),
             Some(_) => {
                 Err(invalid("only replicated and global services have an update configuration"))
+                    .in_part(ServicePart::UpdateConfig)
             }
         };
     }
-    let update = update_config.as_ref().map(|config| checked("update", config)).transpose()?;
-    let rollback = rollback_config.as_ref().map(|config| checked("rollback", config));
+    let update = update_config
+        .as_ref()
+        .map(|config| checked("update", config).in_part(ServicePart::UpdateConfig))
+        .transpose()?;
+    let rollback = rollback_config
+        .as_ref()
+        .map(|config| checked("rollback", config).in_part(ServicePart::RollbackConfig));
     Ok(Some(text(&UpdatePolicy { update, rollback: rollback.transpose()? })))
 }
 

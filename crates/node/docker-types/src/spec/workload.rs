@@ -11,8 +11,8 @@ use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resourc
 use pontoon_model::sleep::awake_replicas;
 use serde_json::{Value, json};
 
-use super::own_labels::OwnLabels;
 use super::service::{GlobalMode, ReplicatedJobMode, ServiceMode};
+use crate::app::ServiceOptions;
 use crate::error::{DockerError, DockerResult, invalid};
 use crate::names::Labels;
 
@@ -73,7 +73,7 @@ pub(super) struct WorkloadParts<'w> {
 /// The kind of workload for a mode. An existing StatefulSet is kept.
 pub(super) fn kind_for(
     mode: &ServiceMode,
-    own: &OwnLabels,
+    options: &ServiceOptions,
     present: Option<WorkloadKind>,
 ) -> DockerResult<WorkloadKind> {
     let modes = [
@@ -85,13 +85,13 @@ pub(super) fn kind_for(
     if modes.iter().filter(|is_set| **is_set).count() > 1 {
         return Err(DockerError::bad_request("must specify only one service mode"));
     }
-    if own.schedule.is_some() && mode.replicated_job.is_none() {
+    if options.schedule.is_some() && mode.replicated_job.is_none() {
         let why = "a service with the label pontoon.schedule needs the mode replicated-job";
         return Err(invalid(why));
     }
     Ok(match mode.name() {
         "global" | "global-job" => WorkloadKind::DaemonSet,
-        "replicated-job" if own.schedule.is_some() => WorkloadKind::CronJob,
+        "replicated-job" if options.schedule.is_some() => WorkloadKind::CronJob,
         "replicated-job" => WorkloadKind::Job,
         _ if present == Some(WorkloadKind::StatefulSet) => WorkloadKind::StatefulSet,
         _ => WorkloadKind::Deployment,
@@ -102,7 +102,7 @@ pub(super) fn kind_for(
 pub(super) fn write(
     kind: WorkloadKind,
     mode: &ServiceMode,
-    own: &OwnLabels,
+    options: &ServiceOptions,
     selector: &Labels,
     template: Value,
 ) -> DockerResult<Value> {
@@ -126,10 +126,10 @@ pub(super) fn write(
         WorkloadKind::Job => job(mode, template)?,
         WorkloadKind::CronJob => {
             let mut spec = json!({
-                "schedule": own.schedule,
+                "schedule": options.schedule,
                 "jobTemplate": {"spec": job(mode, template)?},
             });
-            if let Some(time_zone) = &own.time_zone {
+            if let Some(time_zone) = &options.time_zone {
                 spec["timeZone"] = json!(time_zone);
             }
             spec

@@ -54,14 +54,15 @@ configs: {page: {content: 'is ${PASSWORD}'}}",
     );
     assert!(!visible(&stack).contains("hidden"), "{}", visible(&stack));
 
-    let container = &stack.services[0].spec.task_template.container_spec;
+    let container = &stack.services[0].spec.container.config;
     assert_eq!(container.args, ["serve", "--password", "$(PONTOON_SECRET_2)"]);
     assert!(container.env.contains(&"PLAIN=1".to_owned()));
     assert_eq!((container.configs.len(), container.secrets[0].file.name.as_str()), (0, "/page"));
     for name in ["PASSWORD", "PONTOON_SECRET_2"] {
         assert_eq!(variables(&stack)[name], VALUE);
     }
-    let secret = |service: &DesiredService| service.spec.labels[LABEL_VARIABLES].clone();
+    let secret =
+        |service: &DesiredService| service.spec.container.variables_secret.clone().unwrap();
     assert_eq!(
         [secret(&stack.services[0]), secret(&stack.steps[0])],
         [stack.objects[0].object_name(); 2]
@@ -72,10 +73,7 @@ configs: {page: {content: 'is ${PASSWORD}'}}",
 fn only_the_files_own_placeholders_work() {
     let stack =
         desired("services: {web: {image: a, environment: {A: '{{.Node.ID}}-${PASSWORD}'}}}");
-    assert_eq!(
-        stack.services[0].spec.task_template.container_spec.env,
-        ["A={{.Node.ID}}$(PONTOON_SECRET_1)"]
-    );
+    assert_eq!(stack.services[0].spec.container.config.env, ["A={{.Node.ID}}$(PONTOON_SECRET_1)"]);
     assert_eq!(variables(&stack)["PONTOON_SECRET_1"], format!("-{VALUE}"));
 }
 
@@ -116,7 +114,7 @@ volumes:
   share: {driver_opts: {type: nfs, device: 'nas:/a'}}";
     let stack = desired_in("team", &version(file, "")).unwrap();
     let spec = &stack.services[0].spec;
-    let mounts = &spec.task_template.container_spec.mounts;
+    let mounts = &spec.container.config.mounts;
 
     assert_eq!(
         (mounts[0].source.as_str(), mounts[0].storage_class()),
@@ -162,7 +160,7 @@ fn a_hidden_config_does_not_replace_a_secret_with_its_key() {
 secrets: {app: {content: a}}
 configs: {app: {content: '${PASSWORD}'}}",
     );
-    let files = &stack.services[0].spec.task_template.container_spec.secrets;
+    let files = &stack.services[0].spec.container.config.secrets;
     let names = BTreeSet::from_iter(files.iter().map(|file| json!(file)["SecretName"].to_string()));
     assert_eq!(names.len(), 2, "{names:?}");
 }
