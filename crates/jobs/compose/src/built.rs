@@ -12,10 +12,10 @@ use pontoon_model::stack::{ServiceImage, VARIABLE_COMMIT};
 use pontoon_recipe::BuildInputs;
 use serde_json::{Value, json};
 
+use crate::app::{App, label_filter};
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
 use crate::service::{BuildSource, NO_SOURCE, ServiceBuild, StackService};
-use crate::stack::{Stack, label_filter};
 
 /// The beginning of the tag of a build.
 const TAG_PREFIX: &str = "build-";
@@ -77,7 +77,7 @@ async fn exists(engine: &DockerEngine, image: &str) -> bool {
             .is_none_or(|why| why.is_about_loaded_image())
 }
 
-impl Stack {
+impl App {
     /// The images to build, each after those that it uses: all of them, or those that are missing.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ use pontoon_model::docker::DockerPlatform;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::app::{App, label_filter};
 use crate::contents::AppContent;
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
@@ -22,7 +23,6 @@ use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
 use crate::service::{DependencyCondition, StackService};
 use crate::sidecars;
-use crate::stack::{Stack, label_filter};
 
 /// The interval at which the services are checked.
 const LOOK_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 200 });
@@ -65,7 +65,7 @@ pub struct DeployOptions {
 /// before are kept.
 pub fn deploy<'d>(
     engine: &'d DockerEngine,
-    stack: &'d Stack,
+    stack: &'d App,
     options: DeployOptions,
     report: &'d StackReporter<'d>,
 ) -> BoxFuture<'d, Result<(), ComposeError>> {
@@ -121,14 +121,14 @@ pub fn deploy<'d>(
 }
 
 /// The tasks of a stack that have the present specification of their services.
-async fn current_tasks(engine: &DockerEngine, stack: &Stack) -> ComposeResult<Vec<Value>> {
+async fn current_tasks(engine: &DockerEngine, stack: &App) -> ComposeResult<Vec<Value>> {
     let mut filter = label_filter(&stack.name);
     filter["_up-to-date"] = json!(["true"]);
     engine.list("/tasks", &filter).await
 }
 
 /// The current tasks that have failed, if the stack has a service that never replaces those.
-async fn final_failures(engine: &DockerEngine, stack: &Stack) -> ComposeResult<Vec<Value>> {
+async fn final_failures(engine: &DockerEngine, stack: &App) -> ComposeResult<Vec<Value>> {
     if stack.services.iter().all(|service| service.spec.restart_condition() != "none") {
         return Ok(Vec::new());
     }
@@ -145,7 +145,7 @@ pub(crate) fn id(object: &Value) -> &str {
 
 struct Deployment<'d> {
     engine: &'d DockerEngine,
-    stack: &'d Stack,
+    stack: &'d App,
     options: DeployOptions,
     report: &'d StackReporter<'d>,
     /// The ids of secrets and configs by kind and name.

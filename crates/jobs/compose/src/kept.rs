@@ -1,7 +1,6 @@
 //! Projects that the cluster keeps. A [`StackVersion`] has the files and variables that a project
 //! has read, so that any manager can load it again.
 
-mod app;
 mod defaults;
 mod desired;
 mod directories;
@@ -11,6 +10,7 @@ mod notices;
 mod outline;
 mod prepare;
 mod preview_files;
+mod settings;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,18 +21,18 @@ use k8s_openapi::ByteString;
 use pontoon_model::stack::{AppSettings, StackName, StackVersion, VERSION_BYTES_MAX};
 use serde_json::json;
 
-pub use self::app::APP_SERVICE;
-use self::app::AppFiles;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::hidden_from_preview;
+pub use self::settings::APP_SERVICE;
+use self::settings::AppFiles;
+use crate::app::App;
 use crate::built::ImageBuild;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal, relative};
 use crate::lifetime;
 use crate::listing::{self, FileListing};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
-use crate::stack::Stack;
 use crate::variables::{ComposeVariables, VariableLookups};
 
 const DOCKERFILES: [&str; 2] = ["Dockerfile", "dockerfile"];
@@ -94,7 +94,7 @@ pub fn snapshot(
     options: &ProjectOptions,
     files: &dyn ProjectFiles,
     earlier: &StackVersion,
-) -> Result<(Stack, StackVersion), ComposeError> {
+) -> Result<(App, StackVersion), ComposeError> {
     if options.files.iter().any(|path| path == Path::new(STDIN)) {
         return Err(ComposeError::new("a stack cannot be kept from the standard input"));
     }
@@ -238,7 +238,7 @@ fn with_earlier_shell(
 }
 
 /// Removes the secrets that only builds use, and returns those values that nothing else has.
-fn take_build_secrets(stack: &mut Stack) -> Vec<Vec<u8>> {
+fn take_build_secrets(stack: &mut App) -> Vec<Vec<u8>> {
     let builds = stack.containers().filter_map(|service| service.build.as_ref()?.as_ref().ok());
     let mut values = Vec::from_iter(builds.flat_map(|build| build.secrets.values().cloned()));
     if values.is_empty() {
@@ -293,7 +293,7 @@ fn below(
 ///
 /// # Errors
 /// If its files are invalid, or a service lacks its build.
-pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<Stack, ComposeError> {
+pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<App, ComposeError> {
     load_ready(name, version, false)
 }
 
@@ -315,7 +315,7 @@ fn load_ready(
     name: &StackName,
     version: &StackVersion,
     hides_variables: bool,
-) -> ComposeResult<Stack> {
+) -> ComposeResult<App> {
     let mut stack = load_files(name, version, hides_variables)?;
     take_build_secrets(&mut stack);
     stack.use_builds(&version.builds)?;
@@ -334,7 +334,7 @@ fn load_files(
     name: &StackName,
     version: &StackVersion,
     hides_variables: bool,
-) -> ComposeResult<Stack> {
+) -> ComposeResult<App> {
     let paths = |all: &[String]| all.iter().map(PathBuf::from).collect();
     let options = ProjectOptions {
         files: paths(&version.compose_files),
@@ -354,7 +354,7 @@ fn load_with(
     files: &dyn ProjectFiles,
     version: &StackVersion,
     hides_variables: bool,
-) -> ComposeResult<(Stack, ComposeVariables)> {
+) -> ComposeResult<(App, ComposeVariables)> {
     options.name = Some(name.name.clone());
     options.environment.extend(version.variables.clone());
     let app = AppFiles::of(version, &mut options, files)?;

@@ -1,12 +1,13 @@
 //! Reads Compose files into a typed app.
 //!
-//! [`load`] turns the files of a project into a [`Stack`]; it has no side effects except that it
+//! [`load`] turns the files of a project into a [`App`]; it has no side effects except that it
 //! reads files. [`deploy()`] sends the requests that `docker stack deploy` sends, so that Docker's
 //! own clients know the stack, too. [`import()`] copies services from a Swarm.
 //!
 //! For a stack that the cluster keeps, [`snapshot`] saves what a project reads, and a
 //! [`DesiredStack`] has the objects of that version.
 
+mod app;
 mod budget;
 mod built;
 mod contents;
@@ -33,7 +34,6 @@ mod project;
 mod service;
 mod short;
 mod sidecars;
-mod stack;
 mod status;
 mod subnets;
 mod template;
@@ -43,6 +43,7 @@ mod units;
 mod variables;
 mod yaml;
 
+pub use app::App;
 pub use built::{ImageBuild, remove_old_builds};
 pub use deploy::{DeployOptions, StackEvent, StackReporter, deploy, remove};
 pub use engine::DockerEngine;
@@ -60,7 +61,6 @@ pub use project::{ProjectOptions, load, project_name};
 pub use service::{
     BuildSource, DependencyCondition, ServiceBuild, ServiceDependency, ServicePlaces,
 };
-pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
 pub use template::{Template, TemplateVariable, VariableKind, templates};
 pub use variables::VariableLookups;

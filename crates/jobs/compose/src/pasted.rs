@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use crate::app::{App, translate};
 use crate::budget::Budget;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
@@ -12,7 +13,6 @@ use crate::fields::ComposeField;
 use crate::files::{FileLoader, ProjectFiles};
 use crate::include;
 use crate::project::{VARIABLE_NAME, checked};
-use crate::stack::{Stack, translate};
 use crate::variables::{ComposeVariables, Expander};
 use crate::yaml::YamlNode;
 
@@ -49,7 +49,7 @@ impl ProjectFiles for OneText<'_> {
 ///
 /// # Errors
 /// As those of [`crate::load`], and if the text refers to a file or to a variable without a value.
-pub fn load_pasted(text: &str, variables: &str, name: Option<&str>) -> Result<Stack, ComposeError> {
+pub fn load_pasted(text: &str, variables: &str, name: Option<&str>) -> Result<App, ComposeError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(ComposeError::new(format!(
             "a pasted Compose file has at most {TEXT_BYTES_MAX} bytes; use `pontoon compose up`"

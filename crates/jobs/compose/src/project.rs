@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use crate::app::{App, translate};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, ProjectFiles, STDIN, normal};
 use crate::include;
-use crate::stack::{Stack, translate};
 use crate::variables::{ComposeVariables, Expander, unset_notice};
 use crate::yaml::{YamlNode, YamlValue};
 
@@ -60,15 +60,12 @@ struct ProjectSource {
 ///
 /// # Errors
 /// If a file is invalid, or has options that the cluster does not support and must not ignore.
-pub fn load(options: &ProjectOptions, files: &dyn ProjectFiles) -> Result<Stack, ComposeError> {
+pub fn load(options: &ProjectOptions, files: &dyn ProjectFiles) -> Result<App, ComposeError> {
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
     load_by(options, &mut loader)
 }
 
-pub(crate) fn load_by(
-    options: &ProjectOptions,
-    loader: &mut FileLoader<'_>,
-) -> ComposeResult<Stack> {
+pub(crate) fn load_by(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> ComposeResult<App> {
     loader.fills_unset_variables = options.fills_unset_variables;
     let ProjectSource { roots, name } = open(options, loader)?;
     loader.variables.set(VARIABLE_NAME, &name);

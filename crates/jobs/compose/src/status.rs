@@ -10,11 +10,11 @@ use http_body_util::BodyExt;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 
+use crate::app::label_filter;
 use crate::deploy::id;
 use crate::engine::{AnswerStream, DockerEngine};
 use crate::error::{ComposeError, ComposeResult};
 use crate::names::SERVICE_LABEL;
-use crate::stack::label_filter;
 
 /// The length of a frame's header: its kind, three zeros, and the length of its data.
 const HEADER_BYTES: usize = 8;

@@ -16,7 +16,7 @@ use pontoon_docker_types::CreateRequests;
 use serde_json::{Value, json};
 
 use crate::service::StackService;
-use crate::{LocalFiles, ProjectOptions, Stack, load, sidecars};
+use crate::{App, LocalFiles, ProjectOptions, load, sidecars};
 
 /// A file of `testdata`.
 fn testdata(name: &str) -> PathBuf {
@@ -28,7 +28,7 @@ fn json_file(name: &str) -> Value {
 }
 
 /// A project whose files are copied to a directory, and changed there.
-fn stack_in(directory: &Path, name: &str) -> Stack {
+fn stack_in(directory: &Path, name: &str) -> App {
     let files = vec![PathBuf::from(format!("{name}.yaml"))];
     let (directory, name) = (directory.to_owned(), Some(name.to_owned()));
     let options = ProjectOptions { files, directory, name, ..ProjectOptions::default() };
@@ -62,7 +62,7 @@ impl StackService {
     }
 }
 
-impl Stack {
+impl App {
     /// The requests that `pontoon compose up` sends.
     pub(crate) fn requests(&self) -> CreateRequests {
         let services = self.services.iter().map(|it| sidecars::spec_with(it, &self.sidecars));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use parking_lot::Mutex;
 use pontoon_compose::{
-    DeployOptions, DockerEngine, LocalFiles, ProjectOptions, Stack, StackEvent, StackLogOptions,
+    App, DeployOptions, DockerEngine, LocalFiles, ProjectOptions, StackEvent, StackLogOptions,
 };
 use pontoon_config::docker_socket_in;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ pub(super) async fn run(
 async fn up(
     engine: &DockerEngine,
     global: &Global,
-    mut stack: Stack,
+    mut stack: App,
     (builds_all, options): (bool, DeployOptions),
 ) -> anyhow::Result<()> {
     let builds = stack.builds(engine, builds_all).await?;
@@ -104,7 +104,7 @@ pub(super) fn environment() -> BTreeMap<String, String> {
 }
 
 /// Loads the files, and prints what the cluster does not honour.
-fn load(project: &ProjectOptions) -> anyhow::Result<Stack> {
+fn load(project: &ProjectOptions) -> anyhow::Result<App> {
     let stack = pontoon_compose::load(project, &LocalFiles)?;
     for notice in &stack.notices {
         output::note(&format!("warning: {notice}"));
@@ -165,7 +165,7 @@ async fn logs(engine: &DockerEngine, name: &str, options: &StackLogOptions) -> a
 }
 
 /// Prints the objects: as documents of YAML, or as a list in JSON.
-fn convert(stack: &Stack, output: OutputFormat) -> anyhow::Result<()> {
+fn convert(stack: &App, output: OutputFormat) -> anyhow::Result<()> {
     let objects = stack.manifests()?;
     if output == OutputFormat::Json {
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });

@@ -6,16 +6,16 @@ use ipnet::Ipv4Net;
 use serde_json::json;
 
 use super::{StackEvent, StackReporter};
+use crate::app::App;
 use crate::engine::DockerEngine;
 use crate::error::ComposeResult;
 use crate::networks::AppNetwork;
 use crate::objects::STACK_LABEL;
-use crate::stack::Stack;
 use crate::subnets::NetworkDemand;
 
 pub(super) async fn create(
     engine: &DockerEngine,
-    stack: &Stack,
+    stack: &App,
     report: &StackReporter<'_>,
 ) -> ComposeResult<()> {
     let existing = engine.list("/networks", &json!({})).await?;

@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 
 use super::prepare::{salted_name, step_of};
 use super::{directories, load_ready, notices};
+use crate::app::App;
 use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::lifetime::Lifetime;
 use crate::objects::STACK_LABEL;
 use crate::service::{ServiceDependency, ServicePlaces, StackService};
 use crate::sidecars;
-use crate::stack::Stack;
 use crate::subnets::NetworkDemand;
 
 /// What the objects depend on besides the version.
@@ -164,7 +164,7 @@ impl DesiredObject {
 
 /// Makes a Secret of each container's variables. Its name depends on its content, so that a new
 /// value replaces only the tasks that have it.
-fn name_variables(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<DesiredObject> {
+fn name_variables(stack: &mut App, name: &StackName, salt: &str) -> Vec<DesiredObject> {
     let labels = [(STACK_LABEL.to_owned(), name.label())].into();
     let mut secrets = Vec::new();
     for service in stack.services.iter_mut().chain(&mut stack.sidecars) {
@@ -185,7 +185,7 @@ fn name_variables(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<Desire
 }
 
 fn own_objects(
-    stack: &Stack,
+    stack: &App,
     nodes: u64,
     notices: &mut Vec<String>,
 ) -> ComposeResult<Vec<DesiredObject>> {
@@ -215,7 +215,7 @@ fn own_objects(
     Ok(objects)
 }
 
-fn with_sidecars(stack: &Stack, service: &StackService) -> DesiredService {
+fn with_sidecars(stack: &App, service: &StackService) -> DesiredService {
     let sidecars = sidecars::of(service, &stack.sidecars);
     DesiredService {
         name: service.name.clone(),

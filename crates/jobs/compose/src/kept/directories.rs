@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use super::desired::DesiredObject;
 use super::prepare::salted_name;
+use crate::app::App;
 use crate::objects::STACK_LABEL;
-use crate::stack::Stack;
 
 /// Makes a Secret of each directory. Its name depends on its content, so that a changed file
 /// replaces the tasks that have it, and the old tasks keep their copy.
-pub(super) fn name_all(stack: &mut Stack, name: &StackName, salt: &str) -> Vec<DesiredObject> {
+pub(super) fn name_all(stack: &mut App, name: &StackName, salt: &str) -> Vec<DesiredObject> {
     let labels = [(STACK_LABEL.to_owned(), name.label())].into();
     let mut secrets: Vec<DesiredObject> = Vec::new();
     let all = stack.services.iter_mut().chain(&mut stack.sidecars);

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 
 use pontoon_model::stack::DomainTarget;
 
+use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
 use crate::service::StackService;
-use crate::stack::Stack;
 
-pub(super) fn add(
-    stack: &mut Stack,
-    domains: &BTreeMap<String, DomainTarget>,
-) -> ComposeResult<()> {
+pub(super) fn add(stack: &mut App, domains: &BTreeMap<String, DomainTarget>) -> ComposeResult<()> {
     for (host, DomainTarget { service, port }) in domains {
         let wrong = |why: &str| {
             let undo = format!("`pontoon stack domain {} {host} --remove` removes it", stack.name);

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use pontoon_model::stack::StackVersion;
 
+use crate::app::App;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, KeptProject, normal, relative};
-use crate::stack::Stack;
 use crate::variables::ComposeVariables;
 
 pub(super) const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
@@ -99,7 +99,7 @@ impl KeptProject {
 
 /// Refuses to drop the variables of a file that the earlier version has, and this source lacks, as
 /// when a colleague deploys from a fresh clone.
-pub(super) fn check_none_is_lost(stack: &Stack, earlier: &StackVersion) -> ComposeResult<()> {
+pub(super) fn check_none_is_lost(stack: &App, earlier: &StackVersion) -> ComposeResult<()> {
     let mut known = ComposeVariables::new(earlier.variables.clone());
     known.extend(earlier.environment.clone());
     let loader = FileLoader::new(earlier, known);
@@ -123,8 +123,7 @@ pub(super) fn check_none_is_lost(stack: &Stack, earlier: &StackVersion) -> Compo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kept::load_ready;
-    use crate::kept::tests::{project, shop};
+    use crate::kept::tests::{load_ready, project, shop};
 
     fn with_variables() -> StackVersion {
         let variables = ["A", "B"].map(|name| (name.to_owned(), "stack".to_owned()));

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::app::App;
 use crate::service::StackService;
-use crate::stack::Stack;
 
-impl Stack {
+impl App {
     /// Each service with its image, the ports of its containers, its sites and its named volumes.
     #[must_use]
     pub fn outline(&self) -> Vec<Value> {

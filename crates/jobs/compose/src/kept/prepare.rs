@@ -10,19 +10,19 @@ use pontoon_model::docker::Healthcheck;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::app::App;
 use crate::contents::AppContent;
 use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, content_name};
 use crate::objects::STACK_LABEL;
 use crate::service::{DependencyCondition, ServiceDependency, StackService};
-use crate::stack::Stack;
 
 /// Whether a service runs to its end once, as a migration does.
 fn runs_once(service: &StackService) -> bool {
     service.spec.is_job() && !service.spec.is_scheduled()
 }
 
-impl Stack {
+impl App {
     /// Lets each job run once in the deployment with this number.
     pub(super) fn mark_jobs(&mut self, number: u32) {
         for job in self.services.iter_mut().filter(|service| runs_once(service)) {
@@ -83,7 +83,7 @@ pub(super) fn salted_name(name: &str, salt: &str, content: &Value) -> String {
 }
 
 /// The job that runs a service's `x-pre_deploy`, with its image, variables, files and networks.
-pub(super) fn step_of(stack: &Stack, service: &StackService, number: u32) -> Option<StackService> {
+pub(super) fn step_of(stack: &App, service: &StackService, number: u32) -> Option<StackService> {
     let changes = service.pre_deploy.as_ref()?;
     let name = format!("{}-step-{number}", service.name);
 

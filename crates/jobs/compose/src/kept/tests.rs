@@ -43,7 +43,7 @@ pub(super) fn project(
     result.map(|(_, version)| version).map_err(|error| error.to_string())
 }
 
-fn of_text(text: &str) -> Stack {
+fn of_text(text: &str) -> App {
     load_kept(&shop(), &kept(&[("/home/me/shop/compose.yaml", text)], &[]).unwrap()).unwrap()
 }
 
@@ -227,4 +227,14 @@ fn the_context_is_that_of_the_loaded_files_however_they_were_chosen() {
     }
     let stored = StackVersion { variables, ..StackVersion::default() };
     assert_eq!(context(&plain, &stored).unwrap(), "staging");
+}
+
+pub(super) fn load_ready(
+    name: &StackName,
+    version: &StackVersion,
+    hides_variables: bool,
+) -> ComposeResult<App> {
+    let mut app = App::resolve(name, version, hides_variables)?;
+    app.complete(version, hides_variables)?;
+    Ok(app)
 }

@@ -7,11 +7,11 @@ use pontoon_docker_types::manifests;
 use serde_json::Value;
 
 use super::testdata;
-use crate::Stack;
+use crate::App;
+use crate::app::translate;
 use crate::error::ComposeResult;
 use crate::files::FileLoader;
 use crate::files::tests::FilesInMemory;
-use crate::stack::translate;
 use crate::variables::ComposeVariables;
 use crate::yaml::{YamlNode, YamlValue, parse};
 
@@ -37,7 +37,7 @@ fn fields<'n>(node: &'n mut YamlNode, path: &[&str]) -> &'n mut BTreeMap<String,
 }
 
 /// The stack whose service has these fields.
-fn stack(own: &YamlNode) -> ComposeResult<Stack> {
+fn stack(own: &YamlNode) -> ComposeResult<App> {
     let mut root = parse("compose.yaml", Path::new("/srv/p"), FILE).unwrap();
     fields(&mut root, &["services", "web"]).extend(own.map().unwrap().clone());
     let files = FilesInMemory::new(&[

@@ -7,7 +7,7 @@ use pontoon_docker_types::CreateRequests;
 use serde_json::{Value, json};
 
 use crate::files::tests::FilesInMemory;
-use crate::{ProjectOptions, Stack, load, project_name};
+use crate::{App, ProjectOptions, load, project_name};
 
 const WEB: &str = "services: {web: {image: nginx}}\n";
 
@@ -19,12 +19,12 @@ fn options(files: &[&str]) -> ProjectOptions {
     }
 }
 
-fn loaded(options: &ProjectOptions, files: &[(&str, &str)]) -> Result<Stack, String> {
+fn loaded(options: &ProjectOptions, files: &[(&str, &str)]) -> Result<App, String> {
     load(options, &FilesInMemory::new(files)).map_err(|error| error.to_string())
 }
 
 /// The names of the services, in the order in which they are created.
-fn names(stack: &Stack) -> Vec<&str> {
+fn names(stack: &App) -> Vec<&str> {
     stack.services.iter().map(|service| service.name.as_str()).collect()
 }
 

@@ -7,9 +7,9 @@ use pontoon_docker_types::manifests;
 use serde_json::Value;
 
 use super::testdata;
-use crate::{LocalFiles, ProjectOptions, Stack, load};
+use crate::{App, LocalFiles, ProjectOptions, load};
 
-fn stack(name: &str) -> Stack {
+fn stack(name: &str) -> App {
     let variables = [("ACME_EMAIL", "a@example.com"), ("DB_ROOT_PASSWORD", "secret")];
     let variable = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
     let options = ProjectOptions {

@@ -31,7 +31,7 @@ const OTHER_SECTIONS: [&str; 3] = ["models", "name", "version"];
 /// A project that is ready to be deployed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Stack {
+pub struct App {
     pub name: String,
     /// The options in the files that have no effect, or another one. Each notice has the position
     /// in the file.
@@ -56,7 +56,7 @@ pub struct Stack {
     pub(crate) private_files: BTreeSet<PathBuf>,
 }
 
-impl Stack {
+impl App {
     /// The name of a service in the cluster.
     pub(crate) fn full_name(&self, service: &str) -> String {
         dns_name(&format!("{}_{service}", self.name))
@@ -126,7 +126,7 @@ pub(crate) fn translate(
     name: &str,
     loader: &FileLoader<'_>,
     profiles: &BTreeSet<String>,
-) -> ComposeResult<Stack> {
+) -> ComposeResult<App> {
     let scope = ProjectScope { name, loader };
     let mut notices = Vec::new();
     let mut sections = BTreeMap::new();
@@ -169,7 +169,7 @@ pub(crate) fn translate(
     }
     let external = objects.networks.values().filter(|network| network.request.is_none());
     let external_networks = external.map(|network| network.name.clone()).collect();
-    Ok(Stack {
+    Ok(App {
         name: name.to_owned(),
         notices,
         networks: requests(objects.networks),
@@ -180,7 +180,7 @@ pub(crate) fn translate(
         sidecars,
         declared: names,
         places,
-        ..Stack::default()
+        ..App::default()
     })
 }
 
