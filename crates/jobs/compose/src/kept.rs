@@ -11,6 +11,7 @@ mod outline;
 mod prepare;
 mod preview_files;
 mod settings;
+mod stored;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -155,6 +156,7 @@ pub fn snapshot(
             VERSION_BYTES_MAX >> 10
         )));
     }
+    domains::add(&mut stack, &kept.domains)?;
     Ok((stack, kept))
 }
 
@@ -294,7 +296,9 @@ fn below(
 /// # Errors
 /// If its files are invalid, or a service lacks its build.
 pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<App, ComposeError> {
-    load_ready(name, version, false)
+    let mut app = App::resolve(name, version, false)?;
+    app.complete(version, false)?;
+    Ok(app)
 }
 
 /// The files from which a version has variables or secrets, from its first Compose file.
@@ -311,23 +315,37 @@ pub fn private_files(
     Ok(files.iter().map(|path| relative(path, &directory)).collect())
 }
 
-fn load_ready(
-    name: &StackName,
-    version: &StackVersion,
-    hides_variables: bool,
-) -> ComposeResult<App> {
-    let mut stack = load_files(name, version, hides_variables)?;
-    take_build_secrets(&mut stack);
-    stack.use_builds(&version.builds)?;
-    stack.services.iter_mut().for_each(|service| defaults::leave_no_gap(service, &stack.sidecars));
-    // Older managers don't know that label, and a version that they have deployed lacks it.
-    if hides_variables {
-        defaults::expect_ports(&mut stack.services, &version.builds);
+impl App {
+    /// Reads the files of a version.
+    ///
+    /// # Errors
+    /// If they are invalid, or a service lacks its build.
+    pub fn resolve(
+        name: &StackName,
+        version: &StackVersion,
+        hides_variables: bool,
+    ) -> Result<Self, ComposeError> {
+        let mut app = load_files(name, version, hides_variables)?;
+        take_build_secrets(&mut app);
+        app.use_builds(&version.builds)?;
+        Ok(app)
     }
-    for service in &mut stack.services {
-        lifetime::allow_end(service, &["none", "on-failure"]);
+
+    /// Adds the stack's domains, which a rollback keeps, and the defaults that depend on them.
+    fn complete(&mut self, version: &StackVersion, hides_variables: bool) -> ComposeResult<()> {
+        domains::add(self, &version.domains)?;
+        for service in &mut self.services {
+            defaults::leave_no_gap(service, &self.sidecars);
+        }
+        // Older managers don't know that option, and a version that they have deployed lacks it.
+        if hides_variables {
+            defaults::expect_ports(&mut self.services, &version.builds);
+        }
+        for service in &mut self.services {
+            lifetime::allow_end(service, &["none", "on-failure"]);
+        }
+        Ok(())
     }
-    Ok(stack)
 }
 
 fn load_files(
@@ -375,7 +393,7 @@ fn load_with(
     let mut stack = project::load_by(&options, &mut loader)?;
     stack.private_files = loader.private_files.take();
     stack.replaced_files = loader.kept.map(|kept| kept.replaced_files.take()).unwrap_or_default();
-    domains::add(&mut stack, &version.domains)?;
+
     Ok((stack, loader.variables))
 }
 

@@ -221,7 +221,9 @@ impl Run<'_> {
             former_images: has_run.then(|| deployment.status.images.clone()),
         };
 
-        let mut desired = StackReader::desired(&self.keeper.name, version, inputs).await?;
+        // A new version is read from its files, so that errors have exact source locations.
+        let stored = if has_run { history::stored_app(deployment, version) } else { "" };
+        let mut desired = StackReader::render(&self.keeper.name, version, stored, inputs).await?;
         if !has_run && self.status.borrow().log.text.is_empty() {
             desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }

@@ -48,6 +48,13 @@ pub(crate) fn origin<'h>(
     })
 }
 
+/// The app of a deployment, for a version with the same source. It is empty if the variables have
+/// changed since: a rollback keeps the new values, and a variable can affect any field.
+pub(crate) fn stored_app<'d>(deployment: &'d StackDeployment, version: &StackVersion) -> &'d str {
+    let is_current = deployment.spec.version.variables == version.variables;
+    if is_current { &deployment.spec.resolved_app } else { "" }
+}
+
 /// The deployment that a stack lacks.
 pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDeployment> {
     let (spec, last) = (&stack.spec, history.last());
@@ -77,6 +84,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             request: spec.request.clone(),
             rollback_to: origin.map(|origin| origin.spec.number),
             version: spec.version.clone(),
+            resolved_app: origin.map_or("", |origin| stored_app(origin, &spec.version)).to_owned(),
         },
         ..StackDeployment::default()
     })

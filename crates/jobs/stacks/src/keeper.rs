@@ -16,7 +16,8 @@ use pontoon_model::names::FINALIZER_ORPHAN;
 use pontoon_model::resource::{Resource, STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::selector::ParsedLabelSelector;
 use pontoon_model::stack::{
-    FINALIZER_SERVICES, LABEL_STACK, ServiceRecord, Stack, StackDeployment, StackName, build_prefix,
+    FINALIZER_SERVICES, LABEL_STACK, STACK_APPS_PROTOCOL, ServiceRecord, Stack, StackDeployment,
+    StackName, build_prefix,
 };
 use pontoon_model::status::Status;
 use pontoon_store::Read;
@@ -206,6 +207,11 @@ impl Keeper {
 
     async fn create(&self, stack: &Stack, mut next: StackDeployment) -> Result<(), Status> {
         next.metadata.owner_references = Some(vec![previews::owner_reference(stack)]);
+        if next.spec.resolved_app.is_empty()
+            && self.objects().store().protocol() >= STACK_APPS_PROTOCOL
+        {
+            next.spec.resolved_app = StackReader::store(&self.name, &next.spec.version).await;
+        }
         let created = self.objects().create_as(&next).await.map(drop);
 
         // A quota or a policy may refuse it for good, which the user must learn.

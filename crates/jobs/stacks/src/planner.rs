@@ -47,7 +47,8 @@ impl Planner<'_> {
             former_images: origin.map(|origin| origin.status.images.clone()),
         };
 
-        let mut desired = StackReader::desired(&name, version, inputs).await?;
+        let stored = origin.map_or("", |origin| history::stored_app(origin, version));
+        let mut desired = StackReader::render(&name, version, stored, inputs).await?;
         let warnings = Mutex::new(std::mem::take(&mut desired.notices));
         let report = |event| {
             if let StackEvent::Notice(text) = event {

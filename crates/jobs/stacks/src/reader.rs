@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pontoon_compose::{DeploymentInputs, DesiredStack};
+use pontoon_compose::{App, DeploymentInputs, DesiredStack};
 use pontoon_manager::view::View;
 use pontoon_model::grant::{ANY, GrantKind, Grants};
 use pontoon_model::rehearsal::Outlet;
@@ -53,15 +53,37 @@ impl StackReader {
         !Outlet::Git.is_closed(self.view.read().setting_annotations())
     }
 
+    /// The app to store with a deployment. It is empty for invalid files, which that one reports.
+    pub(crate) async fn store(name: &StackName, version: &StackVersion) -> String {
+        let (name, version) = (name.clone(), version.clone());
+        let store = move || App::store(&name, &version).map_err(|why| why.to_string());
+        off_runtime(store).await.unwrap_or_default()
+    }
+
     pub(crate) async fn desired(
         name: &StackName,
         version: &StackVersion,
         inputs: DeploymentInputs,
     ) -> Result<DesiredStack, String> {
-        let (name, version) = (name.clone(), version.clone());
+        Self::render(name, version, "", inputs).await
+    }
+
+    /// Renders a stored app, or reads the files of the version if that is empty.
+    pub(crate) async fn render(
+        name: &StackName,
+        version: &StackVersion,
+        stored_app: &str,
+        inputs: DeploymentInputs,
+    ) -> Result<DesiredStack, String> {
+        let (name, version, stored_app) = (name.clone(), version.clone(), stored_app.to_owned());
         off_runtime(move || {
-            let mut desired =
-                DesiredStack::of(&name, &version, &inputs).map_err(|why| why.to_string())?;
+            let desired = match App::from_stored(&stored_app, &version) {
+                Some(app) if inputs.hides_variables => {
+                    DesiredStack::render(app, &name, &version, &inputs)
+                }
+                _ => DesiredStack::of(&name, &version, &inputs),
+            };
+            let mut desired = desired.map_err(|why| why.to_string())?;
             if let Some(preview) = &version.preview {
                 isolate(&mut desired, preview)?;
             }

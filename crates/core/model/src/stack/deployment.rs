@@ -21,6 +21,9 @@ pub struct DeploymentSpec {
     #[serde(skip_serializing_if = "is_default")]
     pub rollback_to: Option<u32>,
     pub version: StackVersion,
+    /// The app that the version resolved to, as JSON. Older deployments have none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub resolved_app: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use pontoon_model::stack::{StackName, StackVersion};
 use serde_json::{Value, json};
 
 use super::prepare::{salted_name, step_of};
-use super::{directories, load_ready, notices};
+use super::{directories, notices};
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::lifetime::Lifetime;
@@ -99,7 +99,20 @@ impl DesiredStack {
         version: &StackVersion,
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
-        let mut stack = load_ready(name, version, inputs.hides_variables)?;
+        Self::render(App::resolve(name, version, inputs.hides_variables)?, name, version, inputs)
+    }
+
+    /// The objects of the app that this version resolves to.
+    ///
+    /// # Errors
+    /// If a domain leads to no service, or a network has a reserved name.
+    pub fn render(
+        mut stack: App,
+        name: &StackName,
+        version: &StackVersion,
+        inputs: &DeploymentInputs,
+    ) -> Result<Self, ComposeError> {
+        stack.complete(version, inputs.hides_variables)?;
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
         stack.name_by_content(&inputs.salt);

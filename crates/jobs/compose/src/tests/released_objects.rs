@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::{json_file, testdata};
 use crate::error::ComposeResult;
 use crate::{
-    DeploymentInputs, DesiredService, DesiredStack, LocalFiles, ProjectOptions, load, snapshot,
+    App, DeploymentInputs, DesiredService, DesiredStack, LocalFiles, ProjectOptions, load, snapshot,
 };
 
 /// What the services in `fields.yaml` refer to.
@@ -52,7 +52,13 @@ fn objects(name: &str, version: &StackVersion) -> ComposeResult<Value> {
     ] {
         let salt = "salt".to_owned();
         let inputs = DeploymentInputs { salt, hides_variables, nodes: 3, number: 2, former_images };
-        let stack = DesiredStack::of(&StackName::new(namespace, name), version, &inputs)?;
+        let name = StackName::new(namespace, name);
+        // Storing an app must lose nothing either.
+        let stored = App::from_stored(&App::store(&name, version)?, version);
+        let stack = match stored.filter(|_| hides_variables) {
+            Some(app) => DesiredStack::render(app, &name, version, &inputs)?,
+            None => DesiredStack::of(&name, version, &inputs)?,
+        };
         all.extend(stack.objects.iter().map(|object| object.manifest.clone()));
         let services = stack.services.iter().chain(&stack.steps);
         all.extend(services.map(|service| service_objects(service, namespace)));
