@@ -1,0 +1,126 @@
+//! Reads a directory of this computer.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use crate::digest::copy_with_digest;
+use crate::manifest::{Content, ENTRIES_MAX, Entry, Manifest, Owner};
+
+#[cfg(unix)]
+#[must_use]
+pub fn mode_and_owner(metadata: &Metadata) -> (u32, Option<Owner>) {
+    use std::os::unix::fs::MetadataExt;
+
+    let owner = Owner { uid: metadata.uid(), gid: metadata.gid() };
+    (metadata.mode() & 0o7777, cfg!(target_os = "linux").then_some(owner))
+}
+
+/// Windows has no modes, and any file may be a script.
+#[cfg(not(unix))]
+#[must_use]
+pub fn mode_and_owner(_: &Metadata) -> (u32, Option<Owner>) {
+    (0o755, None)
+}
+
+fn place(root: &Path, path: &str) -> PathBuf {
+    if path.is_empty() { root.to_owned() } else { root.join(path) }
+}
+
+fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::other(format!("read {}: {error}", path.display()))
+}
+
+/// Lists a directory or a file. Symlinks below it are not followed, and sockets, pipes and devices
+/// are left out.
+///
+/// # Errors
+/// [`io::ErrorKind::NotFound`] only if `root` itself is missing.
+pub fn scan(root: &Path, is_skipped: &dyn Fn(&str) -> bool) -> io::Result<Manifest> {
+    let root = fs::canonicalize(root)?;
+    let mut manifest = Manifest::default();
+    let mut pending = vec![String::new()];
+    while let Some(path) = pending.pop() {
+        let place = place(&root, &path);
+        let Some(entry) = read_entry(&place).map_err(with_path(&place))? else { continue };
+        if entry.is_directory() {
+            for child in fs::read_dir(&place).map_err(with_path(&place))? {
+                let name = text(child?.file_name().as_ref()).map_err(with_path(&place))?;
+                let child = if path.is_empty() { name } else { format!("{path}/{name}") };
+                pending.extend(Some(child).filter(|child| !is_skipped(child)));
+                if manifest.0.len() + pending.len() >= ENTRIES_MAX {
+                    return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} files")));
+                }
+            }
+        }
+        manifest.0.insert(path, entry);
+    }
+    Ok(manifest)
+}
+
+fn text(path: &Path) -> io::Result<String> {
+    let text = path.to_str().map(|text| text.replace(std::path::MAIN_SEPARATOR, "/"));
+    text.ok_or_else(|| io::Error::other(format!("the name {} is not UTF-8", path.display())))
+}
+
+fn read_entry(place: &Path) -> io::Result<Option<Entry>> {
+    let metadata = fs::symlink_metadata(place)?;
+    let content = if metadata.is_dir() {
+        Content::Directory
+    } else if metadata.is_symlink() {
+        Content::Symlink { target: text(&fs::read_link(place)?)? }
+    } else if metadata.is_file() {
+        let (size, digest) = copy_with_digest(&mut File::open(place)?, &mut io::sink())?;
+        Content::File { size, digest }
+    } else {
+        return Ok(None);
+    };
+    let (mode, owner) = mode_and_owner(&metadata);
+    let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    Ok(Some(Entry { content, mode, owner, modified }))
+}
+
+/// Writes the contents of files that [`scan`] has listed, given their paths and sizes.
+///
+/// # Errors
+/// If a file has another size now. The receiver finds other changes by the digest.
+pub fn write_files(
+    root: &Path,
+    files: &BTreeMap<String, u64>,
+    writer: &mut dyn Write,
+) -> io::Result<()> {
+    for (path, size) in files {
+        let place = place(root, path);
+        let file = File::open(&place).map_err(with_path(&place))?;
+        if io::copy(&mut (&file).take(*size), writer)? != *size || file.metadata()?.len() != *size {
+            let why = "it changed during the upload; stop the program that writes to it";
+            return Err(with_path(&place)(io::Error::other(why)));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_follows_no_symlink_and_leaves_out_sockets() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("a/skipped")).unwrap();
+        fs::write(root.path().join("a/file"), "text").unwrap();
+        std::os::unix::fs::symlink("a", root.path().join("link")).unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(root.path().join("socket")).unwrap();
+
+        let manifest = scan(root.path(), &|path| path == "a/skipped").unwrap();
+        assert_eq!(Vec::from_iter(manifest.0.keys()), ["", "a", "a/file", "link"]);
+        manifest.validate().unwrap();
+        for path in ["link/file", "a/..", "/a", "missing/file"] {
+            let mut invalid = manifest.clone();
+            invalid.0.insert(path.to_owned(), manifest.0["a/file"].clone());
+            assert!(invalid.validate().is_err(), "{path}");
+        }
+    }
+}
