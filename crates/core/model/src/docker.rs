@@ -3,6 +3,7 @@
 //! annotation has one reader: the agent, the scheduler or a controller. Durations are in
 //! nanoseconds, as in Docker's API.
 
+mod compose;
 mod run;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{names, registry_logins};
 
+pub use compose::{BoundPort, ComposeSettings, Hook, VolumeUpload};
 pub use run::{CpuQuota, RunOptions};
 
 /// The most replicas of a Deployment with [`names::ANNOTATION_UPDATE`]. Each has a slot.
@@ -107,6 +109,8 @@ pub struct ContainerSettings {
     /// The settings of further containers, by their names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sidecars: BTreeMap<String, ContainerSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compose: Option<Box<ComposeSettings>>,
 }
 
 impl ContainerSettings {

@@ -405,6 +405,10 @@ pub const LABEL_EPHEMERAL_VOLUMES: &str = "pontoon.ephemeral-volumes";
 pub const ANNOTATION_HANDOVERS: &str = "pontoon.io/handovers";
 /// `true` on a node whose version carries them out.
 pub const ANNOTATION_SERVES_HANDOVERS: &str = "pontoon.io/serves-handovers";
+/// `true` on a node whose version runs stacks with Compose semantics.
+pub const ANNOTATION_SERVES_COMPOSE: &str = "pontoon.io/serves-compose";
+/// The nodes to which host paths tie the services of a stack. The leader sets it on the stack.
+pub const ANNOTATION_PINS: &str = "pontoon.io/pins";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.

@@ -2,6 +2,7 @@
 //! keeps, and each attempt to run a version of it.
 
 mod deployment;
+mod project;
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,10 @@ use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 use crate::stack_plan::Harm;
 use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
 pub use deployment::{DataCopy, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord};
+pub use project::{
+    ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
+    Takeover,
+};
 
 /// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
 pub const STACKS_PROTOCOL: u32 = 8;
@@ -231,6 +236,18 @@ pub struct StackVersion {
     /// The permissions of those that are in directories which services bind.
     #[serde(skip_serializing_if = "is_default")]
     pub file_modes: BTreeMap<String, u32>,
+    /// Later versions inherit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub semantics: Semantics,
+    /// With Compose semantics, the files that services get read-only copies of.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copied_files: BTreeMap<String, FileAccess>,
+    /// With Compose semantics, the paths that are volumes, from the first Compose file.
+    #[serde(skip_serializing_if = "is_default")]
+    pub project_volumes: BTreeMap<String, ProjectVolume>,
+    /// It has no effect once a deployment has succeeded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub takeover: Option<Takeover>,
     /// The working directory.
     #[serde(skip_serializing_if = "is_default")]
     pub directory: String,

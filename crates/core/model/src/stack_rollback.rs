@@ -6,6 +6,7 @@ use crate::stack::{AppSettings, DeploymentPhase, StackDeployment, StackVersion};
 fn source(version: &StackVersion) -> StackVersion {
     let mut source = version.inheriting(&StackVersion::default());
     (source.stopped, source.origin) = (false, None);
+    source.takeover = None;
     source.app.iter_mut().for_each(|app| app.hosts.clear());
     let plain = StackVersion { app: Some(AppSettings::default()), ..StackVersion::default() };
     copy_build_options(&mut source, &plain);

@@ -49,3 +49,41 @@ pub struct Handover {
     /// The labels with which Docker's volume is created.
     pub labels: BTreeMap<String, String>,
 }
+
+/// The paths that every node has its own version of. They pin no service.
+const SYSTEM_PATHS: [&str; 10] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/run",
+    "/var/run",
+    "/lib/modules",
+    "/usr/lib/modules",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/usr/share/zoneinfo",
+];
+
+#[must_use]
+pub fn is_system_path(path: &str) -> bool {
+    let path = std::path::Path::new(path);
+    // Desktops mount their removable disks there.
+    !path.starts_with("/run/media") && SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
+}
+
+/// The pins of a stack's services by their names in Docker: [`crate::names::ANNOTATION_PINS`].
+pub type Pins = BTreeMap<String, Pin>;
+
+/// The nodes on which a service finds what it uses of its host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Pin {
+    /// There are several if they have the same files, or the service only reads.
+    pub nodes: BTreeSet<String>,
+    /// The host paths that it writes to.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub data: BTreeSet<String>,
+    /// The paths that it only reads, and the addresses of its ports.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub needs: BTreeSet<String>,
+}

@@ -228,6 +228,7 @@ async fn make_version(
         has_app_options: options.app != AppOptions::default(),
         ignores_cache: options.no_cache,
         pulls: options.pull,
+        overwrite: Vec::new(),
     };
     confine_root(files, client, &stack.known, options, &order, image.is_none()).await?;
     let built = files.order(&client.id(), &order).await?;

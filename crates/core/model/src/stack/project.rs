@@ -1,0 +1,106 @@
+//! What a version knows about the project's files, and about the containers that it replaces.
+
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+use crate::docker::FileOwner;
+
+/// What the fields of a Compose file mean.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Semantics {
+    /// What they mean to `docker stack deploy`. Stacks from before 0.6.0 keep this.
+    #[default]
+    Swarm,
+    /// What they mean to `docker compose up`.
+    Compose,
+}
+
+/// The permissions of a file that services get a read-only copy of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FileAccess {
+    pub mode: u32,
+    /// Only recorded if others cannot read the file.
+    #[serde(skip_serializing_if = "is_default")]
+    pub owner: FileOwner,
+}
+
+/// A path of the project that is kept in a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ProjectVolume {
+    /// The ID of the upload with its files; empty if there is none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub upload: String,
+    /// The manager that received that upload.
+    #[serde(skip_serializing_if = "is_default")]
+    pub node: String,
+    /// How many files the upload writes and deletes, and the size of the written ones.
+    #[serde(skip_serializing_if = "is_default")]
+    pub written: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub deleted: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub bytes: u64,
+    /// The size that its claim asks for, in GiB; 0 for the default.
+    #[serde(skip_serializing_if = "is_default")]
+    pub size: u64,
+    /// The paths in it that the upload replaces, whatever the service wrote there.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overwritten: Vec<String>,
+    /// Some paths in it that both the project and the service have changed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub conflicts: Vec<String>,
+    /// The digest of the project's files that were left out for those conflicts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub declined: String,
+}
+
+/// A Compose project on a node, which the stack's first deployment replaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Takeover {
+    pub node: String,
+    pub containers: Vec<OriginalContainer>,
+    /// The volumes of dockerd that have the names of the stack's. They may have no container.
+    pub volumes: Vec<OriginalMount>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ContainerEngine {
+    #[default]
+    Pontoon,
+    Docker,
+}
+
+/// A container as it was before the takeover.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct OriginalContainer {
+    pub engine: ContainerEngine,
+    pub id: String,
+    pub name: String,
+    pub image: String,
+    /// Its project and service in Compose; empty for a container of `docker run`.
+    pub project: String,
+    pub service: String,
+    pub is_running: bool,
+    pub restart_policy: String,
+    pub restart_retries: i64,
+    pub mounts: Vec<OriginalMount>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct OriginalMount {
+    /// Empty for a bind mount.
+    pub volume: String,
+    /// The path on the node.
+    pub source: String,
+    pub target: String,
+    pub is_writable: bool,
+    /// Whether `source` is in the directory that is being deployed.
+    pub is_in_project: bool,
+}
