@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::manifest::{Content, Entry, Manifest, is_within, parent};
 
-/// A larger directory is data, so deleting its files in the project doesn't delete them in the volume.
+/// A larger directory is data, so deleting its files in the project doesn't delete them in the
+/// volume.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// The search for conflicts ends after this many.
 const CONFLICTS_MAX: usize = 5;
@@ -112,6 +113,14 @@ pub fn conflicts(
     live: &dyn LiveFiles,
 ) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
+    // Overwriting a path must not need the removal of something above it.
+    for chosen in overwrite {
+        for above in std::iter::successors(parent(chosen), |path| parent(path)) {
+            if ![Found::Nothing, Found::Content(Content::Directory)].contains(&live.find(above)?) {
+                return Ok(vec![above.to_owned()]);
+            }
+        }
+    }
     let mut adds_data = false;
     for (path, entry) in target.changed_since(baseline).chain(target.removed_since(baseline)) {
         if overwrite.iter().any(|chosen| is_within(path, chosen)) {

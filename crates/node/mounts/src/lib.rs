@@ -32,6 +32,7 @@ mod recorded;
 mod sandbox_mounts;
 mod spec;
 mod sub_path;
+pub mod uploads;
 
 pub use atomic_writer::in_current_version;
 pub use dirs::{PodDirs, volumes_dir};
