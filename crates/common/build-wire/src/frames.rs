@@ -76,6 +76,13 @@ impl Connection {
         matches!(sent, Ok(Ok(())))
     }
 
+    /// Returns whether the other end still listens.
+    pub(crate) async fn flush(&mut self) -> bool {
+        let flushed = timeout(SEND_TIMEOUT, SinkExt::<Bytes>::flush(&mut self.frames)).await;
+        self.is_stuck = flushed.is_err();
+        matches!(flushed, Ok(Ok(())))
+    }
+
     /// `None` if the connection has ended.
     pub(crate) async fn receive(&mut self) -> Option<BytesMut> {
         if self.is_stuck {

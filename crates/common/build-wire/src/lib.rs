@@ -22,7 +22,7 @@ pub use checkout::symlink_warning;
 pub use events::{BuildEvent, StepKind, StepOutcome};
 pub use frames::{decode, encode, framed};
 pub use lines::BuildLines;
-pub use listing::{FileListing, list_files, list_names};
+pub use listing::{FileDetails, FileListing, describe_files, list_files, list_names};
 pub use logins::DockerLogins;
 pub use mentions::{COMPOSE_VARIABLES, Mentions, referred_variables};
 pub use project::PROJECT_PROTOCOL;

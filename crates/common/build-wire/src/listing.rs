@@ -5,6 +5,8 @@ use std::fs::{self, DirEntry, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
+
 use crate::platform;
 use crate::scope::wire_path;
 
@@ -18,6 +20,36 @@ const OWNER_EXECUTES: u32 = 0o100;
 
 /// The modes of files, by their paths below a directory.
 pub type FileListing = BTreeMap<PathBuf, u32>;
+
+/// What decides whether a service can get a copy of a file, and who can read that copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileDetails {
+    pub size: u64,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// The details of the files that [`list_files`] finds. A single file has the empty path.
+///
+/// # Errors
+/// As for [`list_files`].
+pub fn describe_files(
+    path: &Path,
+    skipped: &[PathBuf],
+) -> io::Result<BTreeMap<String, FileDetails>> {
+    let describe = |place: &Path| {
+        let metadata = fs::metadata(place)?;
+        let (mode, owner) = pontoon_uploads::mode_and_owner(&metadata);
+        let (uid, gid) = owner.map_or((0, 0), |owner| (owner.uid, owner.gid));
+        io::Result::Ok(FileDetails { size: metadata.len(), mode, uid, gid })
+    };
+    if !path.is_dir() {
+        return Ok([(String::new(), describe(path)?)].into());
+    }
+    let files = list_files(path, skipped)?.into_keys();
+    files.map(|file| Ok((wire_path(&file), describe(&path.join(file))?))).collect()
+}
 
 /// The names in a directory. Those of directories end with `/`.
 ///

@@ -9,6 +9,7 @@ pub(crate) mod manager;
 mod relay;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -18,6 +19,9 @@ use serde_json::Value;
 
 /// The name of the protocol in the header `Upgrade`.
 pub const PROJECT_PROTOCOL: &str = "pontoon-project/1";
+/// The first byte of a frame with data. A frame with nothing after it shows that the client works.
+const DATA_FRAME: u8 = 0xff;
+
 /// The limits of one order, without the contexts of its builds. Both ends enforce them.
 const QUESTIONS_MAX: usize = 10_000;
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -55,6 +59,12 @@ enum Question {
     Read { path: String },
     /// The modes of the files below a directory, by their paths.
     List { path: String, skipped: Vec<String> },
+    /// The sizes, modes and owners of the same files, or of a single file.
+    Describe { path: String, skipped: Vec<String> },
+    /// The manifest of a path that becomes a volume. It comes as data, before the answer null.
+    Scan { path: String, skipped: Vec<String> },
+    /// The contents of these files of the last manifest, in the same way.
+    Upload { files: BTreeSet<String> },
     /// The sorted names in a directory. Those of directories end with `/`.
     Names { path: String },
     /// The values of the shell's variables, by their names.

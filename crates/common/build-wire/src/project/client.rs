@@ -11,6 +11,7 @@ use pontoon_http::BoxedStream;
 use serde_json::{Value, json};
 
 use super::local::LocalProject;
+use super::upload::ScannedFiles;
 use super::{
     ANSWER_BYTES_MAX, BuildFiles, FromManager, QUESTIONS_MAX, Question, TOO_MUCH, ToManager,
 };
@@ -34,8 +35,13 @@ pub fn order_project<'a>(
     project: &'a mut LocalProject,
     report: &'a mut (dyn FnMut(ProjectEvent) + Send),
 ) -> BoxFuture<'a, Result<Value, String>> {
-    let mut session =
-        Session { connection: Connection::new(stream), project, report, ending: None };
+    let mut session = Session {
+        connection: Connection::new(stream),
+        project,
+        report,
+        ending: None,
+        scanned: ScannedFiles::default(),
+    };
     Box::pin(async move {
         let result = session.run(order).await;
         session.project.warn_of_withheld_variables();
@@ -50,6 +56,7 @@ struct Session<'a> {
     report: &'a mut (dyn FnMut(ProjectEvent) + Send),
     /// What has ended the whole order in the middle of an answer.
     ending: Option<io::Error>,
+    scanned: ScannedFiles,
 }
 
 impl Session<'_> {
@@ -103,6 +110,17 @@ impl Session<'_> {
         Ok(match question {
             Question::Read { path } => STANDARD.encode(self.project.read(&path)?).into(),
             Question::List { path, skipped } => json!(self.project.list(&path, &skipped)?),
+            Question::Describe { path, skipped } => json!(self.project.describe(&path, &skipped)?),
+            Question::Scan { path, skipped } => {
+                let root = self.project.locate(&path)?;
+                let is_remote = self.project.is_confined();
+                self.scanned =
+                    ScannedFiles::scan(&mut self.connection, root, skipped, is_remote).await?;
+                Value::Null
+            }
+            Question::Upload { files } => {
+                json!(self.scanned.send(&mut self.connection, files).await?)
+            }
             Question::Names { path } => json!(self.project.names(&path)?),
             Question::Variables { names } => json!(self.project.variables(names)),
             Question::Context { name } => {

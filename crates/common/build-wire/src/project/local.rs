@@ -13,7 +13,7 @@ use super::BuildFiles;
 use crate::build::BuildOrder;
 use crate::build::client::LocalBuild;
 use crate::checkout::{crlf_warning, symlink_warning};
-use crate::listing::{list_files, list_names};
+use crate::listing::{FileDetails, describe_files, list_files, list_names};
 use crate::logins::DockerLogins;
 use crate::mentions::{COMPOSE_VARIABLES, HOME, Mentions, referred_variables};
 use crate::scope::{ProjectScope, wire_path};
@@ -148,7 +148,7 @@ impl LocalProject {
 
     /// A name in the wrong case is missing, as in a checkout on Linux. The file may be optional,
     /// so the user is also warned.
-    fn locate(&mut self, path: &str) -> io::Result<PathBuf> {
+    pub(super) fn locate(&mut self, path: &str) -> io::Result<PathBuf> {
         if self.scope.is_unconfined {
             self.requested.insert(path.to_owned());
         }
@@ -220,6 +220,18 @@ impl LocalProject {
             return Err(io::Error::other("a name in it is not UTF-8"));
         }
         Ok(listing.into_iter().map(|(file, mode)| (wire_path(&file), mode)).collect())
+    }
+
+    pub(super) fn describe(
+        &mut self,
+        path: &str,
+        skipped: &[String],
+    ) -> io::Result<BTreeMap<String, FileDetails>> {
+        describe_files(&self.locate(path)?, &Vec::from_iter(skipped.iter().map(PathBuf::from)))
+    }
+
+    pub(super) fn is_confined(&self) -> bool {
+        !self.scope.is_unconfined
     }
 
     pub(super) fn names(&mut self, path: &str) -> io::Result<BTreeSet<String>> {

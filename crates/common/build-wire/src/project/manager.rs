@@ -13,27 +13,30 @@ use futures::future::BoxFuture;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use pontoon_http::BoxedStream;
+use pontoon_uploads::Manifest;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::relay::relay;
 use super::{
-    ANSWER_BYTES_MAX, BuildFiles, FromManager, QUESTIONS_MAX, Question, TOO_MUCH, ToManager,
-    disconnected,
+    ANSWER_BYTES_MAX, BuildFiles, DATA_FRAME, FromManager, QUESTIONS_MAX, Question, TOO_MUCH,
+    ToManager, disconnected,
 };
 use crate::build::BuildSummary;
 use crate::build::client::LocalBuild;
 use crate::frames::{Frames, encode_json, framed};
-use crate::listing::FileListing;
+use crate::listing::{FileDetails, FileListing};
 use crate::scope::wire_path;
 
 /// For the order, for each answer, and for the client to take the result.
 const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 /// For all answers together, without builds.
 const WAITING_MAX: Duration = Duration::from_mins(10);
+const UPLOAD_TIME_MAX: Duration = Duration::from_hours(12);
 const PING_PAUSE: Duration = Duration::from_secs(15);
 /// How many messages wait for a slow client.
 const QUEUE: usize = 32;
@@ -154,6 +157,68 @@ impl ProjectClient {
             return Err(unexpected());
         }
         Ok(listing.into_iter().map(|(path, mode)| (path.into(), mode & 0o755)).collect())
+    }
+
+    /// The details of the same files. A single file has the empty path.
+    pub fn describe(
+        &self,
+        path: &Path,
+        skipped: &[PathBuf],
+    ) -> io::Result<BTreeMap<String, FileDetails>> {
+        let skipped = skipped.iter().map(|path| wire_path(path)).collect();
+        let files: BTreeMap<String, FileDetails> =
+            self.ask(Question::Describe { path: wire_path(path), skipped })?;
+        let mut parts = files.keys().flat_map(|path| path.split_terminator('/'));
+        if parts.any(|part| matches!(part, "" | "." | "..")) {
+            return Err(unexpected());
+        }
+        Ok(files)
+    }
+
+    /// The manifest of a path that becomes a volume.
+    pub async fn scan(&self, path: &Path, skipped: Vec<String>) -> io::Result<Manifest> {
+        let mut json = Vec::new();
+        let question = Question::Scan { path: wire_path(path), skipped };
+        self.receive(&question, Manifest::BYTES_MAX as u64, &mut json).await?;
+        let parse = move || {
+            let manifest: Manifest = serde_json::from_slice(&json)?;
+            manifest.validate().map(|()| manifest)
+        };
+        tokio::task::spawn_blocking(parse).await?
+    }
+
+    /// Writes the contents of these files of the last manifest, given their paths and sizes.
+    pub async fn upload(
+        &self,
+        files: &BTreeMap<String, u64>,
+        writer: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> io::Result<()> {
+        let question = Question::Upload { files: files.keys().cloned().collect() };
+        self.receive(&question, files.values().sum(), writer).await
+    }
+
+    /// Asks a question whose data precedes its answer.
+    async fn receive(
+        &self,
+        question: &Question,
+        mut bytes_left: u64,
+        writer: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> io::Result<()> {
+        let mut state = self.0.state.lock().await;
+        self.send_question(&mut state, question, 0).await?;
+        let deadline = Instant::now() + UPLOAD_TIME_MAX;
+        while Instant::now() < deadline {
+            let frame =
+                timeout(ANSWER_TIMEOUT, state.incoming.next()).await.map_err(|_| too_slow())?;
+            let frame = frame.ok_or_else(disconnected)??;
+            let Some(data) = frame.strip_prefix(&[DATA_FRAME]) else {
+                state.unanswered -= 1;
+                return parse_answer(&frame);
+            };
+            bytes_left = bytes_left.checked_sub(data.len() as u64).ok_or_else(unexpected)?;
+            writer.write_all(data).await?;
+        }
+        Err(too_slow())
     }
 
     /// The sorted names in a directory. Those of directories end with `/`.
