@@ -24,8 +24,9 @@ use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_OWN_LABELS, ANNOTATION_PATH_OFFER,
-    ANNOTATION_PATH_REPORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_CSI,
-    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_PATH_REPORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_COMPOSE,
+    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
+    ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
 use pontoon_model::node_paths::CURRENT_MARK;
 use pontoon_model::node_state::NodeExt;
@@ -119,7 +120,7 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 9] = [
+const BUILT_IN: [OwnAnnotation; 10] = [
     OwnAnnotation {
         key: ANNOTATION_FOREIGN_IMAGES,
         accept: |names| (names.len() <= FOREIGN_IMAGES_BYTES_MAX).then(|| names.to_owned()),
@@ -133,6 +134,7 @@ const BUILT_IN: [OwnAnnotation; 9] = [
         accept: |report| (report.len() <= REPORT_BYTES_MAX).then(|| report.to_owned()),
     },
     OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
+    OwnAnnotation { key: ANNOTATION_SERVES_COMPOSE, accept: |_| Some("true".to_owned()) },
     OwnAnnotation { key: ANNOTATION_SERVES_HANDOVERS, accept: |_| Some("true".to_owned()) },
     volumes::DIRECTORY,
     volumes::REPLICATION_SUPPORT,

@@ -30,6 +30,8 @@ pub struct NetworkPod {
     pub is_isolated: bool,
     /// Its own name servers, for names that the node does not know.
     pub name_servers: Vec<IpAddr>,
+    /// Its stack, if that has Compose semantics.
+    pub stack: Option<String>,
     pub docker: Option<DockerNetworking>,
 }
 
@@ -77,6 +79,7 @@ impl NetworkPod {
             attachments,
             is_isolated: isolated.is_some_and(|value| value == "true"),
             name_servers: name_servers(pod),
+            stack: pontoon_model::docker::ComposeSettings::of(&pod.metadata).map(|it| it.stack),
             docker: settings.map(|_| DockerNetworking { bridges, ports, links, has_name_server }),
         };
         (joined.docker.is_some() || joined.concerns_cluster()).then_some(joined)
@@ -111,6 +114,7 @@ impl NetworkPod {
         let servers = self.name_servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT));
         DnsClient {
             namespace: self.namespace.clone(),
+            stack: self.stack.clone(),
             networks: bridges.chain(overlays).collect(),
             upstream: (!self.name_servers.is_empty()).then(|| Upstream::new(servers.collect())),
             ..DnsClient::default()

@@ -620,7 +620,12 @@ impl Agent {
         &self.inner.probe_counts
     }
 
-    pub(crate) fn config(&self) -> &AgentConfig {
+    /// Lets tasks download the uploads for their volumes.
+    pub fn set_upload_source(&self, source: Arc<dyn pontoon_mounts::uploads::UploadSource>) {
+        self.inner.volumes.set_upload_source(source);
+    }
+
+    pub fn config(&self) -> &AgentConfig {
         &self.inner.config
     }
 }

@@ -77,6 +77,12 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
+    /// Where this node serves Docker's API.
+    #[must_use]
+    pub fn docker_socket(&self) -> PathBuf {
+        self.run_dir.join("docker.sock")
+    }
+
     /// The default configuration.
     pub fn new(
         node_name: impl Into<String>,

@@ -4,6 +4,7 @@
 //! daemon. A new pod has to pass `admission`. The other modules read single parts of a pod's spec.
 
 pub(crate) mod admission;
+pub(crate) mod compose;
 pub(crate) mod plan;
 pub(crate) mod pull_secrets;
 pub(crate) mod qos;

@@ -6,6 +6,7 @@ pub(crate) mod counts;
 mod grpc;
 pub(crate) mod health;
 mod http;
+pub(crate) mod listeners;
 pub(crate) mod timing;
 pub(crate) mod worker;
 

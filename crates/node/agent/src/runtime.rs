@@ -88,11 +88,7 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     /// Resizes the terminal of a container.
     fn resize<'a>(&'a self, container: &'a str, size: WindowSize) -> BoxFuture<'a, Result<()>>;
     /// Runs a command to its end. Dropping the future kills it.
-    fn run<'a>(
-        &'a self,
-        container: &'a str,
-        argv: Vec<String>,
-    ) -> BoxFuture<'a, Result<ExecResult>>;
+    fn run<'a>(&'a self, container: &'a str, spec: ExecSpec) -> BoxFuture<'a, Result<ExecResult>>;
     /// Changes the limits of a running container; with `None`, those of the whole sandbox. Limits
     /// that are `None` stay as they are.
     fn set_limits<'a>(
@@ -208,13 +204,8 @@ impl SandboxHandle for Sandbox {
         Box::pin(async move { Self::resize(self, container, size).await })
     }
 
-    fn run<'a>(
-        &'a self,
-        container: &'a str,
-        argv: Vec<String>,
-    ) -> BoxFuture<'a, Result<ExecResult>> {
+    fn run<'a>(&'a self, container: &'a str, spec: ExecSpec) -> BoxFuture<'a, Result<ExecResult>> {
         Box::pin(async move {
-            let spec = ExecSpec { argv, ..ExecSpec::default() };
             let ExecSession { stdout, stderr, exit, .. } =
                 Self::exec(self, container, spec).await?;
             // The output is read while waiting: a full pipe would block the command.

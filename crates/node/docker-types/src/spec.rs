@@ -292,6 +292,7 @@ pub fn read(
     let container = AppContainer {
         privileged: security.and_then(|context| context.privileged) == Some(true),
         devices: source.settings.devices.clone(),
+        compose: source.settings.compose.clone(),
         ..AppContainer::default()
     };
     // Routes that Docker's API would refuse are not shown, since clients send back what they read.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use parking_lot::Mutex;
 use pontoon_plugins::KubeletDir;
 use tokio::task::spawn_blocking;
 
@@ -15,6 +16,7 @@ use crate::driver::nfs::{HostResolver, NfsDriver};
 use crate::host_mounts::remove_tree;
 use crate::named::NamedVolumes;
 use crate::spec::Storage;
+use crate::uploads::UploadSource;
 
 /// The volume drivers of a node, which all pods share.
 #[derive(Clone)]
@@ -23,6 +25,8 @@ pub struct VolumeManager {
     pub(crate) nfs: Arc<dyn VolumeDriver>,
     pub(crate) csi: Arc<Csi>,
     pub(crate) named: NamedVolumes,
+    /// Set while the node is in a cluster.
+    uploads: Arc<Mutex<Option<Arc<dyn UploadSource>>>>,
 }
 
 /// A volume that a driver has found in a pod's directory.
@@ -41,7 +45,17 @@ impl VolumeManager {
             nfs: Arc::new(NfsDriver { resolver }),
             csi: Arc::new(Csi::new(KubeletDir::in_data_dir(data_dir), run_dir)),
             named: NamedVolumes::new(data_dir),
+            uploads: Arc::default(),
         }
+    }
+
+    pub fn set_upload_source(&self, source: Arc<dyn UploadSource>) {
+        *self.uploads.lock() = Some(source);
+    }
+
+    #[must_use]
+    pub fn upload_source(&self) -> Option<Arc<dyn UploadSource>> {
+        self.uploads.lock().clone()
     }
 
     /// The same with a kubelet's directory that need not be in the data directory.

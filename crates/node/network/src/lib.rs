@@ -49,6 +49,7 @@ pub use metrics::write_metrics;
 pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;
 pub use network::Network;
+pub use nft::redirect_to_listeners;
 pub use nft::{
     DirectBorder, DockerUser, Enclosure, ExternalAccess, ForwardGuard, ForwardingSettings,
     HostPortForward, Masquerade, OverlayGuard, Partitions, PortGuard, ReplicationGuard,

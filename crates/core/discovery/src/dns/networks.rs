@@ -171,6 +171,8 @@ pub struct DnsClient {
     pub searches: bool,
     /// Names that only this client has for others in its networks, in lower case: Docker's links.
     pub links: BTreeMap<String, String>,
+    /// The stack whose services it finds first, since a shared network may have a name twice.
+    pub stack: Option<String>,
 }
 
 /// The names in the networks of this node's pods, and which pod sees which of them. Copies are
@@ -227,7 +229,9 @@ impl NetworkZones {
             _ => text.as_str(),
         };
         let name = client.links.get(name).map_or(name, String::as_str);
-        let found = networks.find_map(|network| network.find(name)).map(NetworkLookup::Addresses);
+        let find = |name: &str| networks.clone().find_map(|network| network.find(name));
+        let in_stack = || find(&format!("{}_{name}", client.stack.as_ref()?));
+        let found = find(name).map(|any| NetworkLookup::Addresses(in_stack().unwrap_or(any)));
         found.or_else(|| {
             let is_missing = client.networks.iter().any(|key| !self.networks.contains_key(key));
             is_missing.then_some(NetworkLookup::Unknown)

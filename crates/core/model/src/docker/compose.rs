@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
+
+use crate::names::ANNOTATION_CONTAINER;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -42,6 +45,18 @@ pub struct ComposeSettings {
     pub post_start: Vec<Hook>,
     #[serde(skip_serializing_if = "is_default")]
     pub pre_stop: Vec<Hook>,
+}
+
+impl ComposeSettings {
+    /// Those of the first container of the pod with this metadata.
+    #[must_use]
+    pub fn of(pod: &ObjectMeta) -> Option<Box<Self>> {
+        super::annotation::<super::ContainerSettings>(
+            pod.annotations.as_ref(),
+            ANNOTATION_CONTAINER,
+        )?
+        .compose
+    }
 }
 
 /// The files from the project that a volume should have.

@@ -225,6 +225,7 @@ fn member(networks: &[u8]) -> NetworkPod {
         attachments,
         is_isolated: false,
         name_servers: Vec::new(),
+        stack: None,
     }
 }
 

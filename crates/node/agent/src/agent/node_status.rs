@@ -10,7 +10,8 @@ use pontoon_agent_state::{Assignments, ProblemKind, Report};
 use pontoon_container::apparmor;
 use pontoon_model::names::{
     ANNOTATION_FOREIGN_IMAGES, ANNOTATION_PATH_OFFER, ANNOTATION_PATH_REPORT,
-    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL,
+    ANNOTATION_SERVES_COMPOSE, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
+    ANNOTATION_SERVES_TUNNEL,
 };
 use pontoon_model::paths::{PathOffer, PathReport, REPORT_BYTES_MAX};
 use serde_json::json;
@@ -124,9 +125,12 @@ impl Agent {
 /// The annotations that a node sets on itself.
 fn annotations(config: &AgentConfig, found: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut annotations = directories::annotations(config);
-    for feature in
-        [ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL]
-    {
+    for feature in [
+        ANNOTATION_SERVES_COMPOSE,
+        ANNOTATION_SERVES_HANDOVERS,
+        ANNOTATION_SERVES_TRAFFIC,
+        ANNOTATION_SERVES_TUNNEL,
+    ] {
         annotations.insert(feature.to_owned(), "true".to_owned());
     }
     annotations.extend(found);

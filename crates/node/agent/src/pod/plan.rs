@@ -186,6 +186,11 @@ fn sync_containers(now: Timestamp, pod: &Pod, state: &PodState, plan: &mut PodPl
         }
     }
     for container in containers(pod) {
+        if !state.container(&container.name).is_running()
+            && !super::compose::may_start(pod, state, &container.name)
+        {
+            continue;
+        }
         sync_container(now, container_restart_policy(pod, container), &container.name, state, plan);
     }
 }

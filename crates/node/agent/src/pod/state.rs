@@ -40,9 +40,12 @@ pub(crate) struct ContainerExit {
     pub finished_at: Timestamp,
 }
 
+/// The node has stopped the container, so its exit code doesn't say that its work is done.
+pub(crate) const REASON_INTERRUPTED: &str = "Interrupted";
+
 impl ContainerExit {
     pub(crate) fn succeeded(&self) -> bool {
-        self.code == 0 && self.reason != REASON_UNHEALTHY
+        self.code == 0 && ![REASON_UNHEALTHY, REASON_INTERRUPTED].contains(&self.reason.as_str())
     }
 
     /// Whether the run was long enough to reset the restart back-off.

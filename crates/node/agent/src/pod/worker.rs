@@ -25,6 +25,7 @@ mod networks;
 mod next_task;
 mod pod_events;
 mod probes;
+mod project_files;
 mod pulls;
 mod registration;
 mod resize;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_agent_state::pod_spec::port_number;
+use pontoon_container::{ExecSpec, User};
+use pontoon_model::docker::Hook;
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -62,6 +64,8 @@ pub(crate) struct ProbeAddresses {
 pub(crate) enum ProbeAction {
     /// Runs this command in the container.
     Exec(Vec<String>),
+    /// The hooks of a Compose file, one after the other.
+    Hooks(Vec<Hook>),
     Http(HttpGet),
     /// Opens a connection.
     Tcp(SocketAddr),
@@ -97,6 +101,30 @@ impl ActionError {
             Self::Failed(reason) => format!("failed: {reason}"),
             Self::NotRun(reason) => format!("errored and resulted in unknown state: {reason}"),
         }
+    }
+}
+
+impl ProbeTarget {
+    async fn exec(&self, command: ExecSpec) -> Result<(), ActionError> {
+        match self.sandbox.run(&self.container_id, command).await {
+            Ok(result) if result.code == 0 => Ok(()),
+            Ok(result) => Err(ActionError::Exit {
+                code: result.code,
+                output: result.output.trim().to_owned(),
+            }),
+            Err(error) => Err(ActionError::NotRun(error.to_string())),
+        }
+    }
+}
+
+fn hook_command(hook: &Hook) -> ExecSpec {
+    let stated = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    ExecSpec {
+        argv: hook.command.clone(),
+        env: Vec::from_iter(hook.environment.clone()),
+        cwd: stated(&hook.directory),
+        user: stated(&hook.user).map(|user| User::Named { user, groups: Vec::new() }),
+        ..ExecSpec::default()
     }
 }
 
@@ -167,21 +195,22 @@ impl ProbeAction {
             ),
             Self::Tcp(address) => format!("dial tcp {address}: i/o timeout"),
             Self::Grpc { .. } => format!("timeout: health rpc did not complete within {limit:?}"),
-            Self::Sleep(_) | Self::Invalid(_) => format!("timed out after {limit:?}"),
+            Self::Hooks(_) | Self::Sleep(_) | Self::Invalid(_) => {
+                format!("timed out after {limit:?}")
+            }
         }
     }
 
     async fn run_unbounded(&self, target: &ProbeTarget) -> Result<(), ActionError> {
         match self {
             Self::Exec(argv) => {
-                match target.sandbox.run(&target.container_id, argv.clone()).await {
-                    Ok(result) if result.code == 0 => Ok(()),
-                    Ok(result) => {
-                        let output = result.output.trim().to_owned();
-                        Err(ActionError::Exit { code: result.code, output })
-                    }
-                    Err(error) => Err(ActionError::NotRun(error.to_string())),
+                target.exec(ExecSpec { argv: argv.clone(), ..ExecSpec::default() }).await
+            }
+            Self::Hooks(hooks) => {
+                for hook in hooks {
+                    target.exec(hook_command(hook)).await?;
                 }
+                Ok(())
             }
             Self::Http(request) => match get(request).await {
                 Ok(response) if response.status().as_u16() < 400 => Ok(()),

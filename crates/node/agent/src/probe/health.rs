@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_container::ExecSpec;
 use pontoon_model::docker::Healthcheck;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
@@ -125,7 +126,8 @@ impl HealthCommand {
     /// Runs the command in the container. Returns its exit code and its output.
     async fn run(&self, target: &ProbeTarget) -> (i32, String) {
         let ProbeTarget { sandbox, container_id, .. } = target;
-        match timeout(self.timeout, sandbox.run(container_id, self.argv.clone())).await {
+        let command = ExecSpec { argv: self.argv.clone(), ..ExecSpec::default() };
+        match timeout(self.timeout, sandbox.run(container_id, command)).await {
             Ok(Ok(ExecResult { code, output })) => (code, shortened(output)),
             Ok(Err(error)) => (NOT_FINISHED, error.to_string()),
             Err(_) => (NOT_FINISHED, format!("Health check exceeded timeout ({:?})", self.timeout)),

@@ -1,11 +1,14 @@
 //! Resolves each volume of a pod into its source. This is the only place that tells the kinds of
 //! volumes in the API apart. Pure.
 
+use std::os::unix::fs::FileTypeExt;
+
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 use pontoon_agent_state::pod_spec::{docker_settings, spec};
 use pontoon_files::is_safe_file_name;
-use pontoon_model::docker::{ContainerSettings, VolumeSettings};
+use pontoon_model::docker::{ComposeSettings, ContainerSettings, VolumeSettings};
 use pontoon_model::quantity::bytes;
+use pontoon_model::stack_volumes::is_system_path;
 use pontoon_mounts::{FilesSpec, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec};
 
 use super::{csi, nested, persistent, tokens};
@@ -44,8 +47,26 @@ pub(crate) fn resolve_on_node(context: &PodContext<'_>, config: &AgentConfig) ->
             let path = config.kubelet_dir.on_node(source.path.as_ref());
             source.path = path.to_string_lossy().into_owned();
         }
+        if let VolumeSource::HostPath { source, must_exist } = &mut volume.source
+            && ComposeSettings::of(&context.pod.metadata).is_some()
+        {
+            if DOCKER_SOCKETS.contains(&source.path.as_str()) && !is_socket(&source.path) {
+                source.path = config.docker_socket().to_string_lossy().into_owned();
+            }
+            // A deployment creates the other paths once, on the nodes that it pins the service to.
+            let mut owners = context.pod.metadata.owner_references.iter().flatten();
+            *must_exist &=
+                !is_system_path(&source.path) && !owners.any(|owner| owner.kind == "DaemonSet");
+        }
     }
     spec
+}
+
+/// With Compose semantics, these mean the node's own socket if no dockerd has them.
+const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+
+fn is_socket(path: &str) -> bool {
+    std::fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket())
 }
 
 /// `settings` are those of a pod of Docker's services and containers.

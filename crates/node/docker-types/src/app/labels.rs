@@ -32,6 +32,7 @@ pub(crate) const LABEL_DIRECTORIES: &str = "pontoon.directories";
 pub const LABEL_SIDECARS: &str = "pontoon.sidecars";
 pub(crate) const LABEL_VARIABLES: &str = "pontoon.variables";
 const LABEL_RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
+const LABEL_COMPOSE: &str = "pontoon.compose";
 const DRAIN_TIMEOUT: &str = "pontoon.drain-timeout";
 const LABEL_WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
 const KNOWN: &[&str] = &[
@@ -101,6 +102,7 @@ impl AppContainer {
             (LABEL_DEVICES, (!devices.is_empty()).then(|| devices.join(","))),
             (LABEL_DIRECTORIES, list_text(&self.directories)),
             (LABEL_VARIABLES, self.variables_secret.clone()),
+            (LABEL_COMPOSE, self.compose.as_ref().map(text)),
         ])
     }
 }
@@ -158,6 +160,7 @@ impl AppService {
                 let devices = value.split(',').filter(|device| !device.is_empty());
                 container.devices = devices.map(parse_device).collect::<DockerResult<_>>()?;
             }
+            LABEL_COMPOSE => container.compose = json(name, value)?,
             LABEL_VARIABLES => container.variables_secret = written,
             LABEL_DIRECTORIES => {
                 container.directories = json(name, value)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_model::docker::DeviceMapping;
+use pontoon_model::docker::{BoundPort, ComposeSettings, DeviceMapping};
 use pontoon_model::stack_volumes::VolumeGroup;
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,8 @@ pub struct AppContainer {
     /// The Kubernetes name of a Secret whose keys are more environment variables.
     pub variables_secret: Option<String>,
     pub directories: Vec<SecretDirectory>,
+    /// Set if its stack has Compose semantics.
+    pub compose: Option<Box<ComposeSettings>>,
 }
 
 /// The settings of a service that Swarm doesn't have.
@@ -108,6 +110,25 @@ impl AppService {
     /// The mounts of all containers.
     pub fn mounts(&self) -> impl Iterator<Item = &TaskMount> {
         self.configs().flat_map(|config| &config.mounts)
+    }
+
+    /// The ports that are published on one address of the task's node.
+    pub fn bound_ports(&self) -> impl Iterator<Item = &BoundPort> {
+        self.container.compose.iter().flat_map(|compose| &compose.bound_ports)
+    }
+
+    /// Whether its settings let all its tasks run on one node.
+    pub fn fits_one_node(&self) -> bool {
+        let spreads = self.endpoint.ports.iter().any(|port| port.publish_mode == "host")
+            || self.bound_ports().next().is_some()
+            || self.uses_host_network()
+            || !self.placement.preferences.is_empty();
+        let most = match self.placement.max_replicas {
+            _ if spreads => 1,
+            0 => u64::MAX,
+            most => most,
+        };
+        self.mode.tasks_at_once().is_some_and(|tasks| tasks <= most)
     }
 
     pub fn is_job(&self) -> bool {

@@ -8,7 +8,7 @@ use super::draft::{TemplateDraft, TemplateSource};
 use super::references::{ReferenceKind, References};
 use super::service::TaskNetwork;
 use crate::error::{DockerError, DockerResult, invalid};
-use crate::names::text;
+use crate::names::{object_name, text};
 use crate::networks::builtin;
 
 /// Writes the networks, and returns the annotation for the Service.
@@ -43,10 +43,17 @@ pub(super) fn write(
     if draft.pod.contains_key("hostNetwork") {
         return Err(invalid("a service in the network host cannot be in others"));
     }
-    let requests = text(&requests);
-    draft.annotations.insert(ANNOTATION_NETWORKS.to_owned(), requests.clone());
+    // A fixed address is the task's, and the Service gets another.
+    let of_service = text(&requests);
+    for (network, address) in draft.settings.compose.iter().flat_map(|compose| &compose.addresses) {
+        let name = object_name(network);
+        if let Some(request) = requests.iter_mut().find(|request| request.name == name) {
+            request.ips = vec![address.to_string()];
+        }
+    }
+    draft.annotations.insert(ANNOTATION_NETWORKS.to_owned(), text(&requests));
     draft.annotations.insert(ANNOTATION_ISOLATED.to_owned(), "true".to_owned());
-    Ok(Some(requests))
+    Ok(Some(of_service))
 }
 
 fn request(network: &TaskNetwork, references: &dyn References) -> Option<NetworkRequest> {

@@ -29,6 +29,11 @@ pub(super) fn write(
     mounts::write(&config.mounts, draft)?;
     files::write(config, references, draft)?;
     directories::write(&container.directories, draft);
+    if let Some(compose) = &container.compose {
+        put(&mut draft.pod, "hostPID", compose.host_pid);
+        put(&mut draft.pod, "hostIPC", compose.host_ipc);
+        draft.settings.compose = Some(compose.clone());
+    }
     if let Some(driver) = &container.log_driver {
         logs::write(driver, draft).in_part(ServicePart::Logging)?;
     }
@@ -82,6 +87,7 @@ fn add(name: &str, number: usize, mut own: TemplateDraft, draft: &mut TemplateDr
         item["name"] = json!(renamed(item["name"].as_str().unwrap_or_default()));
     }
     draft.volumes.append(&mut own.volumes);
+    draft.pod.append(&mut own.pod);
 
     let volumes = std::mem::take(&mut own.settings.volumes).into_iter();
     draft.settings.volumes.extend(volumes.map(|(volume, value)| (renamed(&volume), value)));

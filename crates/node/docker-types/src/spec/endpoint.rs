@@ -104,6 +104,14 @@ pub(super) fn write_host_ports(spec: &EndpointSpec, draft: &mut TemplateDraft) -
         let why = format!("at most {CHOSEN_MAX} ports of the mode host can lack a published port");
         return Err(invalid(format!("EndpointSpec: {why}")));
     }
+    for bound in draft.settings.compose.iter().flat_map(|compose| &compose.bound_ports) {
+        ports.push(json!({
+            "containerPort": bound.target,
+            "hostIP": bound.address,
+            "hostPort": bound.port,
+            "protocol": bound.protocol,
+        }));
+    }
     put(&mut draft.container, "ports", ports);
     Ok(())
 }
@@ -116,7 +124,10 @@ pub(super) fn read(source: &TemplateSource<'_>, service: Option<&Service>) -> En
     for port in ports.iter_mut().filter(|port| port.name.starts_with(ANY_PREFIX)) {
         port.published_port = 0;
     }
-    ports.extend(source.container.ports.iter().flatten().filter_map(host_port));
+    // The ports on one address are read from the settings.
+    let is_unbound =
+        |port: &&ContainerPort| port.host_ip.is_none() || source.settings.compose.is_none();
+    ports.extend(source.container.ports.iter().flatten().filter(is_unbound).filter_map(host_port));
     ports.extend(source.settings.any_host_ports.iter().map(|target| PublishedPort {
         name: String::new(),
         protocol: target.protocol.to_ascii_lowercase(),

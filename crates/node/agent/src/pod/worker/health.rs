@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::{docker_settings, find_container, is_task};
-use pontoon_model::docker::{ContainerSettings, secret_part_at};
+use pontoon_model::docker::secret_part_at;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodEventType, PodWorker};
@@ -47,16 +47,23 @@ impl PodWorker {
     /// `None` if the container is not checked.
     pub(super) fn health_command(&self, name: &str) -> Option<HealthCommand> {
         let mut settings = docker_settings(&self.pod)?.of_container(name);
-        self.reveal_secret_parts(name, &mut settings);
+        self.reveal_secret_parts(
+            name,
+            &mut settings.healthcheck.iter_mut().flat_map(|check| &mut check.test),
+        );
         let defaults =
             self.state.images.get(name).map(|image| image.defaults.clone()).unwrap_or_default();
         let (own, of_image) = (settings.healthcheck.as_ref(), defaults.healthcheck.as_ref());
         HealthCommand::new(own, of_image, &defaults.shell)
     }
 
-    /// Replaces the arguments of a health check that stand for variables of a stack.
-    fn reveal_secret_parts(&self, name: &str, settings: &mut ContainerSettings) {
-        for argument in settings.healthcheck.iter_mut().flat_map(|check| &mut check.test) {
+    /// Replaces the arguments of a health check or hook that stand for variables of a stack.
+    pub(super) fn reveal_secret_parts(
+        &self,
+        name: &str,
+        arguments: &mut dyn Iterator<Item = &mut String>,
+    ) {
+        for argument in arguments {
             let Some((part, "")) = secret_part_at(argument) else { continue };
             let Some(container) = find_container(&self.pod, name) else { return };
 
@@ -81,6 +88,11 @@ impl PodWorker {
         }
         let status = health.status;
         let before = self.health.insert(name.clone(), Arc::new(health));
+        // As in Compose, a slow start may take longer than the retries. The deployment has a
+        // timeout.
+        let is_starting =
+            before.as_ref().is_none_or(|before| before.status != HealthStatus::Healthy)
+                && crate::pod::compose::settings(&self.pod, &name).is_some();
         if before.is_some_and(|before| before.status == status) {
             return;
         }
@@ -94,6 +106,7 @@ impl PodWorker {
         container_state.is_unhealthy = status != HealthStatus::Healthy;
         // Containers of `docker run` keep running.
         if is_task(&self.pod)
+            && !is_starting
             && status == HealthStatus::Unhealthy
             && container_state.kill_reason.is_none()
         {

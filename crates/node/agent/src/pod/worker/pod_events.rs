@@ -17,7 +17,8 @@ use super::{Original, PodWorker, ShutdownGuard};
 use crate::pod::record::{container_id, parse_container_id};
 use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{
-    ContainerExit, ContainerRun, PodFailure, SandboxState, StopRequest, TrackedContainer,
+    ContainerExit, ContainerRun, PodFailure, REASON_INTERRUPTED, SandboxState, StopRequest,
+    TrackedContainer,
 };
 use crate::probe::health::ContainerHealth;
 use crate::probe::timing::ProbeKind;
@@ -151,7 +152,16 @@ impl PodWorker {
     }
 
     /// Records a container's exit, with an event if the restart is delayed for its failures.
-    pub(super) fn record_exit(&mut self, name: &str, exit: ContainerExit) {
+    pub(super) fn record_exit(&mut self, name: &str, mut exit: ContainerExit) {
+        // A service without `restart` must come back after a reboot, although it has exited with 0.
+        let is_interrupted =
+            self.state.shutdown.is_some() || self.state.container(name).kill_reason.is_some();
+        if is_interrupted
+            && exit.succeeded()
+            && crate::pod::compose::settings(&self.pod, name).is_some()
+        {
+            REASON_INTERRUPTED.clone_into(&mut exit.reason);
+        }
         let policy = restart_policy(&self.pod, name);
         let container_state = self.state.container_mut(name);
         container_state.set_exited(exit);

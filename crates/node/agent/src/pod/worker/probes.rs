@@ -3,15 +3,18 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use futures::FutureExt;
+use futures::future::{OptionFuture, join};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::pod_spec::{
     all_containers, containers, docker_settings, uses_host_network,
 };
+use pontoon_model::docker::{ComposeSettings, Hook};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodWorker};
 use crate::pod::record::container_id;
 use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
+use crate::probe::listeners::redirect_listeners;
 use crate::probe::worker::{await_port, run_probes};
 
 /// The timeout of a postStart hook.
@@ -29,8 +32,9 @@ impl PodWorker {
         let Some(target) = self.probe_target(name) else { return };
         let Some(container) = all_containers(&self.pod).find(|c| c.name == name) else { return };
         let hook = container.lifecycle.as_ref().and_then(|l| l.post_start.as_ref());
-        let Some(hook) = hook else { return self.start_probes(name) };
-        let action = ProbeAction::of_hook(container, hook, target.addresses);
+        let action = hook.map(|hook| ProbeAction::of_hook(container, hook, target.addresses));
+        let action = action.or_else(|| self.compose_hooks(name, |settings| settings.post_start));
+        let Some(action) = action else { return self.start_probes(name) };
         let pod_events = self.pod_events.clone();
         let running_hook = async move {
             let outcome = action.run(&target, HOOK_TIMEOUT).await;
@@ -65,7 +69,12 @@ impl PodWorker {
             container_state.ready = container.readiness_probe.is_none() && port.is_none();
         }
         let started = container_state.started;
-        if !has_probes && port.is_none() {
+        let is_compose = crate::pod::compose::settings(&pod, name).is_some();
+        let own = self.networks.addresses_in_hosts(&self.state);
+        let address = self.state.ip.filter(|address| is_compose && !own.contains(address));
+        let redirecting =
+            address.map(|address| redirect_listeners(target.sandbox.clone(), address, own));
+        if !has_probes && port.is_none() && redirecting.is_none() {
             return;
         }
         let (pod_events, counts) = (self.pod_events.clone(), self.probe_counts.clone());
@@ -78,12 +87,29 @@ impl PodWorker {
             };
             match port {
                 Some(port) => report(await_port(&container, port, &target).await).await,
-                None => run_probes(&container, &target, started, report).await,
+                None if has_probes => run_probes(&container, &target, started, report).await,
+                None => {}
             }
         };
-        let task = tokio::spawn(probing.boxed());
+        let task = tokio::spawn(join(probing, OptionFuture::from(redirecting)).map(drop).boxed());
         let tasks = self.tasks.entry(name.to_owned()).or_default();
         tasks.probes = Some(AbortOnDropHandle::new(task));
+    }
+
+    /// The commands in `post_start` or `pre_stop` of a Compose file, if there are any.
+    pub(super) fn compose_hooks(
+        &self,
+        name: &str,
+        choose: fn(ComposeSettings) -> Vec<Hook>,
+    ) -> Option<ProbeAction> {
+        let mut hooks = choose(*crate::pod::compose::settings(&self.pod, name)?);
+        for hook in &mut hooks {
+            self.reveal_secret_parts(
+                name,
+                &mut hook.command.iter_mut().chain(hook.environment.values_mut()),
+            );
+        }
+        (!hooks.is_empty()).then_some(ProbeAction::Hooks(hooks))
     }
 
     /// The target of probes and hooks for a container's current run.

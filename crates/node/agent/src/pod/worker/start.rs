@@ -168,6 +168,7 @@ impl PodWorker {
             return Err(io::Error::other("the pod has no sandbox").into());
         };
         self.check_disks(Some(sandbox.pid())).await?;
+        self.apply_uploads(name, sandbox.pid()).await?;
         self.files.prepare(&self.pod, name, self.state.container(name).restarts)?;
         if docker_settings(&self.pod).is_some() {
             // It can be another one in each run.
@@ -197,6 +198,10 @@ impl PodWorker {
         if must_not_be_root && created.uid == 0 {
             sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
             return Err(ConfigError::RunsAsRoot.into());
+        }
+        if let Err(error) = self.share_project_files(name, sandbox.pid(), created.uid).await {
+            sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
+            return Err(error.into());
         }
         self.report_hidden_files(name).await;
         if let Err(error) = fill(new_volumes, sandbox.rootfs_path(&id)).await {

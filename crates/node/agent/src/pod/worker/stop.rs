@@ -98,7 +98,8 @@ impl PodWorker {
         let lifecycle = container.and_then(|c| c.lifecycle.as_ref());
         let hook = container
             .zip(lifecycle.and_then(|l| l.pre_stop.as_ref()))
-            .map(|(container, hook)| ProbeAction::of_hook(container, hook, target.addresses));
+            .map(|(container, hook)| ProbeAction::of_hook(container, hook, target.addresses))
+            .or_else(|| self.compose_hooks(name, |settings| settings.pre_stop));
         let image = self.state.images.get(name);
         let signal_name = lifecycle
             .and_then(|l| l.stop_signal.as_deref())

@@ -290,13 +290,9 @@ impl SandboxHandle for FakeRuntime {
         Box::pin(async move { Err(ContainerError::InvalidId(container.to_owned())) })
     }
 
-    fn run<'a>(
-        &'a self,
-        container: &'a str,
-        argv: Vec<String>,
-    ) -> BoxFuture<'a, Result<ExecResult>> {
+    fn run<'a>(&'a self, container: &'a str, spec: ExecSpec) -> BoxFuture<'a, Result<ExecResult>> {
         Box::pin(async move {
-            self.call(format!("run {container} {}", argv.join(" ")));
+            self.call(format!("run {container} {}", spec.argv.join(" ")));
             Ok(ExecResult { code: self.exit_code.load(Ordering::Relaxed), output: String::new() })
         })
     }
