@@ -100,6 +100,8 @@ impl LocalVolumes {
                 let data: Vec<VolumeData> = read_json(body).await?;
                 self.block(move |volumes| volumes.measure(&data)).await.map(|v| json(&v))
             }
+            "compare-upload" => self.serve_comparison(body).await,
+            "host" => self.serve_host(read_json(body).await?).await,
             "resume" => Ok(json(&self.resume(&read_json::<String, _>(body).await?))),
             "archive" => self.serve_archive(read_json(body).await?),
             _ => Err(RpcError::not_found(format!("request {path:?} not found"))),
@@ -237,6 +239,9 @@ impl LocalVolumes {
         request: Request<Incoming>,
     ) -> Response<Body> {
         let (parts, body) = request.into_parts();
+        if ["upload", "release-upload"].contains(&path) {
+            return self.serve_upload(path, body).await.unwrap_or_else(RpcError::into_response);
+        }
         let ticket = parts.uri.query().and_then(|query| query.strip_prefix("ticket="));
         let source = ticket.and_then(|ticket| self.redeem_ticket(ticket, reader));
         let Some(source) = source else {

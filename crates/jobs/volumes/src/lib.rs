@@ -21,6 +21,7 @@ mod directories;
 mod duplicate;
 mod hold;
 pub mod hook_command;
+pub mod host;
 pub mod host_directory;
 mod local;
 mod local_binds;
@@ -43,6 +44,7 @@ mod schedules;
 mod sets;
 mod stopping;
 mod stream;
+pub mod uploads;
 
 pub use aside::{Proof, Verdict, VerifyRequest};
 pub use coordinator::{ReportStep, VolumeCoordinator};

@@ -36,6 +36,7 @@ use crate::requests::{
     TransferRequest, VolumeData,
 };
 use crate::stream::Throttle;
+use crate::uploads::{Downloads, UploadSpool};
 
 /// How long a ticket is valid after its last use.
 const TICKET_LIFETIME: Duration = Duration::from_secs(60 * 60);
@@ -56,6 +57,7 @@ pub struct LocalVolumes {
     /// This node's name.
     pub(crate) node: String,
     pub(crate) directories: TreeDirectories,
+    pub(crate) spool: UploadSpool,
     pub(crate) agent: Agent,
     peers: Option<Peers>,
     pub(crate) stop: CancellationToken,
@@ -115,8 +117,17 @@ impl LocalVolumes {
         peers: Option<Peers>,
         stop: CancellationToken,
     ) -> Arc<Self> {
+        let spool = UploadSpool::new(data_dir);
+        if let Some(peers) = peers.clone() {
+            agent.set_upload_source(Arc::new(Downloads {
+                node: node.clone(),
+                spool: spool.clone(),
+                peers,
+            }));
+        }
         Arc::new(Self {
             node,
+            spool,
             directories: TreeDirectories::new(data_dir),
             agent,
             peers,
@@ -135,6 +146,7 @@ impl LocalVolumes {
             self.tickets.lock().retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
             let volumes = Arc::clone(&self);
             let work = tokio::task::spawn_blocking(move || {
+                volumes.spool.remove_expired();
                 let directories = &volumes.directories;
                 directories.clean_up(|path| {
                     volumes.busy.lock().iter().any(|(claim, _)| directories.is_of(path, claim))

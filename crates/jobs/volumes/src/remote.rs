@@ -50,7 +50,7 @@ impl RemoteSource {
         Err(io::Error::other(format!("node {}: {message}", self.node)))
     }
 
-    fn stream(&self, request: &str, body: Vec<u8>) -> io::Result<BodyReader> {
+    pub(crate) fn stream(&self, request: &str, body: Vec<u8>) -> io::Result<BodyReader> {
         let body = self.runtime.block_on(self.send(request, body))?;
         Ok(BodyReader::new(body, self.runtime.clone()))
     }

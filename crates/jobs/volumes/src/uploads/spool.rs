@@ -1,0 +1,122 @@
+//! The uploads that a manager keeps until their volumes have them. Each is one file.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use pontoon_mounts::uploads::UploadName;
+use pontoon_units::format_size;
+use pontoon_uploads::digest_of;
+
+/// A dry run, or a service that never starts, leaves its upload behind.
+const LIFETIME: Duration = Duration::from_hours(8 * 24);
+/// The most uploads for one volume.
+const UPLOADS_MAX: usize = 3;
+/// The store is on the same disk.
+const RESERVED_BYTES: u64 = 512 << 20;
+
+#[derive(Clone)]
+pub struct UploadSpool(PathBuf);
+
+/// An upload that is being received. Dropping it deletes it.
+pub struct PartialUpload {
+    pub file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+}
+
+fn prefix(name: &UploadName) -> String {
+    digest_of(format!("{}/{}", name.namespace, name.volume).as_bytes())
+}
+
+impl UploadSpool {
+    #[must_use]
+    pub fn new(data_dir: &Path) -> Self {
+        Self(data_dir.join("uploads"))
+    }
+
+    fn path(&self, name: &UploadName) -> PathBuf {
+        self.0.join(format!("{}-{}", prefix(name), digest_of(name.id.as_bytes())))
+    }
+
+    /// Begins an upload of this size; `None` if the spool has it already. Blocking.
+    ///
+    /// # Errors
+    /// If the disk lacks the space.
+    pub fn create(&self, name: &UploadName, bytes: u64) -> io::Result<Option<PartialUpload>> {
+        if let Ok(file) = self.open(name) {
+            return file.set_modified(SystemTime::now()).map(|()| None);
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        for (_, path) in self.files(&prefix(name)).iter().rev().skip(UPLOADS_MAX - 1) {
+            fs::remove_file(path)?;
+        }
+        let disk = rustix::fs::statvfs(&self.0)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        if bytes.saturating_add(RESERVED_BYTES.min(bytes.saturating_mul(10))) > free {
+            let (needed, free) = (format_size(bytes), format_size(free));
+            let why = format!("it has {needed}, and the manager's disk has only {free} free");
+            return Err(io::Error::new(ErrorKind::StorageFull, why));
+        }
+        let path = self.path(name);
+        let temporary = path.with_extension(crate::coordinator::new_operation());
+        Ok(Some(PartialUpload { file: File::create_new(&temporary)?, temporary, path }))
+    }
+
+    pub(crate) fn open(&self, name: &UploadName) -> io::Result<File> {
+        File::open(self.path(name)).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => {
+                io::Error::other("the upload is gone; run `pontoon deploy` in the project again")
+            }
+            _ => error,
+        })
+    }
+
+    pub(crate) fn remove(&self, name: &UploadName) {
+        // After a rollback, it is gone already.
+        drop(fs::remove_file(self.path(name)));
+    }
+
+    pub(crate) fn remove_expired(&self) {
+        for (modified, path) in self.files("") {
+            if modified.elapsed().is_ok_and(|age| age > LIFETIME)
+                && let Err(error) = fs::remove_file(path)
+            {
+                tracing::warn!(%error, "cannot remove an expired upload");
+            }
+        }
+    }
+
+    /// The oldest comes first.
+    fn files(&self, prefix: &str) -> Vec<(SystemTime, PathBuf)> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let entries =
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+        let mut files = Vec::from_iter(
+            entries
+                .filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))),
+        );
+        files.sort();
+        files
+    }
+}
+
+impl PartialUpload {
+    /// Blocking.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn finish(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        fs::rename(&self.temporary, &self.path)
+    }
+}
+
+impl Drop for PartialUpload {
+    fn drop(&mut self) {
+        // A finished upload has another name.
+        drop(fs::remove_file(&self.temporary));
+    }
+}
