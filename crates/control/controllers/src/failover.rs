@@ -84,7 +84,8 @@ fn may_hinder_replacement(pod: &Pod) -> bool {
 /// The volume that a task would not have on another node, unless its service accepts that.
 /// A node that was removed may join again with its volumes.
 pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
-    let volume = docker::local_volume(&pod.metadata)?;
+    let host_path = || crate::volumes::pin_of(cache, pod)?.data.pop_first();
+    let volume = docker::local_volume(&pod.metadata).or_else(host_path)?;
     // The task of a global service has no successor on another node.
     let (_, workload) =
         workload_of(pod, cache).filter(|(key, _)| !key.is(resource::DAEMON_SETS))?;

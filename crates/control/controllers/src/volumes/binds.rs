@@ -12,7 +12,7 @@ use pontoon_model::volumes::{hold, only_node};
 use pontoon_scheduler::requirement::{Requirement, RequirementOperator};
 use pontoon_scheduler::{NodeTerm, VolumeNeeds};
 
-use super::annotation;
+use super::{annotation, pins};
 
 /// A saved bind with its objects.
 #[derive(Clone, Debug)]
@@ -59,8 +59,24 @@ pub fn pods_saving(cache: &Cache, volume: &Arc<PersistentVolume>) -> Vec<Arc<Pod
     cache.pods_on(&record.node).filter(saves).cloned().collect()
 }
 
-/// The nodes to which saved binds limit a pod, each with the reason.
+/// The nodes to which host paths and uploads limit a pod, each with the reason.
 fn limits(cache: &Cache, pod: &Pod) -> Vec<(RequirementOperator, String)> {
+    let mut limits = saved_limits(cache, pod);
+    // A restore can bring a saved path to another node, which its pin doesn't know yet.
+    if !limits.iter().any(|(nodes, _)| matches!(nodes, RequirementOperator::In(_))) {
+        limits.extend(
+            pins::limit(cache, pod).map(|(nodes, why)| (RequirementOperator::In(nodes), why)),
+        );
+    }
+    let outdated = pins::outdated_nodes(cache, pod);
+    if let Some(node) = outdated.first() {
+        let why = format!("node {node} is too old for Compose semantics; see `pontoon upgrade`");
+        limits.push((RequirementOperator::NotIn(outdated), why));
+    }
+    limits
+}
+
+fn saved_limits(cache: &Cache, pod: &Pod) -> Vec<(RequirementOperator, String)> {
     let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     if !volumes.any(|volume| volume.host_path.is_some() || volume.empty_dir.is_some()) {
         return Vec::new();
