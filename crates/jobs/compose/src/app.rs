@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use pontoon_docker_types::error::DockerError;
 use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest, service_manifests};
+use pontoon_model::stack::FileAccess;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -18,6 +19,7 @@ use crate::names::dns_name;
 use crate::networks::{AppNetwork, read_network};
 use crate::objects::{DeclaredObject, ProjectScope, read_section, read_volume};
 use crate::project::is_active;
+use crate::semantics::{self, ProjectPath};
 use crate::service::{
     self, DEFAULT_NETWORK, DeclaredObjects, NO_NETWORK, StackService, lone_network,
 };
@@ -36,6 +38,11 @@ pub struct App {
     /// The options in the files that have no effect, or another one. Each notice has the position
     /// in the file.
     pub notices: Vec<String>,
+    /// The paths of the project that are volumes.
+    pub project_paths: Vec<ProjectPath>,
+    /// The files that services get copies of, with Compose semantics.
+    #[serde(skip)]
+    pub(crate) copied_files: BTreeMap<String, FileAccess>,
     pub(crate) networks: Vec<AppNetwork>,
     /// The names of the networks that have to exist already.
     pub(crate) external_networks: Vec<String>,
@@ -146,6 +153,8 @@ pub(crate) fn translate(
     objects.aliases = aliases(&active)?;
     add_lone_networks(&active, &scope, &mut objects.networks)?;
     let mut services = translate_services(&active, &scope, &objects, &mut notices)?;
+    let placed = semantics::place_binds(&mut services, &scope, &objects, &mut notices)?;
+    semantics::reserve_addresses(&services, &mut objects.networks)?;
     let bound_files = Vec::from_iter(services.iter().flat_map(|one| one.bound_files.clone()));
     let hidden = objects.configs.extract_if(.., |_, config| config.is_hidden(&scope));
     let hidden = BTreeMap::from_iter(hidden);
@@ -179,6 +188,8 @@ pub(crate) fn translate(
         services: in_order(services)?,
         sidecars,
         declared: names,
+        project_paths: placed.volumes,
+        copied_files: placed.copies,
         places,
         ..App::default()
     })

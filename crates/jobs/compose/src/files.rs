@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{ProjectVolume, Semantics, StackName};
 
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
-use crate::listing::FileListing;
+use crate::listing::{DetailedListing, FileListing};
 use crate::pasted::IS_ALONE;
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
@@ -35,6 +35,14 @@ pub trait ProjectFiles {
     /// # Errors
     /// If it cannot be read, is too large, or has something that cannot be copied.
     fn list(&self, _directory: &Path, _skipped: &[PathBuf]) -> io::Result<FileListing> {
+        Err(ErrorKind::NotFound.into())
+    }
+
+    /// The details of the same files, or of a single file.
+    ///
+    /// # Errors
+    /// As for [`Self::list`].
+    fn describe(&self, _path: &Path, _skipped: &[PathBuf]) -> io::Result<DetailedListing> {
         Err(ErrorKind::NotFound.into())
     }
 
@@ -69,6 +77,10 @@ impl ProjectFiles for LocalFiles {
 
     fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
         pontoon_build_wire::list_files(directory, skipped)
+    }
+
+    fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        pontoon_build_wire::describe_files(path, skipped)
     }
 
     fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
@@ -106,6 +118,11 @@ pub(crate) struct KeptProject {
     pub is_app: bool,
     /// Whether it runs beside another stack of the same files.
     pub is_preview: bool,
+    pub semantics: Semantics,
+    /// The directory of the first Compose file.
+    pub anchor: PathBuf,
+    /// The paths that are volumes already.
+    pub volumes: BTreeMap<String, ProjectVolume>,
     /// The working directory.
     pub directory: PathBuf,
     /// The stack's own variables.
@@ -132,6 +149,10 @@ impl<'l> FileLoader<'l> {
             kept: None,
             private_files: RefCell::default(),
         }
+    }
+
+    pub(crate) fn has_compose_semantics(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| kept.semantics == Semantics::Compose)
     }
 
     /// A path for messages. The root of a kept project's paths means nothing to its user.
@@ -235,7 +256,8 @@ impl<'l> FileLoader<'l> {
         if self.is_pasted && !text.starts_with('/') {
             return Err(format!("{IS_ALONE}; use a volume or an absolute path instead of {text}"));
         }
-        if self.kept.is_some() && !text.starts_with('/') {
+        let is_in_home = text.starts_with('~') && self.has_compose_semantics();
+        if self.kept.is_some() && !text.starts_with('/') && !is_in_home {
             return Err(format!(
                 "the nodes do not have {text}; copy it into the image, use a volume for data, or \
                  bind an absolute path of the nodes"

@@ -24,7 +24,7 @@ use serde_json::json;
 
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
 use self::preview_files::PreviewFiles;
-pub use self::preview_files::hidden_from_preview;
+pub use self::preview_files::{hidden_from_preview, preview_filter};
 pub use self::settings::APP_SERVICE;
 use self::settings::AppFiles;
 use crate::app::App;
@@ -32,8 +32,9 @@ use crate::built::ImageBuild;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal, relative};
 use crate::lifetime;
-use crate::listing::{self, FileListing};
+use crate::listing::{self, DetailedListing, FileDetails, FileListing};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
+use crate::semantics::{self, ProjectPath};
 use crate::variables::{ComposeVariables, VariableLookups};
 
 const DOCKERFILES: [&str; 2] = ["Dockerfile", "dockerfile"];
@@ -108,6 +109,8 @@ pub fn snapshot(
         variables: earlier.variables.clone(),
         domains: earlier.domains.clone(),
         preview: earlier.preview.clone(),
+        semantics: earlier.semantics,
+        project_volumes: earlier.project_volumes.clone(),
         app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
         ..StackVersion::default()
     };
@@ -115,6 +118,11 @@ pub fn snapshot(
     let recorder = Recorder { files, read: RefCell::default(), listed: RefCell::default() };
     let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, false)?;
     env_files::check_none_is_lost(&stack, earlier)?;
+    let record = |path: &ProjectPath| {
+        (path.key.clone(), earlier.project_volumes.get(&path.key).cloned().unwrap_or_default())
+    };
+    version.project_volumes = stack.project_paths.iter().map(record).collect();
+    version.copied_files.clone_from(&stack.copied_files);
     version.environment.clone_from(&options.environment);
     version.environment.retain(|name, _| variables.was_read(name));
     version.environment.retain(|name, _| !earlier.variables.contains_key(name));
@@ -285,6 +293,11 @@ fn below(
         false => inside(path),
     };
     version.file_modes = listed.iter().map(|(path, mode)| (inside(path), *mode)).collect();
+    version.copied_files = version
+        .copied_files
+        .into_iter()
+        .map(|(path, access)| (inside(Path::new(&path)), access))
+        .collect();
     version.directory = inside(&options.directory);
     version.compose_files = options.files.iter().map(option).collect();
     version.env_files = options.env_files.iter().map(option).collect();
@@ -341,6 +354,9 @@ impl App {
         if hides_variables {
             defaults::expect_ports(&mut self.services, &version.builds);
         }
+        if version.app.is_none() {
+            semantics::allow_one_shots(&mut self.services, &self.sidecars);
+        }
         for service in &mut self.services {
             lifetime::allow_end(service, &["none", "on-failure"]);
         }
@@ -384,6 +400,9 @@ fn load_with(
         hides_variables,
         is_app: app.is_some(),
         is_preview: version.preview.is_some(),
+        semantics: version.semantics,
+        anchor: normal(&preview_files::anchor(&options.directory, &options.files)),
+        volumes: version.project_volumes.clone(),
         directory: options.directory.clone(),
         variables: version.variables.clone(),
         // A version from before that rule has no origin, and keeps its meaning.
@@ -417,6 +436,25 @@ impl ProjectFiles for StackVersion {
         let files = inside.map(|(path, mode)| (Path::new("/").join(path), *mode));
         Ok(listing::select(files, directory, skipped))
     }
+
+    fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        let mut listing = DetailedListing::new();
+        for (file, access) in &self.copied_files {
+            let file = Path::new("/").join(file);
+            let Ok(inside) = file.strip_prefix(path) else { continue };
+            if !skipped.iter().any(|other| inside.starts_with(other)) {
+                let size = self.read(&file)?.len() as u64;
+                let details = FileDetails {
+                    size,
+                    mode: access.mode,
+                    uid: access.owner.uid,
+                    gid: access.owner.gid,
+                };
+                listing.insert(inside.to_string_lossy().into_owned(), details);
+            }
+        }
+        Ok(listing)
+    }
 }
 
 /// Keeps what is read.
@@ -438,6 +476,10 @@ impl ProjectFiles for Recorder<'_> {
         let files = listing.iter().map(|(path, mode)| (directory.join(path), *mode));
         self.listed.borrow_mut().extend(files);
         Ok(listing)
+    }
+
+    fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        self.files.describe(path, skipped)
     }
 
     fn lookups(&self) -> Option<VariableLookups> {

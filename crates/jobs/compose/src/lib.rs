@@ -31,6 +31,7 @@ mod objects;
 mod pasted;
 mod progress;
 mod project;
+mod semantics;
 mod service;
 mod short;
 mod sidecars;
@@ -52,12 +53,14 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, has_compose_file,
-    hidden_from_preview, kept_name, load_kept, pinned_context, private_files, scan, snapshot,
+    hidden_from_preview, kept_name, load_kept, pinned_context, preview_filter, private_files, scan,
+    snapshot,
 };
 pub use lifetime::Lifetime;
-pub use listing::FileListing;
+pub use listing::{DetailedListing, FileListing};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
+pub use semantics::{ProjectPath, range_without};
 pub use service::{
     BuildSource, DependencyCondition, ServiceBuild, ServiceDependency, ServicePlaces,
 };

@@ -22,10 +22,12 @@ pub enum Lifetime {
 impl StackService {
     /// Whether it has a site or a published port.
     pub(crate) fn is_public(&self) -> bool {
-        !self.spec.endpoint.ports.is_empty() || !self.spec.routes.is_empty()
+        !self.spec.endpoint.ports.is_empty()
+            || self.spec.bound_ports().next().is_some()
+            || !self.spec.routes.is_empty()
     }
 
-    fn is_server(&self) -> bool {
+    pub(crate) fn is_server(&self) -> bool {
         let ports = [self.spec.options.ready_port, self.spec.options.expected_port];
         self.is_public()
             || self.spec.has_health_check()

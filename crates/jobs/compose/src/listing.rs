@@ -2,7 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use pontoon_build_wire::FileDetails;
 pub use pontoon_build_wire::FileListing;
+
+/// The files below a directory by their paths, or a single file under the empty path.
+pub type DetailedListing = std::collections::BTreeMap<String, FileDetails>;
 
 /// The listing of a directory, from the paths and modes of all files.
 pub(crate) fn select(

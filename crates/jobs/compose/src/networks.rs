@@ -22,6 +22,10 @@ pub(crate) fn read_network(
     notices: &mut Vec<String>,
 ) -> ComposeResult<DeclaredObject<AppNetwork>> {
     let mut fields = field.reader()?;
+    // `docker compose config` writes this for every network.
+    if field.child("ipam").is_some_and(|ipam| ipam.entries().is_ok_and(|all| all.is_empty())) {
+        fields.take("ipam");
+    }
     let (wanted, labels, is_external) = read_common(scope, name, &mut fields)?;
     let mut object = DeclaredObject::external(field, dns_name(&wanted), wanted);
     if is_external {
@@ -43,7 +47,7 @@ pub(crate) fn read_network(
     if options.extract_if(.., |option, _| option.starts_with(BRIDGE_OPTIONS)).count() > 0 {
         notices.push(field.message("has options for a bridge, which have no effect"));
     }
-    let driver = fields.read("driver", |driver| read_driver(driver, notices))?;
+    let driver = fields.read("driver", |driver| read_driver(driver, scope, notices))?;
     network.driver = driver.or_else(|| Some(DRIVER_OVERLAY.to_owned()));
     check(&network, "driver");
     network.options = Some(options);
@@ -67,9 +71,15 @@ pub(crate) fn read_network(
     Ok(object)
 }
 
-fn read_driver(field: &ComposeField<'_>, notices: &mut Vec<String>) -> ComposeResult<String> {
+fn read_driver(
+    field: &ComposeField<'_>,
+    scope: &ProjectScope<'_>,
+    notices: &mut Vec<String>,
+) -> ComposeResult<String> {
     match field.text()?.as_str() {
         "" | "default" => {}
+        // That is the default of Compose, and an overlay network does the same across nodes.
+        "bridge" if scope.loader.has_compose_semantics() => {}
         "bridge" => notices
             .push(field.message("has no effect: the network connects the tasks of all nodes")),
         other => return Ok(other.to_owned()),

@@ -39,7 +39,7 @@ impl ProjectScope<'_> {
     }
 
     /// Whether the project's volumes are claims: Docker's named volumes belong to `default`.
-    fn has_claims(&self) -> bool {
+    pub(crate) fn has_claims(&self) -> bool {
         let kept = self.loader.kept.as_ref();
         kept.is_some_and(|kept| kept.is_preview || kept.name.namespace != NAMESPACE_DEFAULT)
     }

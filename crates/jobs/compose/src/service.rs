@@ -29,8 +29,9 @@ use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, dns_name};
 use crate::networks::AppNetwork;
 use crate::objects::{DeclaredObject, DeclaredVolume, ProjectScope};
+use crate::semantics::{self, RelativeBind};
 pub use build::{BuildSource, ServiceBuild};
-use copies::CopiedDirectory;
+pub(crate) use copies::{CopiedDirectory, CopiedFile};
 pub(crate) use deploy::MONITOR;
 pub use places::ServicePlaces;
 use program::PreDeploy;
@@ -157,6 +158,9 @@ pub(crate) struct StackService {
     /// The port in `expose`, if that has only one.
     pub exposed_port: Option<u16>,
     pub lifetime: Lifetime,
+    /// Its relative paths with Compose semantics, until they have become copies or volumes.
+    #[serde(skip)]
+    pub binds: Vec<RelativeBind>,
     /// Whether the file has `devices` or a limit of replicas per node, even an empty one.
     pub is_exclusive: bool,
     /// The service whose network it shares.
@@ -180,12 +184,12 @@ impl StackService {
 }
 
 /// The parts of the project that the translation of a service needs.
-struct ServiceContext<'c> {
-    name: &'c str,
-    scope: &'c ProjectScope<'c>,
-    objects: &'c DeclaredObjects,
-    notices: &'c mut Vec<String>,
-    hidden: hidden::HiddenValues,
+pub(crate) struct ServiceContext<'c> {
+    pub name: &'c str,
+    pub scope: &'c ProjectScope<'c>,
+    pub objects: &'c DeclaredObjects,
+    pub notices: &'c mut Vec<String>,
+    pub hidden: hidden::HiddenValues,
 }
 
 /// Translates a service, and checks that the API takes it.
@@ -256,6 +260,7 @@ fn read(
         lacks_source,
         ..StackService::default()
     };
+    draft.spec.container.compose = semantics::read_fields(&mut fields, &mut context)?;
     program::read(&mut fields, &mut context, &mut draft)?;
     security::read(&mut fields, &mut draft)?;
     hardware::read_gpus(&mut fields, &mut draft)?;

@@ -15,6 +15,7 @@ pub(crate) fn separate(
     services: &mut Vec<StackService>,
     notices: &mut Vec<String>,
 ) -> ComposeResult<Vec<StackService>> {
+    crate::semantics::order_sidecars(services)?;
     let mut sidecars: Vec<_> = services.extract_if(.., |service| service.host.is_some()).collect();
     for sidecar in &mut sidecars {
         let Some(host) = sidecar.host.clone() else { continue };
@@ -63,7 +64,7 @@ fn field_of_host(sidecar: &StackService) -> Option<&'static str> {
         || !spec.sidecars.is_empty()
         || !is_default(&spec.options);
     let fields = [
-        ("`ports`", !is_default(&spec.endpoint)),
+        ("`ports`", !is_default(&spec.endpoint) || spec.bound_ports().next().is_some()),
         ("`x-ports` and `deploy.labels`", has_labels),
         ("the mode and the replicas", !spec.mode.replicated.as_ref().is_some_and(is_default)),
         ("`platform` and `deploy.placement`", !is_default(&spec.placement)),

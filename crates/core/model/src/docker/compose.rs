@@ -48,6 +48,17 @@ pub struct ComposeSettings {
 }
 
 impl ComposeSettings {
+    /// The settings for a command that runs beside the service: its files, but not its identity.
+    #[must_use]
+    pub fn for_command(self) -> Self {
+        Self {
+            stack: self.stack,
+            uploads: self.uploads,
+            private_files: self.private_files,
+            ..Self::default()
+        }
+    }
+
     /// Those of the first container of the pod with this metadata.
     #[must_use]
     pub fn of(pod: &ObjectMeta) -> Option<Box<Self>> {

@@ -88,6 +88,11 @@ fn may_overlap(service: &StackService) -> bool {
     !spec.container.config.mounts.iter().any(is_shared)
         && !spec.uses_host_network()
         && spec.endpoint.ports.iter().all(|port| port.publish_mode != "host")
+        && spec
+            .container
+            .compose
+            .iter()
+            .all(|it| it.bound_ports.is_empty() && it.addresses.is_empty())
         && !service.is_exclusive
         && spec.container.resources.reservations.generic_resources.is_empty()
         && spec.container.devices.is_empty()

@@ -7,7 +7,7 @@ use pontoon_docker_types::names::{new_metadata, object_name};
 use pontoon_docker_types::networks::builtin;
 use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest};
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::{Semantics, StackName, StackVersion};
 use serde_json::{Value, json};
 
 use super::prepare::{salted_name, step_of};
@@ -16,6 +16,7 @@ use crate::app::App;
 use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::lifetime::Lifetime;
 use crate::objects::STACK_LABEL;
+use crate::semantics::ProjectPath;
 use crate::service::{ServiceDependency, ServicePlaces, StackService};
 use crate::sidecars;
 use crate::subnets::NetworkDemand;
@@ -52,6 +53,10 @@ pub struct DesiredStack {
     /// As in its [`DeploymentInputs`].
     pub hides_variables: bool,
     pub is_preview: bool,
+    /// Whether the version has run before.
+    pub is_rollback: bool,
+    pub semantics: Semantics,
+    pub project_paths: Vec<ProjectPath>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -151,6 +156,9 @@ impl DesiredStack {
             declared,
             hides_variables,
             is_preview: version.preview.is_some(),
+            is_rollback: inputs.former_images.is_some(),
+            semantics: version.semantics,
+            project_paths: stack.project_paths,
         })
     }
 

@@ -91,6 +91,7 @@ pub(super) fn step_of(stack: &App, service: &StackService, number: u32) -> Optio
 
     let mut container =
         AppContainer { privileged: false, devices: Vec::new(), ..original.container.clone() };
+    container.compose = container.compose.map(|compose| Box::new(compose.for_command()));
     let config = &mut container.config;
     config.healthcheck =
         Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });

@@ -9,7 +9,7 @@ use pontoon_model::stack::StackVersion;
 use super::env_files::SAMPLE_ENDINGS;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{ENV_FILE, ProjectFiles, normal};
-use crate::listing::FileListing;
+use crate::listing::{DetailedListing, FileListing};
 use crate::project::ProjectOptions;
 use crate::variables::VariableLookups;
 
@@ -47,6 +47,15 @@ pub fn hidden_from_preview(
     let preview = version.preview.as_ref().filter(|_| is_preview_of_directory(version))?;
     let directory = anchor(&options.directory, &options.files);
     Some(preview.parent_files.iter().map(|path| normal(&directory.join(path))).collect())
+}
+
+/// Returns a function that says whether a preview must not get the file at a path.
+pub fn preview_filter(
+    options: &ProjectOptions,
+    version: &StackVersion,
+) -> impl Fn(&Path) -> bool + use<> {
+    let files = PreviewFiles::of(&crate::files::LocalFiles, options, version);
+    move |path| files.is_hidden(path)
 }
 
 pub(super) struct PreviewFiles<'p> {
@@ -93,6 +102,13 @@ impl ProjectFiles for PreviewFiles<'_> {
     fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
         let mut listing = self.files.list(directory, skipped)?;
         listing.retain(|path, _| !self.is_hidden(&directory.join(path)));
+        Ok(listing)
+    }
+
+    fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        let mut listing = self.files.describe(path, skipped)?;
+        // Reading a single hidden file fails, with advice.
+        listing.retain(|file, _| file.is_empty() || !self.is_hidden(&path.join(file)));
         Ok(listing)
     }
 

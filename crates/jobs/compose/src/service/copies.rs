@@ -1,8 +1,8 @@
 //! The files and directories of its project that a kept stack binds. The nodes do not have them, so
 //! the tasks get copies.
 //!
-//! A copy is read-only, also without `ro`: a write fails at once, instead of getting lost with the
-//! task. A directory that is evidently meant for writing is refused.
+//! With Swarm semantics, a copy is read-only also without `ro`, and a directory that is evidently
+//! meant for writing is refused. With Compose semantics, [`crate::semantics`] decides.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -21,6 +21,8 @@ use crate::files::{FileLoader, normal};
 use crate::limits;
 use crate::listing::FileListing;
 use crate::names::content_name;
+use crate::objects::ProjectScope;
+use crate::semantics::RelativeBind;
 use crate::short::ShortMount;
 
 /// A bound file may be a script.
@@ -64,6 +66,15 @@ pub(super) fn read(
     let loader = context.scope.loader;
     let Some(bind) = ProjectBind::of(item, loader) else { return Ok(false) };
 
+    if loader.has_compose_semantics() {
+        // The home directory is a path of the host, except for a file that is only read.
+        let is_of_host = bind.source.starts_with('~')
+            && !(bind.is_read_only && loader.files.read(&bind.path).is_ok());
+        if !is_of_host {
+            draft.binds.push(bind.relative(item, all_items)?);
+        }
+        return Ok(!is_of_host);
+    }
     if loader.exists(&bind.path) {
         bind.copy_file(context, draft).map_err(|why| item.error(why))?;
     } else if bind.source.starts_with('~') {
@@ -81,11 +92,28 @@ pub(super) fn read(
     Ok(true)
 }
 
+impl StackService {
+    /// Mounts a read-only copy of a file.
+    pub(crate) fn add_file(&mut self, scope: &ProjectScope<'_>, target: &str, copy: CopiedFile) {
+        let name = content_name(&scope.scoped(&format!("{}{target}", self.name)));
+        let file = FileTarget {
+            name: target.to_owned(),
+            uid: "0".to_owned(),
+            gid: "0".to_owned(),
+            mode: copy.mode,
+        };
+        let used = SecretUse { file, secret_id: String::new(), secret_name: name.clone() };
+        self.spec.container.config.secrets.push(used);
+        let labels = scope.labels([].into());
+        self.bound_files.push(AppContent { name, labels, templating: None, data: copy.content });
+    }
+}
+
 fn member<'n>(item: &ComposeField<'n>, name: &str) -> Option<&'n str> {
     item.node.map()?.get(name)?.text()
 }
 
-fn target_of<'n>(item: &ComposeField<'n>) -> Option<&'n str> {
+pub(super) fn target_of<'n>(item: &ComposeField<'n>) -> Option<&'n str> {
     member(item, "target").or_else(|| Some(ShortMount::parse(item.node.text()?)?.target))
 }
 
@@ -106,6 +134,29 @@ impl<'n> ProjectBind<'n> {
         Some(Self { source, path, target: clean(target_of(item)?), is_read_only })
     }
 
+    fn relative(
+        self,
+        item: &ComposeField<'_>,
+        all_items: &[ComposeField<'_>],
+    ) -> ComposeResult<RelativeBind> {
+        self.check_absolute().map_err(|why| item.error(why))?;
+        Ok(RelativeBind {
+            covered: self.covered(all_items),
+            written: self.source.to_owned(),
+            path: self.path,
+            target: normal(Path::new(&self.target)).display().to_string(),
+            is_read_only: self.is_read_only,
+            place: item.place(),
+        })
+    }
+
+    /// What other mounts cover, such as `node_modules`.
+    fn covered(&self, all_items: &[ComposeField<'_>]) -> Vec<PathBuf> {
+        let targets = all_items.iter().filter_map(target_of);
+        let covered = targets.filter_map(|other| Path::new(other).strip_prefix(&self.target).ok());
+        covered.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect()
+    }
+
     /// Makes a secret of the file.
     fn copy_file(
         &self,
@@ -118,17 +169,7 @@ impl<'n> ProjectBind<'n> {
             return Err(format!("{} is empty; use a volume for data", self.source));
         }
 
-        let name = content_name(&scope.scoped(&format!("{}{target}", context.name)));
-        let file = FileTarget {
-            name: target.clone(),
-            uid: "0".to_owned(),
-            gid: "0".to_owned(),
-            mode: BOUND_FILE_MODE,
-        };
-        let used = SecretUse { file, secret_id: String::new(), secret_name: name.clone() };
-        draft.spec.container.config.secrets.push(used);
-        let labels = scope.labels([].into());
-        draft.bound_files.push(AppContent { name, labels, templating: None, data: content });
+        draft.add_file(scope, target, CopiedFile { mode: BOUND_FILE_MODE, content });
         Ok(())
     }
 
@@ -137,13 +178,9 @@ impl<'n> ProjectBind<'n> {
         all_items: &[ComposeField<'_>],
         loader: &FileLoader<'_>,
     ) -> Result<CopiedDirectory, String> {
+        self.check_absolute()?;
         self.check_target()?;
-
-        // What other mounts cover, such as `node_modules`.
-        let targets = all_items.iter().filter_map(target_of);
-        let covered = targets.filter_map(|other| Path::new(other).strip_prefix(&self.target).ok());
-        let covered = covered.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
-        let listing = match loader.files.list(&self.path, &Vec::from_iter(covered)) {
+        let listing = match loader.files.list(&self.path, &self.covered(all_items)) {
             Err(error) if error.kind() == ErrorKind::NotFound => FileListing::new(),
             result => result.map_err(|error| self.not_copied(&error.to_string()))?,
         };
@@ -166,12 +203,17 @@ impl<'n> ProjectBind<'n> {
         Ok(copy)
     }
 
-    fn check_target(&self) -> Result<(), String> {
+    fn check_absolute(&self) -> Result<(), String> {
         let target = Path::new(&self.target);
         if !target.is_absolute() || target.parent().is_none() {
             return Err(format!("the target {:?} must be an absolute path below /", self.target));
         }
 
+        Ok(())
+    }
+
+    fn check_target(&self) -> Result<(), String> {
+        let target = Path::new(&self.target);
         let is_for_data = DATA_PATHS.iter().any(|path| target.starts_with(path))
             || DATA_NAMES.iter().any(|name| target.ends_with(name));
         match is_for_data && !self.is_read_only {

@@ -14,7 +14,7 @@ const KEY_BYTES_MAX: usize = 253;
 
 /// The content of the Secret.
 #[derive(Default)]
-pub(super) struct HiddenValues {
+pub(crate) struct HiddenValues {
     pub is_on: bool,
     pub values: BTreeMap<String, String>,
     parts: usize,
@@ -45,7 +45,7 @@ impl HiddenValues {
     }
 
     /// Hides those words of a command that the file does not have as they are.
-    pub(super) fn words(&mut self, field: &ComposeField<'_>, words: &mut [String]) {
+    pub(crate) fn words(&mut self, field: &ComposeField<'_>, words: &mut [String]) {
         let items = field.items().unwrap_or_default();
         for (position, word) in words.iter_mut().enumerate() {
             let node = if field.node.text().is_some() {
@@ -59,6 +59,11 @@ impl HiddenValues {
                 *word = self.part(word);
             }
         }
+    }
+
+    /// Hides a whole value.
+    pub(crate) fn value(&mut self, text: &str) -> String {
+        if self.is_on { self.part(text) } else { text.to_owned() }
     }
 
     fn part(&mut self, text: &str) -> String {

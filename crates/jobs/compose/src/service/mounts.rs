@@ -37,9 +37,18 @@ pub(super) fn read(
     let loader = context.scope.loader;
     let limited = |field: &ComposeField<'_>, count| limits::MOUNTS.check(loader, field, count);
     let volumes = fields.take("volumes");
-    let items = volumes.as_ref().map(ComposeField::items).transpose()?.unwrap_or_default();
+    let mut items = volumes.as_ref().map(ComposeField::items).transpose()?.unwrap_or_default();
     volumes.iter().try_for_each(|field| limited(field, items.len()))?;
 
+    if loader.has_compose_semantics() {
+        // `/data/` is `/data`, whichever kinds of mounts they are.
+        keep_last(&mut items, |item| {
+            copies::target_of(item).map_or_else(
+                || item.place(),
+                |target| normal(Path::new(target)).display().to_string(),
+            )
+        });
+    }
     let results = items.iter().map(|item| read_item(item, &items, context, draft));
     collect_all(results.map(|result| result.map_err(ComposeError::about_mount)))?;
 
@@ -205,6 +214,10 @@ fn bind_source(
     let scope = context.scope;
     scope.loader.check_node_path(source).map_err(|why| item.error(why))?;
     let path = scope.loader.host_path(item.node.place.directory(), source);
+    // The plan says which node has the path.
+    if scope.loader.has_compose_semantics() {
+        return Ok(path);
+    }
     if !source.starts_with('/') {
         context.notices.push(item.message(own_path(&path)));
     } else if path == DOCKER_SOCKET {

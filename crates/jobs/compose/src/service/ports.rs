@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use pontoon_docker_types::error::ServicePart;
 use pontoon_docker_types::spec::PublishedPort;
 
-use super::{ServiceContext, ServicePlaces};
+use super::{ServiceContext, StackService};
 use crate::error::ComposeResult;
 use crate::fields::ComposeField;
-use crate::limits;
 use crate::short::{ShortPorts, pairs};
+use crate::{limits, semantics};
 
 const INGRESS: &str = "ingress";
 
@@ -18,16 +18,29 @@ const INGRESS: &str = "ingress";
 pub(super) fn read(
     field: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
-    places: &mut ServicePlaces,
+    draft: &mut StackService,
 ) -> ComposeResult<Vec<PublishedPort>> {
     let mut ports = Vec::new();
     for item in field.items()? {
         let earlier = ports.len();
-        read_port(&item, context, &mut ports)?;
-        for port in &ports[earlier..] {
-            places.add(ServicePart::Port(port.published_port), &item);
+        let (address, new) = read_port(&item, context)?;
+        let is_bound = draft
+            .spec
+            .container
+            .compose
+            .as_mut()
+            .is_some_and(|compose| semantics::bind_ports(compose, &address, &new));
+        if !is_bound && is_published(&item, &address, context)? {
+            ports.extend(new);
         }
-        limits::PORTS.check(context.scope.loader, field, ports.len())?;
+        for port in &ports[earlier..] {
+            draft.place.add(ServicePart::Port(port.published_port), &item);
+        }
+        limits::PORTS.check(
+            context.scope.loader,
+            field,
+            ports.len() + draft.spec.bound_ports().count(),
+        )?;
     }
     let mut seen = BTreeSet::new();
     ports.retain(|port| seen.insert(PublishedPort { name: String::new(), ..port.clone() }));
@@ -67,20 +80,16 @@ pub(super) fn published_port(
     }
 }
 
+/// Returns the address of the host, and the ports.
 fn read_port(
     item: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
-    ports: &mut Vec<PublishedPort>,
-) -> ComposeResult<()> {
+) -> ComposeResult<(String, Vec<PublishedPort>)> {
     if let Some(text) = item.node.text() {
         let ShortPorts { address, ports: numbers, protocol } =
             ShortPorts::parse(text).map_err(|why| item.error(why))?;
-        if is_published(item, address, context)? {
-            ports.extend(
-                numbers.into_iter().map(|pair| published_port(pair, protocol, INGRESS, "")),
-            );
-        }
-        return Ok(());
+        let ports = numbers.into_iter().map(|pair| published_port(pair, protocol, INGRESS, ""));
+        return Ok((address.to_owned(), ports.collect()));
     }
     let mut fields = item.reader()?;
     let target = fields.read("target", ComposeField::text)?;
@@ -91,13 +100,12 @@ fn read_port(
     let address = fields.read("host_ip", ComposeField::text)?.unwrap_or_default();
     fields.finish(&[("app_protocol", "")], context.notices)?;
     let target = target.ok_or_else(|| item.error("needs the field `target`"))?;
-    if is_published(item, &address, context)? {
-        let protocol = protocol.as_deref().unwrap_or("tcp");
-        let mode = mode.as_deref().unwrap_or(INGRESS);
-        let numbers = pairs(&published, &target).map_err(|why| item.error(why))?;
-        ports.extend(numbers.into_iter().map(|pair| published_port(pair, protocol, mode, &name)));
-    }
-    Ok(())
+
+    let protocol = protocol.as_deref().unwrap_or("tcp");
+    let mode = mode.as_deref().unwrap_or(INGRESS);
+    let numbers = pairs(&published, &target).map_err(|why| item.error(why))?;
+    let ports = numbers.into_iter().map(|pair| published_port(pair, protocol, mode, &name));
+    Ok((address, ports.collect()))
 }
 
 /// Whether a port with this host address is published. Ports can only be published on all addresses

@@ -10,6 +10,7 @@ use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
 use crate::merge::as_hosts;
 use crate::networks::AppNetwork;
 use crate::objects::DeclaredObject;
+use crate::semantics;
 use crate::short::pair;
 use crate::yaml::YamlMap;
 
@@ -42,8 +43,10 @@ pub(super) fn read(
 ) -> ComposeResult<()> {
     draft.spec.networks = read_networks(fields, context, draft)?;
     if let Some(field) = fields.take("ports") {
-        let ports = ports::read(&field, context, &mut draft.place)?;
-        if draft.spec.uses_host_network() && !ports.is_empty() {
+        let ports = ports::read(&field, context, draft)?;
+        let has_ports = !ports.is_empty() || draft.spec.bound_ports().next().is_some();
+        if draft.spec.uses_host_network() && has_ports {
+            draft.spec.container.compose.iter_mut().for_each(|compose| compose.bound_ports.clear());
             let why = "has no effect: containers open the ports of their node themselves";
             context.notices.push(field.message(why));
         } else {
@@ -113,7 +116,7 @@ fn read_networks(
         }
     }
     let attachments = match &field {
-        Some(field) => read_attachments(field, context)?,
+        Some(field) => read_attachments(field, context, draft)?,
         None => vec![TaskNetwork { target: default, ..TaskNetwork::default() }],
     };
     let further = context.objects.aliases.get(context.name);
@@ -137,7 +140,11 @@ fn read_networks(
             aliases: with_domain(aliases, network),
         });
     }
-    networks.sort_by(|left, right| left.target.cmp(&right.target));
+    // The first network that has a name answers, so the stack's own networks come first.
+    let is_shared = |name: &str| {
+        draft.spec.container.compose.is_some() && !name.starts_with(&context.scope.scoped(""))
+    };
+    networks.sort_by_key(|network| (is_shared(&network.target), network.target.clone()));
     Ok(networks)
 }
 
@@ -145,6 +152,7 @@ fn read_networks(
 fn read_attachments(
     field: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
+    draft: &mut StackService,
 ) -> ComposeResult<Vec<TaskNetwork>> {
     if field.node.map().is_none() {
         let plain = |target| TaskNetwork { target, ..TaskNetwork::default() };
@@ -158,6 +166,9 @@ fn read_attachments(
             return Err(
                 options.error("is not supported: networks have no options for each service")
             );
+        }
+        if let Some(compose) = &mut draft.spec.container.compose {
+            semantics::read_address(&mut fields, name, context, compose)?;
         }
         fields.finish(NETWORK_WITHOUT_EFFECT, context.notices)?;
         attachments.push(TaskNetwork { target: name.to_owned(), aliases });
