@@ -7,6 +7,7 @@ mod older;
 mod plan;
 mod previews;
 mod rules;
+mod semantics;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -68,6 +69,8 @@ impl StackGuard {
         self.complete_older(request, old.as_ref(), &mut new).await?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
+        self.admit_semantics(old.as_ref(), &mut new, request.user.is_master())
+            .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
         new.metadata.namespace = Some(name.namespace.clone());
         new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
         if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {

@@ -412,6 +412,9 @@ pub struct ServiceImage {
 #[serde(rename_all = "camelCase", default)]
 pub struct GitSource {
     pub url: String,
+    /// Whether the next commit gets Compose semantics. Otherwise it keeps those of the stack.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compose_semantics: bool,
     /// Empty for the repository's default branch.
     #[serde(skip_serializing_if = "is_default")]
     pub branch: String,

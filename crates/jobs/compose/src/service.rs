@@ -269,6 +269,9 @@ fn read(
     deploy::read(&mut fields, &mut context, &mut draft)?;
     x_ports::read(&mut fields, &mut context, &mut draft)?;
     draft.exposed_port = fields.take("expose").as_ref().and_then(ports::only_exposed);
+    if let Some(compose) = &mut draft.spec.container.compose {
+        compose.default_port = draft.exposed_port;
+    }
     draft.pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
     draft.dependencies = read_dependencies(&mut fields, context.notices)?;
     // These fields were read before.

@@ -13,7 +13,7 @@ use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
     DeploymentPhase, DeploymentStatus, STACK_SECRETS_PROTOCOL, Stack, StackDeployment,
-    StackVersion, TIMEOUT_SECONDS_DEFAULT,
+    StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
 };
 use pontoon_model::stack_plan::ACCEPT_ALL;
 use pontoon_model::stack_plan::refusal;
@@ -22,6 +22,7 @@ use serde_json::json;
 use tokio::sync::{OnceCell, watch};
 
 use crate::account::Account;
+use crate::hosts::{self, Survey};
 use crate::keeper::{Keeper, patch_status};
 use crate::needs::{Scope, advice};
 use crate::plan::obstacles;
@@ -29,8 +30,9 @@ use crate::previews::Provision;
 use crate::reader::StackReader;
 use crate::rollout::{self, Rollout};
 use crate::site::{self, RunningService};
-use crate::volumes::{Copies, undelete_warnings};
-use crate::{drift, history, images, log};
+use crate::takeover::{self, Handoff};
+use crate::volumes::{Copies, present_specs, undelete_warnings};
+use crate::{drift, history, images, log, uploads};
 
 /// How long a node may take to measure the volumes that are copied before the steps.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -137,7 +139,9 @@ impl Run<'_> {
     /// `None` if the stack asks for another deployment before the work is done.
     async fn unless_replaced<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let is_replaced = |stack: &Stack| {
-            stack.metadata.generation > self.generation
+            // A takeover must end with either the stack or the originals running.
+            self.takeover().is_none()
+                && stack.metadata.generation > self.generation
                 && !history::is_wanted(stack, &self.deployment.spec)
         };
         tokio::select! {
@@ -166,8 +170,26 @@ impl Run<'_> {
         });
         match history::current(self.earlier) {
             Some(_) => DeploymentPhase::RollingBack,
+            None if self.takeover().is_some() => DeploymentPhase::RollingBack,
             None => DeploymentPhase::Failed,
         }
+    }
+
+    fn takeover(&self) -> Option<&Takeover> {
+        takeover::pending(&self.deployment.spec.version, self.earlier)
+    }
+
+    fn handoff<'a>(
+        &'a self,
+        account: &'a Account<'a>,
+        report: &'a StackReporter<'a>,
+    ) -> Option<Handoff<'a>> {
+        Some(Handoff {
+            account,
+            takeover: self.takeover()?,
+            id: self.deployment.metadata.uid.as_deref()?,
+            report,
+        })
     }
 
     fn account(&self) -> Account<'_> {
@@ -230,6 +252,10 @@ impl Run<'_> {
         let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
         let pinning = images::Pinning { has_run, is_way_back, patience: images::PATIENCE };
         images::pin(host, &mut desired, pinning, report).await?;
+        if is_way_back && let Some(Ok(failed)) = self.desired.get() {
+            let present = present_specs(&desired, &host.view.read());
+            uploads::number(&mut desired, &present, Some(failed));
+        }
         if has_run {
             rollout::leave_out_ended(&mut desired, &host.view.read());
         }
@@ -259,7 +285,15 @@ impl Run<'_> {
             return Err(advice(&desired.name, &missing));
         }
 
-        self.check_plan(&desired).await?;
+        let survey = Survey::take(host, &desired, self.takeover()).await?;
+        self.check_plan(&desired, &survey).await?;
+        let account = &self.account();
+        survey.carry_out(account, report).await?;
+        if let Some(handoff) = self.handoff(account, report) {
+            // A new leader must not plan again once there are copies.
+            self.save().await.map_err(|status| format!("record the plan: {}", status.message))?;
+            handoff.begin(&desired).await?;
+        }
         match desired.is_preview {
             true => self.provide_volumes(&desired, report).await?,
             false => self.copy_volumes(&desired, report).await?,
@@ -274,11 +308,13 @@ impl Run<'_> {
 
     /// Records the plan. Its harms were accepted with the write of the stack, but another stack may
     /// have taken a name or a port since then.
-    async fn check_plan(&self, desired: &Arc<DesiredStack>) -> Result<(), String> {
+    async fn check_plan(&self, desired: &Arc<DesiredStack>, survey: &Survey) -> Result<(), String> {
         if self.status.borrow().plan.is_none() {
             let (reader, version) = (&self.keeper.host.reader, &self.deployment.spec.version);
-            let plan = reader.plan(self.earlier, version, Arc::clone(desired)).await?;
-            for text in undelete_warnings(&self.keeper.host, &desired.name.namespace, &plan).await {
+            let mut plan = reader.plan(self.earlier, version, Arc::clone(desired)).await?;
+            let deleted =
+                undelete_warnings(&self.keeper.host, &desired.name.namespace, &plan).await;
+            for text in [deleted, survey.add_to(&mut plan)].concat() {
                 self.report(StackEvent::Notice(text));
             }
             self.status.send_modify(|status| status.plan = Some(plan));
@@ -324,8 +360,17 @@ impl Run<'_> {
         let (host, desired) = (&self.keeper.host, self.desired(report).await?);
         let account = self.account_for(&desired);
         self.rollout(&account, &desired, report).replace_services().await?;
+        let old = history::current(self.earlier).map(|good| &good.spec.version);
+        match uploads::verify(host, &desired, old).await {
+            // The files that a service has changed since then are its data.
+            Err(why) if desired.is_rollback || desired.is_preview => {
+                report(StackEvent::Notice(why))
+            }
+            result => result?,
+        }
         let services = site::running(&desired, &host.view.read());
         site::check(host, &services, report).await?;
+        hosts::settle_pins(host, &desired).await?;
         rollout::remove_others(&account, &desired, report).await;
         for warning in site::silent_ports(&desired, &host.view.read()) {
             report(StackEvent::Notice(warning));
@@ -350,6 +395,13 @@ impl Run<'_> {
     }
 
     async fn roll_back(&self, report: &StackReporter<'_>) -> DeploymentPhase {
+        if let Some(handoff) = self.handoff(&self.account(), report)
+            && let Err(why) = handoff.undo(self.timeout).await
+        {
+            self.status.send_modify(|status| {
+                status.cause += &format!("\nthe original containers are not restored: {why}")
+            });
+        }
         let Some(good) = history::current(self.earlier) else { return DeploymentPhase::Failed };
         let number = good.spec.number;
         report(StackEvent::Done(format!("going back to deployment {number}")));
@@ -366,7 +418,16 @@ impl Run<'_> {
             let desired =
                 self.load(&good.spec.version, good, good.status.hides_variables, report).await?;
             let account = self.account_for(&desired);
+            // Without a survey, the services keep the pins that they have.
+            if let Ok(survey) = Survey::take(account.host, &desired, None).await {
+                survey.save_pins(account.host, account.stack).await?;
+            }
             self.rollout(&account, &desired, report).replace_services().await?;
+            if let Err(why) =
+                uploads::verify(account.host, &desired, Some(&self.deployment.spec.version)).await
+            {
+                report(StackEvent::Notice(why));
+            }
             rollout::remove_others(&account, &desired, report).await;
             self.record(&desired, good.status.hides_variables);
             Ok::<(), String>(())

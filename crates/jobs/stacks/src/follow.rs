@@ -18,7 +18,8 @@ use pontoon_git::GitCommit;
 use pontoon_image::Digest;
 use pontoon_model::grant;
 use pontoon_model::stack::{
-    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackName, StackVersion,
+    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Semantics, Stack, StackName,
+    StackVersion,
 };
 use pontoon_model::stack_git::project_name;
 use pontoon_model::stack_plan::ANNOTATION_ACCEPT;
@@ -317,7 +318,9 @@ pub async fn build_commit(
     };
     let mut app = git.app.clone().or_else(|| earlier.app.clone());
     app.iter_mut().for_each(|app| app.image.clear());
-    let earlier = &StackVersion { app, build_args: git.build_args.clone(), ..earlier.clone() };
+    let semantics = if git.compose_semantics { Semantics::Compose } else { earlier.semantics };
+    let earlier =
+        &StackVersion { app, semantics, build_args: git.build_args.clone(), ..earlier.clone() };
     let tree = &SourceTree::Confined(files.to_owned());
     let version =
         Source { stack, tree, options, earlier, commit: &commit.id }.build(builder).await?;

@@ -80,9 +80,38 @@ pub(crate) async fn pin(
     }
 
     let configs = read_configs(host, &keychain, desired, &lookups, patience, report).await;
+    for service in desired.services.iter_mut().filter(|it| has_traefik_labels(&it.spec)) {
+        let config = configs.get(&service.spec.container.config.image);
+        let name = &service.spec.name;
+        let running = present_spec(&desired.name.namespace, name, &host.view.read());
+        let former = running.and_then(|it| it.container.compose?.default_port);
+        let published = service
+            .spec
+            .endpoint
+            .ports
+            .iter()
+            .filter(|it| it.protocol != "udp")
+            .map(|it| it.target_port)
+            .min();
+        let compose = service.spec.container.compose.get_or_insert_default();
+        compose.default_port = config
+            .map_or(former, |config| default_port(config, compose.default_port.or(published)));
+    }
     let notices = volumes::complete(desired, &configs, is_way_back, &host.view.read())?;
     notices.into_iter().for_each(|text| report(StackEvent::Notice(text)));
     Ok(())
+}
+
+fn has_traefik_labels(service: &AppService) -> bool {
+    let mut labels = service.labels.keys().chain(service.container.config.labels.keys());
+    service.container.compose.is_some() && labels.any(|name| name.starts_with("traefik."))
+}
+
+/// The port that Traefik takes without a label: the lowest one of the image and the file.
+fn default_port(image: &ImageConfig, of_file: Option<u16>) -> Option<u16> {
+    let exposed =
+        image.exposed_ports.iter().filter_map(|port| port.trim_end_matches("/tcp").parse().ok());
+    exposed.chain(of_file).min()
 }
 
 /// Reads the defaults of the pinned images, and of those that they replace. A registry that has not

@@ -38,6 +38,7 @@ pub(crate) fn isolate(desired: &mut DesiredStack, preview: &Preview) -> Result<(
 
         for container in spec.containers_mut() {
             isolate_container(&mut container.config, &urls);
+            container.compose.iter_mut().for_each(|compose| compose.bound_ports.clear());
         }
     }
     Ok(())

@@ -29,7 +29,8 @@ use crate::needs::workloads_of;
 use crate::reader::StackReader;
 use crate::sleep::{self, SleepState};
 use crate::strays::remove_build;
-use crate::{StackHost, deployment, follow, history, previews, rollout};
+use crate::takeover::{self, Handoff};
+use crate::{StackHost, deployment, follow, history, previews, rollout, uploads};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 /// How long a build waits for its deployment, as while the next service is built.
@@ -330,6 +331,19 @@ impl Keeper {
         let person = self.name.account();
         let account = Account::new(&self.host, &self.name, &person);
         rollout::remove_leftovers(&account, &services).await?;
+        if let Ok(desired) = &desired {
+            uploads::discard(&self.host, desired).await;
+        }
+        let unfinished = history.last().filter(|last| !last.status.phase.is_final());
+        if let Some(last) = unfinished
+            && let Some(takeover) = takeover::pending(&last.spec.version, history)
+        {
+            let id = last.metadata.uid.as_deref().unwrap_or_default();
+            let handoff = Handoff { account: &account, takeover, id, report: &drop };
+            if let Err(error) = handoff.undo(Duration::ZERO).await {
+                tracing::warn!(stack = self.name.label(), error, "cannot undo a takeover");
+            }
+        }
         rollout::remove_all(&account).await
     }
 }

@@ -7,6 +7,7 @@ mod deployment;
 mod drift;
 mod follow;
 mod history;
+mod hosts;
 mod images;
 mod isolation;
 mod keeper;
@@ -24,6 +25,8 @@ mod sleep;
 mod source;
 mod source_tree;
 mod strays;
+mod takeover;
+mod uploads;
 mod version;
 mod volumes;
 
@@ -51,6 +54,7 @@ pub use previews::{NewPreview, labels_in_use, new_password, read_previews};
 pub use reader::{StackReader, off_runtime};
 pub use source::{Generated, Source, SourceBuilder, build_of};
 pub use source_tree::{ClientTree, SourceTree};
+pub use uploads::DataOptions;
 pub use version::{complete_rollback, drop_descriptions};
 
 /// What stacks use of a manager.
@@ -58,6 +62,8 @@ pub struct StackHost {
     pub objects: Objects,
     pub view: Arc<View>,
     pub reader: StackReader,
+    /// The name of this node.
+    pub node: String,
     /// Where users reach this node.
     pub address: IpAddr,
     pub builder: Builder,

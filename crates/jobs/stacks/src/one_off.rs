@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use pontoon_cache::{Cache, CachedObject};
-use pontoon_controllers::volumes::records_named;
+use pontoon_controllers::volumes::{pins_of, records_named};
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec;
 use pontoon_model::docker::{self, ContainerSettings, Healthcheck};
@@ -183,6 +183,7 @@ fn settings_for(
         expected_port: None,
         any_host_ports: Vec::new(),
         sidecars: BTreeMap::new(),
+        compose: settings.compose.map(|compose| Box::new(compose.for_command())),
         ..settings
     }
 }
@@ -236,7 +237,12 @@ pub fn node_with_data(service: &CachedObject, pod: &Pod, cache: &Cache) -> Optio
         let used = VolumeUse::of(record);
         (used.slots.into_values().max(), used.bytes)
     });
-    last_used.and_then(|record| only_node(&record).map(str::to_owned)).or(of_task)
+    last_used.and_then(|record| only_node(&record).map(str::to_owned)).or(of_task).or_else(|| {
+        let meta = service.meta();
+        let stack =
+            StackName::of_label(meta.namespace.as_deref()?, meta.labels.get(LABEL_DOCKER_STACK)?)?;
+        pins_of(cache, &stack)?.remove(own_name(service))?.nodes.pop_first()
+    })
 }
 
 /// Keeps a pod on one node, or else away from some. The scheduler still checks the node.

@@ -23,7 +23,7 @@ use pontoon_model::stack_plan::{
 use pontoon_services::FoundService;
 
 use crate::needs::{self, own_name, workloads_of};
-use crate::volumes;
+use crate::{hosts, takeover, uploads, volumes};
 
 /// A plan has at most this many lines of one action and kind, and then one that counts the rest.
 const LINES_MAX: usize = 30;
@@ -53,17 +53,27 @@ impl Transition<'_> {
         after.extend(desired.services.iter().map(|service| (&*service.spec.name, &service.spec)));
 
         let domains = compare(PlannedKind::Domain, &sites(&before), &sites(&after));
-        let (volumes, left_behind) = volumes::plan(desired, cache);
-        let mut harms = conflicts::find(desired, &before, &after, cache);
+        let (mut volumes, left_behind) = volumes::plan(desired, cache);
+        let (uploads, declined) =
+            uploads::plan(desired, self.old, self.new, &volumes::present_specs(desired, cache));
+        let mut harms = conflicts::find(self, &before, &after, cache);
         harms.extend(source::takeover(self, &domains));
-        harms.extend(left_behind);
+        harms.extend([left_behind, hosts::left_behind(desired, cache), declined].concat());
+        if let Some(takeover) = self.new.takeover.as_ref().filter(|_| self.old.is_none()) {
+            let (lines, own) = takeover::describe(desired, takeover, cache);
+            volumes.retain(|line| {
+                lines.iter().all(|other| (other.kind, &other.name) != (line.kind, &line.name))
+            });
+            volumes.extend(lines);
+            harms.extend(own);
+        }
 
         let mut changes = Vec::from_iter(source::change(self));
         changes.extend(services::changes(desired, &before, cache));
         changes.extend(variables::changes(self, &before, &after, cache));
         changes.extend(domains);
         changes.extend(compare(PlannedKind::Port, &ports(&before), &ports(&after)));
-        changes.extend(volumes);
+        changes.extend([volumes, uploads].concat());
         DeploymentPlan {
             files: source::files(self.new),
             changes: shorten(changes),
@@ -91,6 +101,9 @@ fn sites(specs: &Specs<'_>) -> BTreeMap<String, String> {
 fn ports(specs: &Specs<'_>) -> BTreeMap<String, String> {
     let mut ports = BTreeMap::new();
     for (service, spec) in specs {
+        for port in spec.bound_ports() {
+            ports.insert(conflicts::bound_name(port), format!("to {service}, on its node"));
+        }
         for range in needs::ports::published(spec) {
             ports.insert(range.value, format!("to {service}, on all nodes"));
         }

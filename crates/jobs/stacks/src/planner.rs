@@ -12,10 +12,11 @@ use pontoon_model::stack::{
 };
 use pontoon_model::stack_plan::DeploymentPlan;
 
+use crate::hosts::Survey;
 use crate::plan::Transition;
 use crate::reader::{StackReader, off_runtime};
 use crate::volumes::{Copies, undelete_warnings};
-use crate::{StackHost, history, images, rollout};
+use crate::{StackHost, history, images, rollout, takeover};
 
 /// How long a planner waits for registries. Without them, a service keeps its digest.
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
@@ -73,6 +74,8 @@ impl Planner<'_> {
             Copies::forecast(host, &desired, history, LOOKUP_TIME).await?.add_to(&mut plan);
             let deleted = undelete_warnings(host, &name.namespace, &plan).await;
             warnings.lock().extend(deleted);
+            let survey = Survey::take(host, &desired, takeover::pending(version, history)).await?;
+            warnings.lock().extend(survey.add_to(&mut plan));
         }
 
         let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Node;
+use pontoon_apiserver::Objects;
 use pontoon_compose::{App, DeploymentInputs, DesiredStack};
+use pontoon_controllers::volumes::serves_compose;
 use pontoon_manager::view::View;
 use pontoon_model::grant::{ANY, GrantKind, Grants};
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::STACK_GRANTS;
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackName, StackVersion};
 use tokio::sync::Semaphore;
 
 use crate::isolation::{check_needs, isolate};
@@ -45,6 +49,17 @@ impl StackReader {
     #[must_use]
     pub fn enforces_grants(&self) -> bool {
         STACK_GRANTS.is_on(self.view.read().setting_annotations())
+    }
+
+    /// Whether all managers and nodes can run a stack with Compose semantics.
+    #[must_use]
+    pub fn serves_compose(&self, objects: &Objects) -> bool {
+        objects.store().protocol() >= STACK_APPS_PROTOCOL
+            && self
+                .view
+                .read()
+                .list::<Node>(None)
+                .all(|node| serves_compose(node) || !node.is_ready())
     }
 
     /// False in a rehearsal that does not allow Git.

@@ -27,6 +27,7 @@ pub(crate) use self::cleanup::{
 };
 pub(crate) use self::displaced::displaced_by;
 use self::failure::LINES_OF_STEP;
+pub(crate) use self::objects::check_external;
 pub(crate) use self::runs::{leave_out_ended, needs_restart};
 use self::watch::Watch;
 use crate::account::Account;
@@ -75,7 +76,7 @@ impl Rollout<'_> {
     /// Deploys these services. A second crash of one is a failure once the `patience` is over.
     async fn deploy(&self, services: &[&DesiredService], patience: Duration) -> Result<(), String> {
         let mut watch = Watch::new(self, services, patience);
-        objects::check_external(self.account, self.desired, services)?;
+
         objects::write(self.account, self.desired, self.report).await?;
 
         for (position, service) in services.iter().enumerate() {

@@ -9,14 +9,20 @@ use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
-use pontoon_compose::{BuildSource, ComposeError, ImageBuild, ProjectOptions};
-use pontoon_model::stack::{ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix};
+use pontoon_compose::{
+    BuildSource, ComposeError, DeploymentInputs, ImageBuild, ProjectOptions, ProjectPath,
+};
+use pontoon_model::stack::{
+    Semantics, ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix,
+};
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;
-use crate::reader::off_runtime;
+use crate::reader::StackReader;
 pub(crate) use crate::source_tree::SourceTree;
+use crate::takeover;
+use crate::uploads::{self, DataOptions};
 
 /// The name of the context among a build's directories.
 const CONTEXT: &str = "";
@@ -112,6 +118,8 @@ fn patterns_by_context(wanted: &ImageBuild, files: &[PathBuf]) -> BTreeMap<Strin
 pub trait SourceBuilder {
     fn note(&mut self, text: &str);
 
+    fn data_options(&self) -> DataOptions;
+
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>>;
 }
 
@@ -135,7 +143,18 @@ impl Source<'_> {
         &self,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<StackVersion, String> {
-        let (builds, mut version) = self.read().await?;
+        let data = builder.data_options();
+        let mut earlier = self.earlier.clone();
+        if earlier.semantics == Semantics::Compose
+            && !earlier.has_source()
+            && !data.host.reader.serves_compose(&data.host.objects)
+        {
+            builder.note(
+                "warning: the stack gets Swarm semantics, because not all nodes are upgraded",
+            );
+            earlier.semantics = Semantics::Swarm;
+        }
+        let (builds, paths, mut version) = self.read(earlier).await?;
         self.commit.clone_into(&mut version.commit);
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
@@ -183,9 +202,11 @@ impl Source<'_> {
             );
         }
 
-        let stack = self.stack.clone();
-        let check = move || pontoon_compose::load_kept(&stack, &version).map(|_| version);
-        off_runtime(move || check().map_err(|why| why.to_string())).await
+        let desired =
+            StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
+        version.takeover = takeover::find(&data, &desired, &paths).await?;
+        uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
+        Ok(version)
     }
 
     /// Reads the files that [`Self::build`] would read, and returns the build contexts. It ignores
@@ -229,12 +250,15 @@ impl Source<'_> {
         }
     }
 
-    /// The images to build, and the version without them.
-    async fn read(&self) -> Result<(Vec<ImageBuild>, StackVersion), String> {
-        let (name, earlier) = (self.stack.clone(), self.earlier.clone());
+    /// The images to build, the paths to upload, and the version without either.
+    async fn read(
+        &self,
+        earlier: StackVersion,
+    ) -> Result<(Vec<ImageBuild>, Vec<ProjectPath>, StackVersion), String> {
+        let name = self.stack.clone();
         let read = move |options: &ProjectOptions, tree: &SourceTree| {
             let (stack, version) = pontoon_compose::snapshot(&name, options, tree, &earlier)?;
-            Ok::<_, ComposeError>((stack.all_builds()?, version))
+            Ok::<_, ComposeError>((stack.all_builds()?, stack.project_paths, version))
         };
         self.with_files(move |options, tree| read(options, tree).map_err(|why| why.to_string()))
             .await

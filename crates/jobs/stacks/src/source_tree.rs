@@ -2,11 +2,16 @@
 
 mod client;
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use pontoon_compose::{FileListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups};
+use pontoon_compose::{
+    DetailedListing, FileListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups,
+};
+use pontoon_uploads::Manifest;
+use tokio::io::AsyncWriteExt;
 
 pub use self::client::ClientTree;
 use crate::reader::off_runtime;
@@ -96,6 +101,42 @@ impl SourceTree {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
+    /// The manifest of a path that becomes a volume.
+    pub(crate) async fn manifest(&self, path: &Path, skipped: Vec<String>) -> io::Result<Manifest> {
+        if let Self::Client(tree) = self {
+            return tree.client.scan(path, skipped).await;
+        }
+        let root = self.locate(path)?;
+        let scan =
+            move || pontoon_uploads::scan(&root, &|path| skipped.iter().any(|it| it == path));
+        let mut manifest = tokio::task::spawn_blocking(scan).await??;
+        // Git keeps neither owners nor more than two modes.
+        for entry in manifest.0.values_mut() {
+            entry.owner = None;
+            entry.mode = git_mode(entry.mode);
+        }
+        Ok(manifest)
+    }
+
+    /// Appends these files of the last manifest to a file, given their paths and sizes.
+    pub(crate) async fn upload(
+        &self,
+        path: &Path,
+        files: BTreeMap<String, u64>,
+        mut target: std::fs::File,
+    ) -> io::Result<()> {
+        if let Self::Client(tree) = self {
+            let mut target = tokio::fs::File::from_std(target);
+            tree.client.upload(&files, &mut target).await?;
+            return target.flush().await;
+        }
+        let root = self.locate(path)?;
+        tokio::task::spawn_blocking(move || {
+            pontoon_uploads::write_files(&root, &files, &mut target)
+        })
+        .await?
+    }
+
     /// The directory of a build's context, whose `.dockerignore` the builder's client reads itself.
     pub(crate) fn context(&self, path: &Path) -> Result<PathBuf, String> {
         if !matches!(self, Self::Confined(_)) {
@@ -115,6 +156,10 @@ impl SourceTree {
     }
 }
 
+fn git_mode(mode: u32) -> u32 {
+    if mode & 0o100 == 0 { 0o644 } else { 0o755 }
+}
+
 impl ProjectFiles for SourceTree {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         match self {
@@ -127,6 +172,18 @@ impl ProjectFiles for SourceTree {
         match self {
             Self::Client(client) => client.list(directory, skipped),
             _ => LocalFiles.list(&self.locate(directory)?, skipped),
+        }
+    }
+
+    fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        match self {
+            Self::Client(client) => client.describe(path, skipped),
+            Self::Local => LocalFiles.describe(path, skipped),
+            Self::Confined(_) => {
+                let mut listing = LocalFiles.describe(&self.locate(path)?, skipped)?;
+                listing.values_mut().for_each(|file| file.mode = git_mode(file.mode));
+                Ok(listing)
+            }
         }
     }
 

@@ -7,6 +7,7 @@ mod foreign;
 mod groups;
 mod handover;
 mod harms;
+mod splits;
 #[cfg(test)]
 mod tests;
 mod unnamed;
@@ -24,6 +25,7 @@ use pontoon_services::{UpdateEffect, effect, mounted, named};
 
 pub(crate) use self::copies::{Copies, claims_of};
 pub(crate) use self::deleted::undelete_warnings;
+pub(crate) use self::groups::linked_services;
 pub(crate) use self::handover::hand_over;
 use self::mounted::{Mounted, Storage, constraints};
 use self::unnamed::Naming;
@@ -79,6 +81,8 @@ pub(crate) fn complete(
     }
     harms::release_nodes(desired, is_way_back, cache);
     groups::label(desired);
+    let present = present_specs(desired, cache);
+    crate::uploads::number(desired, &present, None);
     Ok(notices)
 }
 
@@ -86,7 +90,11 @@ pub(crate) fn complete(
 /// harms do not depend on whether the stack was [completed](complete).
 pub(crate) fn plan(desired: &DesiredStack, cache: &Cache) -> (Vec<PlannedChange>, Vec<Harm>) {
     let present = present_specs(desired, cache);
-    let harms = [harms::find(desired, &present, cache), foreign::find(desired, &present, cache)];
+    let harms = [
+        harms::find(desired, &present, cache),
+        foreign::find(desired, &present, cache),
+        splits::find(desired, &present, cache),
+    ];
     (lines(desired, &present, cache), harms.concat())
 }
 
@@ -179,7 +187,7 @@ fn describe_new(volume: &Mounted, services: &[&DesiredService], cache: &Cache) -
 
     let all = services.iter().flat_map(|service| constraints(&service.spec)).cloned();
     let is_apart = !volume.is_shared_on_node()
-        || !services.iter().all(|service| groups::fits_one_node(&service.spec))
+        || !services.iter().all(|service| service.spec.fits_one_node())
         || nodes_meeting(cache, &Vec::from_iter(all)).is_empty();
     match (is_apart, is_local) {
         (true, true) => format!("new, one on each node of {names}"),

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use self::engines::Engines;
 pub use self::engines::HostNetwork;
-pub use self::import::{ImportedPath, VolumeImport};
+pub use self::import::{ImportedPath, LABEL_IMPORT, VolumeImport};
 pub use self::paths::HostPath;
 use crate::coordinator::VolumeCoordinator;
 use crate::local::LocalVolumes;
@@ -65,8 +65,8 @@ pub enum HostChange {
     /// Undoes [`Self::Stop`].
     Revive(OriginalContainer),
     Import(VolumeImport),
-    /// Deletes a volume, if this import has created it.
-    UndoImport(VolumeImport),
+    /// Deletes the volumes that the imports with this ID have created.
+    UndoImports(String),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -122,7 +122,9 @@ impl LocalVolumes {
             HostChange::Stop(container) => engines.stop(&container).await.map_err(explain),
             HostChange::Revive(container) => engines.revive(&container).await.map_err(explain),
             HostChange::Import(import) => self.block(move |node| import.run(node)).await,
-            HostChange::UndoImport(import) => self.block(move |node| import.undo(node)).await,
+            HostChange::UndoImports(id) => {
+                self.block(move |node| VolumeImport::undo(&id, node)).await
+            }
         }?;
         Ok(json(&()))
     }

@@ -1,7 +1,7 @@
 //! Keeps what an older client would remove from a stack. A client of protocol 8 writes back only
 //! the fields that it knows. Pure.
 
-use pontoon_model::stack::{AppSettings, Stack, StackDeployment, StackVersion};
+use pontoon_model::stack::{AppSettings, Semantics, Stack, StackDeployment, StackVersion};
 use pontoon_model::stack_order::restore_unknown;
 use serde_json::{Value, json};
 
@@ -70,6 +70,12 @@ pub(super) fn complete(
 
 /// Gives a version that the client has made the options that deployments keep.
 fn inherit(old: &StackVersion, new: &mut StackVersion) -> Result<(), String> {
+    if old.semantics == Semantics::Compose {
+        return Err(
+            "it has Compose semantics, which this client is too old for; upgrade the client"
+                .to_owned(),
+        );
+    }
     let changes_build = |app: &AppSettings| !(app.dockerfile.is_empty() && app.target.is_empty());
     if !old.build_args.is_empty() || old.app.iter().any(changes_build) {
         return Err(

@@ -9,9 +9,12 @@ use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
 use pontoon_compose::{ProjectOptions, pinned_context};
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_model::rehearsal::Outlet;
+use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackVersion;
 use pontoon_model::stack_order::ProjectChoice;
-use pontoon_stacks::{Checkout, ClientTree, SourceBuilder, SourceTree, build_checkout};
+use pontoon_stacks::{
+    Checkout, ClientTree, DataOptions, SourceBuilder, SourceTree, build_checkout,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -74,6 +77,19 @@ impl Session {
         Ok((tree, options))
     }
 
+    fn data_options(&self) -> DataOptions {
+        let Caller { stack, host, .. } = &self.caller;
+        let may_upload = ["create", "update"]
+            .iter()
+            .any(|verb| self.caller.may(verb, STACKS, &stack.namespace, &stack.name));
+        DataOptions {
+            host: Arc::clone(host),
+            overwrite: Vec::new(),
+            may_upload,
+            may_take_over: false,
+        }
+    }
+
     /// Fetches a repository. That needs the right to build, as following a branch does.
     pub(super) async fn fetch(&self, request: GitRequest) -> Result<(GitCommit, Checkout), String> {
         drop(self.caller.build_server()?);
@@ -94,9 +110,19 @@ pub(super) struct ClientBuilder<'s> {
     pub session: &'s Session,
     pub ignores_cache: bool,
     pub pulls: bool,
+    pub overwrite: Vec<String>,
 }
 
 impl SourceBuilder for ClientBuilder<'_> {
+    fn data_options(&self) -> DataOptions {
+        let may_take_over = self.session.caller.user.is_master();
+        DataOptions {
+            overwrite: self.overwrite.clone(),
+            may_take_over,
+            ..self.session.data_options()
+        }
+    }
+
     fn note(&mut self, text: &str) {
         self.session.client.note(text);
     }
@@ -113,6 +139,10 @@ impl SourceBuilder for ClientBuilder<'_> {
 pub(super) struct CheckoutBuilder<'s>(pub &'s Session);
 
 impl SourceBuilder for CheckoutBuilder<'_> {
+    fn data_options(&self) -> DataOptions {
+        self.0.data_options()
+    }
+
     fn note(&mut self, text: &str) {
         self.0.client.note(text);
     }

@@ -55,8 +55,12 @@ pub(super) async fn of_project(
         check_kind(&source, order.has_app_options).await?;
     }
 
-    let mut builder =
-        ClientBuilder { session: &session, ignores_cache: order.ignores_cache, pulls: order.pulls };
+    let mut builder = ClientBuilder {
+        session: &session,
+        ignores_cache: order.ignores_cache,
+        pulls: order.pulls,
+        overwrite: order.overwrite,
+    };
     let version = source.build(&mut builder).await?;
     off_runtime(move || {
         let loaded = load_kept(&stack, &version).map_err(|why| why.to_string())?;

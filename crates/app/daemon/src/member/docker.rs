@@ -70,6 +70,7 @@ impl ClusterMember {
             reader: stacks::reader(&self.inner.config, &manager.view),
             objects: manager.objects.clone(),
             view: manager.view.clone(),
+            node: context.membership.node.clone(),
             address: context.membership.addresses().public,
             builder: server.builder().clone(),
             images,

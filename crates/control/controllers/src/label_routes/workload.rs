@@ -51,14 +51,36 @@ pub(super) fn own_labels(workload: &CachedObject) -> Labels {
 /// for `docker compose` have them.
 pub(super) fn traefik_labels(workload: &CachedObject) -> Labels {
     let annotations = Some(&workload.meta().annotations);
-    let labels: Labels =
+    let mut labels: Labels =
         docker::annotation(annotations, ANNOTATION_DOCKER_LABELS).unwrap_or_default();
-    if labels.keys().any(|name| name.starts_with(traefik::PREFIX)) {
-        return labels;
+    let settings: ContainerSettings =
+        docker::annotation(template_annotations(workload), ANNOTATION_CONTAINER)
+            .unwrap_or_default();
+    if !labels.keys().any(|name| name.starts_with(traefik::PREFIX)) {
+        labels = settings.labels;
     }
-    let settings: Option<ContainerSettings> =
-        docker::annotation(template_annotations(workload), ANNOTATION_CONTAINER);
-    settings.map(|settings| settings.labels).unwrap_or_default()
+    if let Some(port) = settings.compose.and_then(|compose| compose.default_port) {
+        add_default_port(&mut labels, port);
+    }
+    labels
+}
+
+/// Gives a port to Traefik's services that lack one, and a service to routers that lack one.
+fn add_default_port(labels: &mut Labels, port: u16) {
+    const SERVICES: &str = "traefik.http.services.";
+    let names = labels
+        .keys()
+        .filter_map(|label| Some(label.strip_prefix(SERVICES)?.split('.').next()?.to_owned()));
+    let mut names = Vec::from_iter(names);
+    if names.is_empty() && labels.keys().any(|label| label.starts_with("traefik.http.routers.")) {
+        names.push("default".to_owned());
+    }
+    for name in names {
+        let label = format!("{SERVICES}{name}.loadbalancer.server.port");
+        if !labels.keys().any(|own| own.eq_ignore_ascii_case(&label)) {
+            labels.insert(label, port.to_string());
+        }
+    }
 }
 
 /// The stack in whose preview the workload is.

@@ -46,7 +46,10 @@ pub fn pin_of(cache: &Cache, pod: &Pod) -> Option<Pin> {
 
 /// The nodes on which a pinned task may start, and why.
 pub(super) fn limit(cache: &Cache, pod: &Pod) -> Option<(Vec<String>, String)> {
-    let pin = pin_of(cache, pod)?;
+    // After the restore of a cluster on other servers, only data is worth waiting for.
+    let pin = pin_of(cache, pod).filter(|pin| {
+        !pin.data.is_empty() || pin.nodes.iter().any(|node| cache.node(node).is_some())
+    })?;
     // On a shared file system, a writer moves only once its last task is known to have stopped.
     let service = pod.metadata.labels.as_ref()?.get_key_value(LABEL_DOCKER_SERVICE)?;
     let labels = BTreeMap::from([(service.0.clone(), service.1.clone())]);

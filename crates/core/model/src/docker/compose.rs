@@ -34,6 +34,9 @@ pub struct ComposeSettings {
     pub starts_after: BTreeMap<String, bool>,
     #[serde(skip_serializing_if = "is_default")]
     pub bound_ports: Vec<BoundPort>,
+    /// Where Traefik's routers lead if no label names a port.
+    #[serde(skip_serializing_if = "is_default")]
+    pub default_port: Option<u16>,
     /// Its fixed addresses, by the names of their networks.
     #[serde(skip_serializing_if = "is_default")]
     pub addresses: BTreeMap<String, Ipv4Addr>,
@@ -82,7 +85,8 @@ pub struct VolumeUpload {
     /// The manager that keeps the upload until the volume has it.
     #[serde(skip_serializing_if = "is_default")]
     pub node: String,
-    /// Grows whenever a deployment changes `id`. It tells a rollback from the restart of an old task.
+    /// Grows whenever a deployment changes `id`. It tells a rollback from the restart of an old
+    /// task.
     #[serde(skip_serializing_if = "is_default")]
     pub serial: u32,
 }

@@ -16,6 +16,7 @@ use crate::isolation::check_needs;
 use crate::keeper::Keeper;
 use crate::needs::advice;
 use crate::source::SourceBuilder;
+use crate::uploads::DataOptions;
 
 /// Builds a repository on this node, with the same restrictions as a user's build.
 pub(super) struct OwnBuilder<'o> {
@@ -56,6 +57,15 @@ impl<'o> OwnBuilder<'o> {
 }
 
 impl SourceBuilder for OwnBuilder<'_> {
+    fn data_options(&self) -> DataOptions {
+        DataOptions {
+            host: self.keeper.host.clone(),
+            overwrite: Vec::new(),
+            may_upload: true,
+            may_take_over: false,
+        }
+    }
+
     fn note(&mut self, text: &str) {
         self.status.send_modify(|status| status.log.push(&format!("{text}\n")));
     }

@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use pontoon_compose::{DeploymentInputs, DesiredStack};
+use pontoon_controllers::volumes::pins_of;
+use pontoon_docker_types::app::AppService;
 use pontoon_model::grant;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{DeploymentPhase, ServiceRecord, Stack, StackDeployment};
@@ -11,6 +13,8 @@ use pontoon_model::status::Status;
 use serde_json::json;
 
 use super::{Keeper, patch_status};
+use crate::hosts::{HostNeeds, Survey};
+use crate::needs::workloads_of;
 use crate::reader::StackReader;
 use crate::{drift, history};
 
@@ -50,6 +54,7 @@ impl Keeper {
 
         let is_plain = !history::hides_variables(history);
         let running = history::current(history).unwrap_or(last);
+        self.pin_existing(running).await;
         let desired = match is_plain || (has_records && records.is_none()) {
             true => self.as_deployed(running).await,
             false => None,
@@ -68,6 +73,32 @@ impl Keeper {
                 .await?;
         }
         Ok(records.unwrap_or_default())
+    }
+
+    /// Pins the services of a stack that is older than pins. That changes no task.
+    async fn pin_existing(&self, running: &StackDeployment) {
+        let is_due = {
+            let cache = self.host.view.read();
+            let mut services = workloads_of(&self.name, &cache)
+                .filter_map(|it| AppService::read(it, None, &*cache));
+            pins_of(&cache, &self.name).is_none()
+                && services.any(|it| !HostNeeds::of(&it).written.is_empty())
+        };
+        if is_due && let Some(desired) = self.as_deployed(running).await {
+            let pinning = async {
+                Survey::take(&self.host, &desired, None)
+                    .await?
+                    .save_pins(&self.host, &self.name)
+                    .await
+            };
+            if let Err(error) = pinning.await {
+                tracing::warn!(
+                    stack = self.name.label(),
+                    error,
+                    "cannot pin services to their data"
+                );
+            }
+        }
     }
 
     async fn as_deployed(&self, deployment: &StackDeployment) -> Option<DesiredStack> {

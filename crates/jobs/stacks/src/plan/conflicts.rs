@@ -1,26 +1,29 @@
 //! The ports and names that a version wants, and that others hold.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
-use pontoon_compose::DesiredStack;
 use pontoon_controllers::gateway_routes;
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::{PublishedPort, published_ports};
+use pontoon_model::docker::{self, BoundPort, ContainerSettings};
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem;
-use pontoon_model::names::{INGRESS_CLASS, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
+use pontoon_model::names::{
+    ANNOTATION_CONTAINER, INGRESS_CLASS, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
+};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::settings::INGRESS;
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{OriginalContainer, StackName};
 use pontoon_model::stack_plan::Harm;
 use pontoon_services::{host_ports, named};
 
-use super::{LINES_MAX, Specs, site_name, sites};
+use super::{LINES_MAX, Specs, Transition, site_name, sites};
 use crate::site::CONFLICTS;
 
 /// The proxy gives these up to any service that publishes them.
@@ -32,16 +35,21 @@ struct Neighbours<'n> {
     stack: &'n StackName,
     /// A preview shares no host, not even with another path.
     is_preview: bool,
+    /// The containers that stop before the stack starts.
+    replaced: &'n [OriginalContainer],
     cache: &'n Cache,
 }
 
 pub(super) fn find(
-    desired: &DesiredStack,
+    transition: &Transition<'_>,
     before: &Specs<'_>,
     after: &Specs<'_>,
     cache: &Cache,
 ) -> Vec<Harm> {
-    let neighbours = Neighbours { stack: &desired.name, is_preview: desired.is_preview, cache };
+    let desired = transition.desired;
+    let replaced = transition.new.takeover.as_ref().map_or(&[][..], |it| &it.containers);
+    let neighbours =
+        Neighbours { stack: &desired.name, replaced, is_preview: desired.is_preview, cache };
     let wanted = Vec::from_iter(after.values().flat_map(|spec| spec.routes.to_vec()));
     let mut harms = Vec::from_iter(after.keys().filter_map(|name| neighbours.taken_name(name)));
     harms.extend(wanted.iter().filter_map(|route| neighbours.taken_site(route)));
@@ -67,6 +75,10 @@ pub(super) fn find(
         harms.extend(exposed.filter_map(|route| unserved(route, &holders)));
     }
 
+    let old_bound = Vec::from_iter(before.values().flat_map(|spec| spec.bound_ports()));
+    let bound =
+        after.values().flat_map(|spec| spec.bound_ports()).filter(|port| !old_bound.contains(port));
+    harms.extend(neighbours.taken_addresses(&Vec::from_iter(bound)));
     harms.sort_by_key(|harm| !harm.is_conflict);
     harms.truncate(LINES_MAX);
     harms
@@ -87,6 +99,14 @@ pub(super) fn port_name(port: &PublishedPort) -> String {
         "" | "tcp" => port.published_port.to_string(),
         protocol => format!("{}/{protocol}", port.published_port),
     }
+}
+
+pub(super) fn bound_name(port: &BoundPort) -> String {
+    format!(
+        "{}{}",
+        SocketAddr::new(port.address, port.port),
+        if port.protocol == "UDP" { "/udp" } else { "" }
+    )
 }
 
 fn port_names(specs: &Specs<'_>) -> BTreeSet<String> {
@@ -193,21 +213,54 @@ impl Neighbours<'_> {
             return Vec::new();
         }
 
-        let is_foreign = |pod: &Pod| {
-            let service =
-                pod.metadata.labels.as_ref().and_then(|all| all.get(LABEL_DOCKER_SERVICE));
-            let found = pod.metadata.namespace.as_ref().zip(service);
-            let found = found.and_then(|(namespace, name)| named(self.cache, namespace, name));
-            self.holder(found.as_ref().map(|found| &*found.workload)).is_some()
-        };
         let mut harms = Vec::new();
         for pod in self.cache.list::<Pod>(None).filter(|pod| !pod.is_finished()) {
             let Some(node) = pod.node_name() else { continue };
-            for name in
-                host_ports(pod).filter(|_| is_foreign(pod)).filter_map(|port| wanted.remove(&port))
+            for name in host_ports(pod)
+                .filter(|_| self.is_foreign(pod))
+                .filter_map(|port| wanted.remove(&port))
             {
                 let message = format!(
                     "on the node {node}, {SOMEBODY_ELSE} has port {name} and keeps it; choose another"
+                );
+                harms.push(Harm::new(format!("port={name}"), message));
+            }
+        }
+        harms
+    }
+
+    fn is_foreign(&self, pod: &Pod) -> bool {
+        let settings: Option<ContainerSettings> =
+            docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER);
+        let id = settings.and_then(|settings| settings.id);
+        let service = pod.metadata.labels.as_ref().and_then(|all| all.get(LABEL_DOCKER_SERVICE));
+        let found = pod.metadata.namespace.as_ref().zip(service);
+        let found = found.and_then(|(namespace, name)| named(self.cache, namespace, name));
+        self.holder(found.as_ref().map(|found| &*found.workload)).is_some()
+            && self.replaced.iter().all(|it| Some(&it.id) != id.as_ref())
+    }
+
+    /// The ports on one address whose numbers another container has on some node.
+    fn taken_addresses(&self, ports: &[&BoundPort]) -> Vec<Harm> {
+        let mut wanted = BTreeMap::from_iter(
+            ports
+                .iter()
+                .map(|port| ((i32::from(port.port), port.protocol == "UDP"), bound_name(port))),
+        );
+        let mut harms = Vec::new();
+        for pod in self
+            .cache
+            .list::<Pod>(None)
+            .take_while(|_| !ports.is_empty())
+            .filter(|pod| !pod.is_finished())
+        {
+            let Some(node) = pod.node_name() else { continue };
+            for name in host_ports(pod)
+                .filter(|_| self.is_foreign(pod))
+                .filter_map(|port| wanted.remove(&port))
+            {
+                let message = format!(
+                    "on the node {node}, {SOMEBODY_ELSE} has the port of {name}; choose another"
                 );
                 harms.push(Harm::new(format!("port={name}"), message));
             }

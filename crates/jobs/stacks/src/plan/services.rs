@@ -101,7 +101,7 @@ fn update(
     let aspects = [
         (images(old) != images(new), "image"),
         (variables(old) != variables(new), "variables"),
-        (files(old) != files(new) || is_restarted, "files"),
+        (files(old) != files(new) || uploads(old) != uploads(new) || is_restarted, "files"),
         (counts.0 != counts.1, &scaling),
     ];
     let aspects = aspects.into_iter().filter_map(|(differs, aspect)| differs.then_some(aspect));
@@ -127,6 +127,11 @@ fn stops_all_first(old: &AppService, new: &AppService) -> bool {
         && tasks > 0
         && config.is_none_or(|config| config.order != "start-first")
         && (at_once == 0 || at_once >= tasks)
+}
+
+fn uploads(spec: &AppService) -> Vec<&String> {
+    let settings = spec.containers().flat_map(|container| &container.compose);
+    settings.flat_map(|compose| compose.uploads.values()).map(|upload| &upload.id).collect()
 }
 
 fn images(spec: &AppService) -> Vec<String> {

@@ -26,6 +26,9 @@ fn holdings(spec: &AppService) -> BTreeSet<String> {
     let ports = ports.filter(|port| port.published_port != 0);
 
     let ports = ports.map(|port| format!("port {}", port.published_port));
+    let bound = spec.bound_ports().map(|port| format!("port {}", port.port));
+    let addresses = spec.container.compose.iter().flat_map(|it| it.addresses.values());
+    let ports = ports.chain(bound).chain(addresses.map(|address| format!("address {address}")));
     written.map(|mount| format!("mount {}", mount.source)).chain(ports).collect()
 }
 

@@ -1,13 +1,12 @@
 //! Writes the networks, secrets and configs of a stack.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
-use pontoon_cache::{CachedObject, Key};
-use pontoon_compose::{
-    DesiredObject, DesiredService, DesiredStack, StackEvent, StackReporter, plain_message,
-};
+use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_compose::{DesiredObject, DesiredStack, StackEvent, StackReporter, plain_message};
 use pontoon_docker_types::contents::{check_template, content, set_content};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::{object_name, set_annotation, set_labels, shown_labels};
@@ -21,14 +20,15 @@ use serde_json::Value;
 use crate::account::Account;
 
 /// Fails unless the objects exist that the services name, and the stack does not make.
-pub(super) fn check_external(
-    account: &Account<'_>,
+pub(crate) fn check_external(
     desired: &DesiredStack,
-    services: &[&DesiredService],
+    provided_networks: &BTreeSet<String>,
+    cache: &Cache,
 ) -> Result<(), String> {
-    for service in services {
+    for service in &desired.services {
         let networks = service.spec.networks.iter().map(|network| &network.target);
-        let networks = networks.filter(|name| !builtin::is_reserved(name));
+        let networks = networks
+            .filter(|name| !builtin::is_reserved(name) && !provided_networks.contains(*name));
         let mut named = Vec::from_iter(networks.map(|name| (ReferenceKind::Network, name.clone())));
         for container in service.spec.configs() {
             named.extend(
@@ -45,15 +45,21 @@ pub(super) fn check_external(
             );
         }
 
-        let cache = account.access.view.read();
-        let existing = InNamespace { cache: &cache, namespace: &account.stack.namespace };
+        let existing = InNamespace { cache, namespace: &desired.name.namespace };
         let is_missing = |(kind, name): &&(ReferenceKind, String)| {
             existing.find(*kind, name).is_none() && !desired.has_object(*kind, &object_name(name))
         };
         if let Some((kind, name)) = named.iter().find(is_missing) {
+            let command = match kind {
+                ReferenceKind::Network => {
+                    format!("docker network create --driver overlay --attachable {name}")
+                }
+                _ => format!("docker {} create {name} FILE", kind.name()),
+            };
             let (place, kind) = (&service.place, kind.name());
             return Err(format!(
-                "{place}: the {kind} {name} is external, and not found: create it first"
+                "{place}: the {kind} {name} is external, and not found: create it first, as with \
+                 `{command}`"
             ));
         }
     }

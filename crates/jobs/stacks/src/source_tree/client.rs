@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pontoon_build_wire::{COMPOSE_VARIABLES, ProjectClient};
-use pontoon_compose::{FileListing, ProjectFiles, VariableLookups};
+use pontoon_compose::{DetailedListing, FileListing, ProjectFiles, VariableLookups};
 
 /// A client cuts off a longer file.
 const FILE_BYTES_MAX: usize = 4 << 20;
 
 pub struct ClientTree {
-    client: ProjectClient,
+    pub(super) client: ProjectClient,
     lookups: VariableLookups,
     /// The variables that the client was asked for, with their values if they are set.
     variables: Mutex<BTreeMap<String, Option<String>>>,
@@ -104,6 +104,12 @@ impl ProjectFiles for ClientTree {
     fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
         let listing = self.client.list(directory, skipped).map_err(missing_for_now)?;
         self.listed.lock().insert(directory.to_owned());
+        Ok(listing)
+    }
+
+    fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        let listing = self.client.describe(path, skipped).map_err(missing_for_now)?;
+        self.listed.lock().insert(path.to_owned());
         Ok(listing)
     }
 

@@ -28,7 +28,9 @@ pub(crate) async fn undelete_warnings(
 
 fn added_volumes(plan: &DeploymentPlan) -> BTreeSet<String> {
     let volumes = plan.changes.iter().filter(|change| change.kind == PlannedKind::Volume);
-    let added = volumes.filter(|change| change.action == PlannedAction::Add);
+    let added = volumes.filter(|change| {
+        change.action == PlannedAction::Add && !change.detail.starts_with("copied")
+    });
     added.map(|change| change.name.clone()).collect()
 }
 

@@ -51,7 +51,7 @@ pub(super) fn label(desired: &mut DesiredStack) {
 
         for member in &members {
             let DesiredService { name, spec, .. } = &mut desired.services[*member];
-            group.all_replicas = members.len() > 1 && fits_one_node(spec);
+            group.all_replicas = keeps_replicas_together(spec, members.len());
             spec.marks.volume_group = Some(group.clone());
             for step in desired.steps.iter_mut().filter(|step| step.name == *name) {
                 step.spec.marks.volume_group = Some(group.clone());
@@ -65,17 +65,22 @@ pub(super) fn has_all_replicas(spec: &AppService) -> bool {
     spec.marks.volume_group.as_ref().is_some_and(|group| group.all_replicas)
 }
 
-/// Whether the file lets all tasks of a service run on one node.
-pub(super) fn fits_one_node(spec: &AppService) -> bool {
-    let mut ports = spec.endpoint.ports.iter();
-    let spreads = ports.any(|port| port.publish_mode == "host")
-        || spec.uses_host_network()
-        || !spec.placement.preferences.is_empty();
+/// Whether all replicas share the volumes of a group with this many services. With Swarm semantics,
+/// those of a service that has its volumes to itself are spread.
+pub(super) fn keeps_replicas_together(spec: &AppService, services: usize) -> bool {
+    spec.fits_one_node() && (services > 1 || spec.container.compose.is_some())
+}
 
-    let most = match spec.placement.max_replicas {
-        _ if spreads => 1,
-        0 => u64::MAX,
-        most => most,
+/// A service, and the others in its group.
+pub(crate) fn linked_services<'d>(
+    desired: &'d DesiredStack,
+    service: &'d DesiredService,
+) -> Vec<&'d AppService> {
+    let specs = |group: Group| {
+        Vec::from_iter(group.members.into_iter().map(|member| &desired.services[member].spec))
     };
-    spec.mode.tasks_at_once().is_some_and(|tasks| tasks <= most)
+    let mut groups = find(&desired.services).into_iter().map(specs);
+    groups
+        .find(|specs| specs.iter().any(|spec| spec.name == service.spec.name))
+        .unwrap_or_else(|| vec![&service.spec])
 }

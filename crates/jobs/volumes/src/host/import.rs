@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::local::LocalVolumes;
 
 /// The label of a volume with the [`VolumeImport::id`] that has created it.
-const LABEL_IMPORT: &str = "pontoon.import";
+pub const LABEL_IMPORT: &str = "pontoon.import";
 
 /// A new leader repeats a request while the first one may still run.
 static IMPORTING: Mutex<()> = Mutex::new(());
@@ -99,18 +99,20 @@ impl VolumeImport {
         Ok(())
     }
 
-    pub(super) fn undo(&self, node: &LocalVolumes) -> io::Result<()> {
+    pub(super) fn undo(id: &str, node: &LocalVolumes) -> io::Result<()> {
         let _turn = IMPORTING.lock();
         let named = NamedVolumes::new(&node.agent.config().data_dir);
-        if named.get(&self.volume)?.is_some_and(|it| it.labels.get(LABEL_IMPORT) == Some(&self.id))
-        {
-            named.remove(&self.volume)?;
+        for volume in named.list()? {
+            if volume.labels.get(LABEL_IMPORT).is_some_and(|own| own == id) {
+                named.remove(&volume.name)?;
+            }
         }
         Ok(())
     }
 }
 
-/// A container sees the file systems that are mounted below its directory, and a copy leaves them out.
+/// A container sees the file systems that are mounted below its directory, and a copy leaves them
+/// out.
 fn check_no_mounts(source: &Path) -> io::Result<()> {
     let table = fs::read_to_string("/proc/self/mountinfo")?;
     let mut paths =

@@ -15,6 +15,10 @@ const SERVER: (&str, &str) = ("package.json", r#"{"scripts": {"start": "node a.j
 impl SourceBuilder for Option<LocalBuild> {
     fn note(&mut self, _: &str) {}
 
+    fn data_options(&self) -> crate::DataOptions {
+        panic!("uploads come after the builds")
+    }
+
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
         *self = Some(build);
         Box::pin(async { Err(String::new()) })

@@ -1,0 +1,335 @@
+//! Chooses the nodes of the services that use host paths or addresses. Pure.
+//!
+//! A service stays where it has run. A new one goes to the node that has its data, and otherwise
+//! beside the services and volumes that it shares something with.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use pontoon_cache::Cache;
+use pontoon_compose::{DesiredService, DesiredStack};
+use pontoon_controllers::volumes::{nodes_meeting, serves_compose};
+use pontoon_docker_types::app::AppService;
+use pontoon_model::node_state::NodeExt;
+use pontoon_model::stack::{Semantics, Takeover};
+use pontoon_model::stack_plan::{PlannedAction, PlannedChange, PlannedKind};
+use pontoon_model::stack_volumes::{Pin, Pins};
+use pontoon_services::mounted::{Mounted, constraints};
+use pontoon_volumes::host::HostPath;
+
+use super::Facts;
+use super::needs::{HostNeeds, running_nodes};
+use crate::volumes::{linked_services, list};
+
+type Nodes = BTreeSet<String>;
+
+#[derive(Default)]
+pub(super) struct Locations {
+    pub pins: Pins,
+    /// The missing directories, each with its node.
+    pub created: BTreeSet<(String, String)>,
+    /// The node of each path that a service writes to.
+    data: BTreeMap<String, String>,
+    pub warnings: Vec<String>,
+}
+
+impl Locations {
+    pub(super) fn lines(&self) -> Vec<PlannedChange> {
+        let line = |action, path, detail: String| {
+            PlannedChange::new(action, PlannedKind::Volume, path, &detail)
+        };
+        let new = self.created.iter().map(|(path, node)| {
+            line(PlannedAction::Add, path, format!("new directory on node {node}"))
+        });
+        let old =
+            self.data.iter().filter(|(path, _)| self.created.iter().all(|(new, _)| new != *path));
+        new.chain(old.map(|(path, node)| {
+            line(PlannedAction::Keep, path, format!("used in place on node {node}"))
+        }))
+        .collect()
+    }
+
+    /// The nodes on which another service writes to this path, or above or below it.
+    fn writers(&self, path: &str) -> Nodes {
+        let overlaps =
+            |other: &str| Path::new(path).starts_with(other) || Path::new(other).starts_with(path);
+        self.data
+            .iter()
+            .filter(|(other, _)| overlaps(other))
+            .map(|(_, node)| node.clone())
+            .collect()
+    }
+}
+
+/// Keeps the preferred nodes, unless none would be left. Returns whether there are any.
+fn prefer(nodes: &mut Nodes, preferred: &Nodes) -> bool {
+    let has_any = !nodes.is_disjoint(preferred);
+    nodes.retain(|node| !has_any || preferred.contains(node));
+    has_any
+}
+
+pub(super) struct Locator<'l> {
+    pub desired: &'l DesiredStack,
+    pub present: &'l [AppService],
+    pub earlier: &'l Pins,
+    pub facts: &'l Facts,
+    pub takeover: Option<&'l Takeover>,
+    pub cache: &'l Cache,
+}
+
+impl Locator<'_> {
+    pub(super) fn locate(&self) -> Result<Locations, String> {
+        let mut found = Locations { pins: self.earlier.clone(), ..Locations::default() };
+        let mut services =
+            Vec::from_iter(self.desired.services.iter().map(|it| (it, self.needs(&it.spec))));
+        // Those with the least choice come first.
+        services.sort_by_cached_key(|(service, needs)| {
+            let has_data = needs
+                .written
+                .iter()
+                .any(|path| !self.nodes_with(path, |it| it.has_data).is_empty());
+            (needs.written.is_empty(), !self.earlier.contains_key(&service.spec.name), !has_data)
+        });
+        for (service, needs) in &services {
+            found.pins.remove(&service.spec.name);
+            if *needs != HostNeeds::default() {
+                self.locate_service(service, needs, &mut found)
+                    .map_err(|why| format!("{}: {why}", service.place))?;
+            }
+        }
+
+        // The first task of a group decides where its new volumes are.
+        for (service, _) in services
+            .iter()
+            .filter(|(it, _)| it.spec.fits_one_node() && !Mounted::all(&it.spec).is_empty())
+        {
+            let linked = linked_services(self.desired, service);
+            let of_group =
+                linked.iter().find_map(|other| Some(found.pins.get(&other.name)?.nodes.clone()));
+            let of_group = of_group.filter(|_| self.volume_nodes(&linked).is_empty());
+            let nodes = self.takeover.map(|it| Nodes::from([it.node.clone()])).or(of_group);
+            let allowed = || nodes_meeting(self.cache, constraints(&service.spec));
+            if let Some(nodes) = nodes.filter(|nodes| !nodes.is_disjoint(&allowed())) {
+                found
+                    .pins
+                    .entry(service.spec.name.clone())
+                    .or_insert(Pin { nodes, ..Pin::default() });
+            }
+        }
+        for step in &self.desired.steps {
+            let service = self.desired.services.iter().find(|service| service.name == step.name);
+            let pin = service.and_then(|service| found.pins.get(&service.spec.name)).cloned();
+            found.pins.extend(pin.map(|pin| (step.spec.name.clone(), pin)));
+        }
+        Ok(found)
+    }
+
+    fn is_compose(&self) -> bool {
+        self.desired.semantics == Semantics::Compose
+    }
+
+    fn needs(&self, service: &AppService) -> HostNeeds {
+        let mut needs = HostNeeds::of(service);
+        for paths in [&mut needs.written, &mut needs.read] {
+            paths.retain(|path| self.nodes_with(path, |it| it.is_special).is_empty());
+        }
+        needs
+    }
+
+    fn path(&self, node: &str, path: &str) -> Option<&HostPath> {
+        self.facts.get(node)?.paths.get(path)
+    }
+
+    fn nodes_with(&self, path: &str, test: fn(&HostPath) -> bool) -> Nodes {
+        self.facts.keys().filter(|node| self.path(node, path).is_some_and(test)).cloned().collect()
+    }
+
+    fn volume_nodes(&self, services: &[&AppService]) -> Nodes {
+        let volumes = services.iter().flat_map(|service| Mounted::all(service));
+        volumes
+            .filter_map(|volume| volume.nodes(&self.desired.name.namespace, self.cache))
+            .flatten()
+            .collect()
+    }
+
+    fn locate_service(
+        &self,
+        service: &DesiredService,
+        needs: &HostNeeds,
+        found: &mut Locations,
+    ) -> Result<(), String> {
+        let spec = &service.spec;
+        let mut allowed = nodes_meeting(self.cache, constraints(spec));
+        allowed.retain(|node| {
+            !self.is_compose() || self.cache.node(node).is_some_and(|it| serves_compose(it))
+        });
+        let earlier = self.earlier.get(&spec.name).cloned().unwrap_or_default();
+        let had = self
+            .present
+            .iter()
+            .find(|old| old.name == spec.name)
+            .map(HostNeeds::of)
+            .unwrap_or_default();
+        let keeps_data = !had.written.is_disjoint(&needs.written);
+        let running = if keeps_data {
+            running_nodes(&self.desired.name.namespace, spec, self.cache)
+        } else {
+            Nodes::new()
+        };
+
+        let is_spread = !spec.fits_one_node() || (running.len() > 1 && earlier.data.is_empty());
+        if is_spread || spec.options.waits_for_node == Some(false) {
+            for path in needs.paths().filter(|_| self.is_compose()) {
+                let lacking = &self.nodes_with(path, |it| it.missing > 0) & &allowed;
+                found.created.extend(lacking.into_iter().map(|node| (path.clone(), node)));
+            }
+            return Ok(());
+        }
+
+        let mut nodes = allowed.clone();
+        let is_known = |path: &String| earlier.data.contains(path) || earlier.needs.contains(path);
+        let has_home = needs.written.iter().any(is_known)
+            || needs.addresses.iter().any(|it| is_known(&it.to_string()));
+        let is_settled =
+            prefer(&mut nodes, &running) || (has_home && prefer(&mut nodes, &earlier.nodes));
+        let linked = linked_services(self.desired, service);
+        prefer(&mut nodes, &self.volume_nodes(&linked));
+        let new_paths = needs
+            .paths()
+            .filter(|path| !is_settled || !(is_known(path) || had.written.contains(*path)));
+        for path in new_paths {
+            self.follow_path(path, &allowed, &mut nodes, found)?;
+        }
+        for address in &needs.addresses {
+            nodes.retain(|node| {
+                self.facts.get(node).map_or(is_settled, |it| it.addresses.contains(address))
+            });
+            if nodes.is_empty() {
+                return Err(format!(
+                    "none of its nodes has the address {address}; change it in `ports`"
+                ));
+            }
+        }
+        for other in linked {
+            prefer(&mut nodes, &nodes_meeting(self.cache, constraints(other)));
+            prefer(&mut nodes, &found.pins.get(&other.name).cloned().unwrap_or_default().nodes);
+        }
+
+        let Some(node) = self.best(&nodes, needs) else {
+            found.pins.extend(has_home.then(|| (spec.name.clone(), earlier)));
+            return Ok(());
+        };
+        let missing = Vec::from_iter(
+            needs.paths().filter(|path| self.path(node, path).is_some_and(|it| it.missing > 0)),
+        );
+        if self.is_compose() {
+            if let Some(path) =
+                missing.iter().find(|path| is_known(path) && earlier.nodes.contains(node))
+            {
+                return Err(format!(
+                    "{path} is gone from node {node}; mount its disk, or create the directory to start empty"
+                ));
+            }
+            found.created.extend(missing.into_iter().map(|path| (path.clone(), node.clone())));
+        } else if !is_settled && (!missing.is_empty() || !self.facts.contains_key(node)) {
+            return Ok(());
+        }
+        found.data.extend(needs.written.iter().map(|path| (path.clone(), node.clone())));
+        let pin = self.pin(node, needs, allowed, found);
+        if !is_settled {
+            found.warnings.extend(self.ambiguity(&service.name, &pin, &nodes));
+        }
+        found.pins.insert(spec.name.clone(), pin);
+        Ok(())
+    }
+
+    /// Narrows the nodes to those that have a path's files.
+    fn follow_path(
+        &self,
+        path: &str,
+        allowed: &Nodes,
+        nodes: &mut Nodes,
+        found: &Locations,
+    ) -> Result<(), String> {
+        let with_data = &self.nodes_with(path, |it| it.has_data) & allowed;
+        if let Some(takeover) = self.takeover {
+            prefer(nodes, &Nodes::from([takeover.node.clone()]));
+        }
+        let has_data = prefer(nodes, &with_data);
+        let has_writer = prefer(nodes, &found.writers(path));
+        let exists = prefer(nodes, &self.nodes_with(path, |it| it.missing == 0));
+        if has_data || !self.is_compose() {
+            return Ok(());
+        }
+        if !with_data.is_empty() {
+            return Err(format!(
+                "{path} has files on {}, but its other data is on {}; bring them together, or choose a node in `deploy.placement`",
+                list(&with_data),
+                list(&*nodes)
+            ));
+        }
+        let silent = nodes.iter().find(|node| !self.facts.contains_key(*node));
+        match silent.filter(|_| !has_writer && !exists) {
+            Some(node) => Err(format!(
+                "node {node} doesn't respond, and may have {path}; wait for it, or create the directory on another node"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// A usable node that has most of the paths' parents. The oldest is the user's first server.
+    fn best<'n>(&self, nodes: &'n Nodes, needs: &HostNeeds) -> Option<&'n String> {
+        nodes.iter().min_by_key(|name| {
+            let node = self.cache.node(name);
+            let is_closed = node.and_then(|node| node.spec.as_ref()).is_some_and(|spec| {
+                spec.unschedulable == Some(true)
+                    || spec.taints.iter().flatten().any(|it| it.effect != "PreferNoSchedule")
+            });
+            let missing = needs
+                .paths()
+                .map(|path| self.path(name, path).map_or(usize::MAX, |it| it.missing))
+                .max();
+            let created =
+                node.and_then(|node| node.metadata.creation_timestamp.as_ref()).map(|time| time.0);
+            let is_other = self.takeover.is_some_and(|it| it.node != **name);
+            (is_other, is_closed || !node.is_some_and(|node| node.is_ready()), missing, created)
+        })
+    }
+
+    /// A warning if another node would have done as well, but has other files.
+    fn ambiguity(&self, service: &str, pin: &Pin, candidates: &Nodes) -> Option<String> {
+        let others = candidates - &pin.nodes;
+        let path = pin
+            .data
+            .iter()
+            .find(|path| !self.nodes_with(path, |it| it.has_data).is_disjoint(&others))?;
+        Some(format!(
+            "{service} gets {path} of node {}, but {} has files there, too; `deploy.placement` chooses the node",
+            list(&pin.nodes),
+            list(&others)
+        ))
+    }
+
+    /// Pins a service to this node, and to the others that have the same files.
+    fn pin(&self, node: &str, needs: &HostNeeds, mut nodes: Nodes, found: &Locations) -> Pin {
+        let has_same = |other: &str, path: &String| {
+            let Some((own, theirs)) = self.path(node, path).zip(self.path(other, path)) else {
+                return false;
+            };
+            own == theirs
+                || (found.writers(path).is_empty()
+                    && theirs.missing == 0
+                    && own.has_data == theirs.has_data)
+        };
+        nodes.retain(|other| {
+            other == node
+                || (needs.addresses.is_empty() && needs.paths().all(|path| has_same(other, path)))
+        });
+        let addresses = needs.addresses.iter().map(ToString::to_string);
+        Pin {
+            nodes,
+            data: needs.written.clone(),
+            needs: needs.read.iter().cloned().chain(addresses).collect(),
+        }
+    }
+}

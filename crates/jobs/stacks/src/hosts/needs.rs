@@ -1,0 +1,87 @@
+//! What a service uses of its host, and the data there that a deployment would leave behind. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use pontoon_cache::Cache;
+use pontoon_compose::DesiredStack;
+use pontoon_controllers::volumes::{nodes_meeting, pins_of};
+use pontoon_docker_types::app::AppService;
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack_plan::Harm;
+use pontoon_model::stack_volumes::is_system_path;
+use pontoon_services::mounted::{constraints, tasks};
+
+use crate::volumes::list;
+
+#[derive(Default, PartialEq)]
+pub(crate) struct HostNeeds {
+    pub written: BTreeSet<String>,
+    pub read: BTreeSet<String>,
+    pub addresses: BTreeSet<IpAddr>,
+}
+
+impl HostNeeds {
+    /// With Swarm semantics, only data pins a service.
+    pub(crate) fn of(service: &AppService) -> Self {
+        let addresses = service.bound_ports().map(|port| port.address).collect();
+        let mut needs = Self { addresses, ..Self::default() };
+        for mount in service.mounts() {
+            let options = &mount.volume_options.driver_config.options;
+            let device = options
+                .get("device")
+                .filter(|_| options.get("o").is_some_and(|it| it.contains("bind")));
+            let Some(path) = device.or(mount.is_bind().then_some(&mount.source)) else { continue };
+            if is_system_path(path) || path.ends_with(".sock") || path.contains("{{") {
+                continue;
+            }
+            if !mount.read_only {
+                needs.written.insert(path.clone());
+            } else if service.container.compose.is_some() {
+                needs.read.insert(path.clone());
+            }
+        }
+        needs
+    }
+
+    pub(super) fn paths(&self) -> impl Iterator<Item = &String> {
+        self.written.iter().chain(&self.read)
+    }
+}
+
+/// The nodes on which a service has tasks that have started.
+pub(super) fn running_nodes(
+    namespace: &str,
+    service: &AppService,
+    cache: &Cache,
+) -> BTreeSet<String> {
+    let tasks = tasks(namespace, service, cache);
+    let started = tasks.iter().filter(|task| pontoon_model::docker_volumes::has_run(task));
+    started.filter_map(|task| task.node_name().map(str::to_owned)).collect()
+}
+
+pub(crate) fn left_behind(desired: &DesiredStack, cache: &Cache) -> Vec<Harm> {
+    let pins = pins_of(cache, &desired.name).unwrap_or_default();
+    let harm = |service: &AppService| {
+        let pin =
+            pins.get(&service.name).filter(|_| service.options.waits_for_node != Some(false))?;
+        let written = HostNeeds::of(service).written;
+        let path = pin.data.intersection(&written).next()?;
+        let homes = &pin.nodes | &running_nodes(&desired.name.namespace, service, cache);
+        let allowed = nodes_meeting(cache, constraints(service));
+        let why = if !allowed.is_empty() && homes.is_disjoint(&allowed) {
+            "would start on another node"
+        } else if !service.fits_one_node() && !allowed.is_subset(&homes) {
+            "would also run on other nodes"
+        } else {
+            return None;
+        };
+        let message = format!(
+            "{} {why}, but its data in {path} is on {}; copy the files first",
+            service.name,
+            list(&pin.nodes)
+        );
+        Some(Harm::new(format!("host-data={}", service.name), message))
+    };
+    desired.services.iter().filter_map(|service| harm(&service.spec)).collect()
+}

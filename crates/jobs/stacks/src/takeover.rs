@@ -1,0 +1,187 @@
+//! Replaces a Compose project that runs on a node with the stack of the same name.
+//!
+//! There are never two writers. The originals lose their restart policies and stop before any data
+//! is copied. If the deployment fails, they start again only after the stack's tasks have ended.
+
+mod plan;
+
+use std::time::Duration;
+
+use pontoon_compose::{DesiredStack, ProjectPath, StackEvent, StackReporter};
+use pontoon_controllers::volumes::records_named;
+use pontoon_model::docker::ComposeSettings;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::{Semantics, Stack, StackDeployment, StackVersion, Takeover};
+use pontoon_volumes::host::HostChange;
+
+pub(crate) use self::plan::{check_writers, describe, has_path, writers_query};
+use crate::account::Account;
+use crate::uploads::DataOptions;
+use crate::{StackHost, history, rollout};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a node may take to report a new or a deleted volume.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The takeover of a deployment after these.
+pub(crate) fn pending<'v>(
+    version: &'v StackVersion,
+    earlier: &[StackDeployment],
+) -> Option<&'v Takeover> {
+    version.takeover.as_ref().filter(|_| history::current(earlier).is_none())
+}
+
+/// Looks for the containers and volumes that a stack which has never run would replace.
+pub(crate) async fn find(
+    options: &DataOptions,
+    desired: &DesiredStack,
+    paths: &[ProjectPath],
+) -> Result<Option<Takeover>, String> {
+    let name = &desired.name;
+    if !options.may_take_over || desired.semantics != Semantics::Compose || desired.is_preview {
+        return Ok(None);
+    }
+    match options.host.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
+        Ok(stack) if stack.status.current > 0 => return Ok(None),
+        Err(status) if !status.is_not_found() => return Err(status.message),
+        _ => {}
+    }
+    let mut query = writers_query(desired, &[]);
+    query.paths = paths.iter().map(|path| path.source.display().to_string()).collect();
+
+    let mut found: Option<Takeover> = None;
+    for (node, mut facts) in options.host.volumes.inspect_hosts(&query).await {
+        for mount in facts.containers.iter_mut().flat_map(|container| &mut container.mounts) {
+            mount.is_in_project = query.paths.contains(&mount.source);
+        }
+        let is_default = name.namespace == NAMESPACE_DEFAULT;
+        let (containers, others): (Vec<_>, Vec<_>) = facts
+            .containers
+            .into_iter()
+            .partition(|it| is_default && it.project == name.name && !it.service.is_empty());
+        for other in others.iter().filter(|other| other.is_running) {
+            if let Some(mount) = other.mounts.iter().find(|it| it.is_in_project && it.is_writable) {
+                return Err(plan::still_writes(other, &node, &mount.source));
+            }
+        }
+        if !is_default || (containers.is_empty() && facts.volumes.is_empty()) {
+            continue;
+        }
+        match &found {
+            None => found = Some(Takeover { node, containers, volumes: facts.volumes }),
+            // Nodes on one machine see the same dockerd.
+            Some(first) if !containers.is_empty() && first.containers == containers => {}
+            Some(first) => {
+                return Err(format!(
+                    "the nodes {} and {node} both have a Compose project {}; remove one, or choose another --name",
+                    first.node, name.name
+                ));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// One deployment's takeover. Both directions can be repeated.
+pub(crate) struct Handoff<'h> {
+    pub account: &'h Account<'h>,
+    pub takeover: &'h Takeover,
+    /// The uid of the deployment.
+    pub id: &'h str,
+    pub report: &'h StackReporter<'h>,
+}
+
+impl Handoff<'_> {
+    fn host(&self) -> &StackHost {
+        self.account.host
+    }
+
+    async fn change(&self, what: String, change: HostChange) -> Result<(), String> {
+        (self.report)(StackEvent::Done(what.clone()));
+        let changed = self.host().volumes.change_host(&self.takeover.node, change).await;
+        changed.map_err(|error| format!("{what}: {}", error.message))
+    }
+
+    pub(crate) async fn begin(&self, desired: &DesiredStack) -> Result<(), String> {
+        // Against the order of `depends_on`, so that an application stops before its database.
+        let mut containers = Vec::from_iter(&self.takeover.containers);
+        containers.sort_by_key(|it| {
+            desired.services.iter().rev().position(|service| service.name == it.service)
+        });
+        for container in containers {
+            self.change(
+                format!("stopping the container {}", container.name),
+                HostChange::Stop(container.clone()),
+            )
+            .await?;
+        }
+
+        let mut imports = plan::imports(desired, self.takeover, self.id);
+        imports.retain(|import| !plan::exists_already(import, &self.host().view.read()));
+        for import in imports {
+            let volume = import.volume.clone();
+            self.change(
+                format!("copying {} to the volume {volume}", import.path.source),
+                HostChange::Import(import),
+            )
+            .await?;
+            self.await_record(&volume).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the stack's services and the copies, and starts the originals again.
+    pub(crate) async fn undo(&self, timeout: Duration) -> Result<(), String> {
+        let stack = self.account.stack;
+        let removed = rollout::remove_all(self.account).await;
+        let has_stopped = || {
+            let cache = self.host().view.read();
+            let mut pods = cache.list::<k8s_openapi::api::core::v1::Pod>(Some(&stack.namespace));
+            crate::needs::workloads_of(stack, &cache).next().is_none()
+                && !pods.any(|pod| {
+                    !pod.is_finished()
+                        && ComposeSettings::of(&pod.metadata)
+                            .is_some_and(|it| it.stack == stack.name)
+                })
+        };
+        if !wait_until(timeout.max(REPORT_TIMEOUT), has_stopped).await {
+            return removed.and(Err("the stack's tasks have not stopped".to_owned()));
+        }
+
+        let mut result = Ok(());
+        for container in &self.takeover.containers {
+            let revived = self
+                .change(
+                    format!("restoring the container {}", container.name),
+                    HostChange::Revive(container.clone()),
+                )
+                .await;
+            result = result.and(revived);
+        }
+        // The originals make the copies outdated, so the next attempt must not find them.
+        self.change(
+            "deleting the copied data".to_owned(),
+            HostChange::UndoImports(self.id.to_owned()),
+        )
+        .await?;
+        let has_none = || !plan::has_imports(self.id, &self.host().view.read());
+        wait_until(REPORT_TIMEOUT, has_none).await;
+        result
+    }
+
+    async fn await_record(&self, volume: &str) -> Result<(), String> {
+        let is_known = || !records_named(&self.host().view.read(), volume).is_empty();
+        let why = || format!("node {} has not reported the volume {volume}", self.takeover.node);
+        wait_until(REPORT_TIMEOUT, is_known).await.then_some(()).ok_or_else(why)
+    }
+}
+
+async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let waiting = async {
+        while !condition() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(timeout, waiting).await.is_ok()
+}

@@ -1,0 +1,289 @@
+//! Receives what has changed in the paths of a project that are volumes. The rules are in
+//! `pontoon-uploads`, and a volume gets its upload when the next task starts.
+
+mod rollout;
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use pontoon_compose::{ProjectPath, preview_filter};
+use pontoon_model::stack::{ProjectVolume, StackVersion};
+use pontoon_services::mounted::Mounted;
+use pontoon_units::format_size;
+use pontoon_uploads::{Manifest, Upload, digest_of};
+use pontoon_volumes::ClaimName;
+use pontoon_volumes::uploads::{UploadName, UploadSpool, VolumeState};
+use tokio::task::spawn_blocking;
+
+pub(crate) use self::rollout::{discard, number, plan, verify};
+use crate::source::Source;
+use crate::volumes::claims_of;
+use crate::{StackHost, takeover};
+
+/// One request to the client has at most this many files, and ends once it has this many bytes.
+const BATCH_FILES: usize = 1_000;
+const BATCH_BYTES: u64 = 256 << 20;
+
+/// What whoever deploys may do with the stack's data.
+pub struct DataOptions {
+    pub host: Arc<StackHost>,
+    /// The paths of the project that replace what the services have.
+    pub overwrite: Vec<String>,
+    pub may_upload: bool,
+    pub may_take_over: bool,
+}
+
+type Note<'n> = &'n mut (dyn FnMut(&str) + Send);
+
+/// The claim of a path's volume, if that exists, and on a single node.
+fn claim_of(
+    host: &StackHost,
+    namespace: &str,
+    path: &ProjectPath,
+) -> Result<Option<ClaimName>, String> {
+    let volume = Mounted { container: 0, mount: path.mount.clone() };
+    let cache = host.view.read();
+    if volume.nodes(namespace, &cache).is_none() {
+        return Ok(None);
+    }
+    match &claims_of(&volume, namespace, &cache)[..] {
+        [name] => Ok(Some(ClaimName { namespace: namespace.to_owned(), name: name.clone() })),
+        _ => Err(format!(
+            "the volume {} is not on exactly one node; see `pontoon volume ls`",
+            volume.name()
+        )),
+    }
+}
+
+/// Sorts the paths of `--overwrite` by their volumes, and makes them relative to those.
+fn overwritten(
+    paths: &[ProjectPath],
+    chosen: &[String],
+) -> Result<BTreeMap<String, Vec<String>>, String> {
+    let clean = |path: &str| {
+        PathBuf::from_iter(Path::new(path).components().filter(|it| *it != Component::CurDir))
+    };
+    let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for text in chosen {
+        let inside = |path: &ProjectPath| {
+            let rest = clean(text).strip_prefix(clean(&path.key)).ok()?.to_owned();
+            let is_plain = rest.components().all(|it| matches!(it, Component::Normal(_)));
+            is_plain.then(|| (path.key.clone(), rest.display().to_string()))
+        };
+        let (key, rest) = paths.iter().rev().find_map(inside).filter(|_| !text.is_empty()).ok_or_else(|| {
+            format!("--overwrite {text}: no service writes to this path; name it as the Compose file \
+                 does")
+        })?;
+        all.entry(key).or_default().push(rest);
+    }
+    Ok(all)
+}
+
+/// Completes the records of a new version's project volumes.
+pub(crate) async fn receive(
+    source: &Source<'_>,
+    options: &DataOptions,
+    paths: &[ProjectPath],
+    version: &mut StackVersion,
+    note: Note<'_>,
+) -> Result<(), String> {
+    let mut overwritten = overwritten(paths, &options.overwrite)?;
+    if !paths.is_empty() && !options.may_upload {
+        return Err(format!("you may not deploy the stack {}", source.stack.name));
+    }
+    for path in paths {
+        let overwrite = overwritten.remove(&path.key).unwrap_or_default();
+        let is_copied = version.takeover.as_ref().is_some_and(|it| takeover::has_path(it, path));
+        let uploader = Uploader { source, host: &options.host, path, overwrite, is_copied };
+        let record = version.project_volumes.entry(path.key.clone()).or_default();
+        *record = uploader
+            .run(record, note)
+            .await
+            .map_err(|why| format!("upload {}: {why}", path.shown()))?;
+    }
+    Ok(())
+}
+
+struct Uploader<'u> {
+    source: &'u Source<'u>,
+    host: &'u StackHost,
+    path: &'u ProjectPath,
+    overwrite: Vec<String>,
+    /// Whether a takeover creates its volume.
+    is_copied: bool,
+}
+
+impl Uploader<'_> {
+    async fn run(&self, earlier: &ProjectVolume, note: Note<'_>) -> Result<ProjectVolume, String> {
+        let claim = claim_of(self.host, &self.source.stack.namespace, self.path);
+        if self.is_copied && claim == Ok(None) {
+            return Ok(ProjectVolume::default());
+        }
+        let project = self.read_project(claim != Ok(None), note).await?;
+        if self.path.is_spread {
+            let why = "a service with it runs on several nodes, so it needs a small directory that no \
+                       other service writes to; copy the files into the image, or use one node";
+            let has_data = project.is_some_and(|project| project.has_data());
+            return if has_data { Err(why.to_owned()) } else { Ok(earlier.clone()) };
+        }
+
+        let digest = project.as_ref().map(Manifest::digest).unwrap_or_default();
+        let mut state = VolumeState::default();
+        match claim? {
+            None => state.comparison.target = project.unwrap_or_default(),
+            Some(claim) => {
+                let comparing = self.host.volumes.compare_upload(
+                    &claim,
+                    self.path.top(),
+                    project,
+                    self.overwrite.clone(),
+                );
+                state = comparing.await.map_err(|error| error.message)?;
+            }
+        }
+        let VolumeState { status, baseline, comparison } = state;
+        if comparison.kept_files > 0 {
+            let (count, path) = (comparison.kept_files, self.path.shown());
+            note(&format!(
+                "{path} lacks {count} of its files here; they stay in the volume unless you name \
+                 them with --overwrite"
+            ));
+        }
+
+        let target = comparison.target;
+        let has_changes =
+            target.changed_since(&baseline).chain(target.removed_since(&baseline)).next().is_some();
+        let mut record = if has_changes || !self.overwrite.is_empty() {
+            self.upload(&baseline, target, earlier, note)
+                .await
+                .map_err(|error| error.to_string())?
+        } else if status.id == earlier.upload {
+            earlier.clone()
+        } else {
+            ProjectVolume { upload: status.id, size: earlier.size, ..ProjectVolume::default() }
+        };
+        record.declined = if comparison.conflicts.is_empty() { String::new() } else { digest };
+        record.conflicts = comparison.conflicts;
+        Ok(record)
+    }
+
+    /// `None` if there is nothing to upload.
+    async fn read_project(
+        &self,
+        has_volume: bool,
+        note: Note<'_>,
+    ) -> Result<Option<Manifest>, String> {
+        let Self { source, path, .. } = *self;
+        let mut manifest =
+            match source.tree.manifest(&path.source, Vec::from_iter(path.skipped.clone())).await {
+                Ok(manifest) => manifest,
+                Err(error) if !self.overwrite.is_empty() => return Err(error.to_string()),
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                // A database that has run on the laptop leaves a directory that only it can read.
+                Err(error) if has_volume && error.kind() == ErrorKind::Other => {
+                    note(&format!("warning: nothing of {} is uploaded: {error}", path.shown()));
+                    return Ok(None);
+                }
+                Err(error) if error.kind() == ErrorKind::Other => {
+                    return Err(format!(
+                        "{error}; fix that, move the path away to start empty, or use an absolute \
+                     path on the server"
+                    ));
+                }
+                Err(error) => return Err(error.to_string()),
+            };
+        let is_hidden = preview_filter(source.options, source.earlier);
+        manifest
+            .0
+            .retain(|file, entry| entry.is_directory() || !is_hidden(&path.source.join(file)));
+        Ok(Some(manifest).filter(|manifest| !manifest.0.is_empty()))
+    }
+
+    async fn upload(
+        &self,
+        baseline: &Manifest,
+        target: Manifest,
+        earlier: &ProjectVolume,
+        note: Note<'_>,
+    ) -> io::Result<ProjectVolume> {
+        let upload = Upload::new(baseline, target, self.overwrite.clone());
+        let mut header = Vec::new();
+        upload.write_header(&mut header)?;
+        // A deploy after its dry run gets the same ID, and so doesn't send the files again.
+        let salt = if self.overwrite.is_empty() {
+            earlier.upload.clone()
+        } else {
+            uuid::Uuid::new_v4().to_string()
+        };
+        let id = format!("{:.32}", digest_of((digest_of(&header) + &salt).as_bytes()));
+        let bytes = upload.sizes().map(|(_, size)| size).sum();
+
+        let name = UploadName {
+            namespace: self.source.stack.namespace.clone(),
+            volume: self.path.mount.source.clone(),
+            id: id.clone(),
+        };
+        let spool = UploadSpool::new(self.host.images.data_dir());
+        let begin = move || {
+            let mut partial = spool.create(&name, bytes)?;
+            partial.iter_mut().try_for_each(|partial| partial.file.write_all(&header))?;
+            io::Result::Ok(partial)
+        };
+        if let Some(partial) = spawn_blocking(begin).await?? {
+            self.transfer(&upload, bytes, &partial.file, note).await?;
+            spawn_blocking(|| partial.finish()).await??;
+        }
+
+        let manifest = &upload.manifest;
+        let before = baseline.without(&self.overwrite);
+        Ok(ProjectVolume {
+            upload: id,
+            node: self.host.node.clone(),
+            written: manifest.changed_since(&before).filter(|(_, it)| !it.is_directory()).count()
+                as u64,
+            deleted: manifest.removed_since(baseline).filter(|(_, it)| !it.is_directory()).count()
+                as u64,
+            bytes,
+            size: earlier.size.max((2 * manifest.bytes()).div_ceil(1 << 30)),
+            overwritten: self.overwrite.clone(),
+            ..ProjectVolume::default()
+        })
+    }
+
+    async fn transfer(
+        &self,
+        upload: &Upload,
+        total: u64,
+        target: &std::fs::File,
+        note: Note<'_>,
+    ) -> io::Result<()> {
+        let mut batch = BTreeMap::new();
+        let mut sent = 0;
+        let mut queued = 0;
+        let mut next_note = 0;
+        for (path, size) in Vec::from_iter(upload.sizes()) {
+            batch.insert(path.clone(), size);
+            queued += size;
+            if batch.len() < BATCH_FILES && queued - sent < BATCH_BYTES && queued < total {
+                continue;
+            }
+            if sent >= next_note && total > 1 << 20 {
+                note(&format!(
+                    "uploading {}: {} of {}",
+                    self.path.shown(),
+                    format_size(sent),
+                    format_size(total)
+                ));
+                next_note = sent + total / 10;
+            }
+            self.source
+                .tree
+                .upload(&self.path.source, std::mem::take(&mut batch), target.try_clone()?)
+                .await?;
+            sent = queued;
+        }
+        Ok(())
+    }
+}

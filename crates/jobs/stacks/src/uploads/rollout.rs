@@ -1,0 +1,170 @@
+//! The uploads of a deployment: their lines in the plan, and the check that they have arrived.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use pontoon_compose::{DesiredStack, ProjectPath};
+use pontoon_docker_types::app::AppService;
+use pontoon_model::docker::VolumeUpload;
+use pontoon_model::stack::{ProjectVolume, StackVersion};
+use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_units::format_size;
+use pontoon_volumes::uploads::UploadName;
+
+use super::claim_of;
+use crate::StackHost;
+
+/// The newest upload that these services have for each volume.
+fn newest<'s>(
+    services: impl IntoIterator<Item = &'s AppService>,
+) -> BTreeMap<String, VolumeUpload> {
+    let settings = services.into_iter().flat_map(AppService::containers).flat_map(|it| &it.compose);
+    let mut all = Vec::from_iter(settings.flat_map(|compose| compose.uploads.clone()));
+    all.sort_by_key(|(_, upload)| upload.serial);
+    BTreeMap::from_iter(all)
+}
+
+/// Gives each upload its serial number. An unchanged upload keeps it, and so replaces no task.
+/// `failed` is the version that is being rolled back, if its pre-deploy commands got its uploads.
+pub(crate) fn number(
+    desired: &mut DesiredStack,
+    present: &[AppService],
+    failed: Option<&DesiredStack>,
+) {
+    let mut present = newest(present);
+    for (volume, upload) in newest(failed.iter().flat_map(|it| &it.steps).map(|step| &step.spec)) {
+        if present.get(&volume).is_none_or(|known| known.serial < upload.serial) {
+            present.insert(volume, upload);
+        }
+    }
+    let services = desired.services.iter_mut().chain(&mut desired.steps);
+    let containers = services.flat_map(|service| service.spec.containers_mut());
+    for (volume, upload) in containers.flat_map(|it| &mut it.compose).flat_map(|it| &mut it.uploads)
+    {
+        match present.get(volume) {
+            Some(known) if known.id == upload.id => upload.clone_from(known),
+            Some(known) => upload.serial = known.serial.saturating_add(1),
+            None => {}
+        }
+    }
+}
+
+/// The paths in a volume as the project names them.
+fn in_project(path: &ProjectPath, inside: &[String]) -> String {
+    let whole = |rest: &String| Path::new(&path.shown()).join(rest).display().to_string();
+    Vec::from_iter(inside.iter().map(|rest| whole(rest).trim_end_matches('/').to_owned()))
+        .join(", ")
+}
+
+fn describe(path: &ProjectPath, record: &ProjectVolume) -> String {
+    let files = |count| format!("{count} file{}", if count == 1 { "" } else { "s" });
+    let mut text = format!("upload {} ({})", files(record.written), format_size(record.bytes));
+    if record.deleted > 0 {
+        text += &format!(", delete {}", files(record.deleted));
+    }
+    if !record.overwritten.is_empty() {
+        text += &format!(", replacing {}", in_project(path, &record.overwritten));
+    }
+    text
+}
+
+/// A line for each upload. A conflict stops the plan once for each state of the project's files.
+pub(crate) fn plan(
+    desired: &DesiredStack,
+    old: Option<&StackVersion>,
+    new: &StackVersion,
+    present: &[AppService],
+) -> (Vec<PlannedChange>, Vec<Harm>) {
+    let present = newest(present);
+    let mut lines = Vec::new();
+    let mut harms = Vec::new();
+    for path in &desired.project_paths {
+        let Some(record) = new.project_volumes.get(&path.key) else { continue };
+        let name = path.shown();
+        let mut add = |action, detail: &str| {
+            lines.push(PlannedChange::new(action, PlannedKind::Volume, &name, detail))
+        };
+        let running = present.get(&path.mount.source);
+        let is_changed = running.map_or("", |upload| &upload.id) != record.upload;
+        if desired.is_rollback {
+            if is_changed {
+                add(
+                    PlannedAction::Change,
+                    "revert the uploaded files, unless the service changed them",
+                );
+            }
+            continue;
+        }
+        if is_changed && !record.node.is_empty() {
+            let is_like_config =
+                running.is_none() && path.is_written && (1..100 << 10).contains(&record.bytes);
+            let hint = if is_like_config {
+                "; if it is only read, `:ro` allows failover and updates without downtime"
+            } else {
+                ""
+            };
+            add(PlannedAction::Change, &(describe(path, record) + hint));
+        }
+        if record.conflicts.is_empty() {
+            continue;
+        }
+
+        let conflicts = in_project(path, &record.conflicts);
+        add(PlannedAction::Keep, &format!("not uploaded: the service has changed {conflicts}"));
+        let earlier = old.and_then(|old| old.project_volumes.get(&path.key));
+        if earlier.is_none_or(|earlier| earlier.declined != record.declined) {
+            let message = format!(
+                "your changes in {name} would not be uploaded, because the service has changed \
+                 {conflicts}; continue to keep the service's files, or replace a file or directory \
+                 with yours by `--overwrite PATH`"
+            );
+            harms.push(Harm::new(format!("upload={}", path.mount.source), message));
+        }
+    }
+    (lines, harms)
+}
+
+/// Says which of the new uploads their nodes have skipped, as when a service writes while it stops.
+pub(crate) async fn verify(
+    host: &StackHost,
+    desired: &DesiredStack,
+    old: Option<&StackVersion>,
+) -> Result<(), String> {
+    let wanted = newest(desired.services.iter().map(|service| &service.spec));
+    for path in &desired.project_paths {
+        let earlier = old.and_then(|old| old.project_volumes.get(&path.key));
+        let upload = wanted
+            .get(&path.mount.source)
+            .filter(|new| earlier.is_none_or(|old| old.upload != new.id));
+        let (Some(upload), Ok(Some(claim))) =
+            (upload, claim_of(host, &desired.name.namespace, path))
+        else {
+            continue;
+        };
+        let state = host.volumes.compare_upload(&claim, path.top(), None, Vec::new()).await;
+        let status = state
+            .map_err(|why| format!("check the upload of {}: {}", path.shown(), why.message))?
+            .status;
+
+        let has_it =
+            |service: &&AppService| service.mounts().any(|it| it.source == path.mount.source);
+        let mut users = desired.services.iter().map(|service| &service.spec).filter(has_it);
+        let has_started = users.any(|it| !it.is_scheduled() && it.mode.tasks_at_once() != Some(0));
+        let why = match status.skipped.filter(|(id, _)| *id == upload.id) {
+            _ if status.id == upload.id => continue,
+            Some((_, why)) => why,
+            None if has_started && !upload.id.is_empty() => "see `pontoon problems`".to_owned(),
+            None => continue,
+        };
+        return Err(format!("{} keeps the files that it had: {why}", path.shown()));
+    }
+    Ok(())
+}
+
+/// Deletes the uploads that the volumes of a removed stack never got.
+pub(crate) async fn discard(host: &StackHost, desired: &DesiredStack) {
+    for (volume, upload) in newest(desired.services.iter().map(|service| &service.spec)) {
+        let name = UploadName { namespace: desired.name.namespace.clone(), volume, id: upload.id };
+        host.volumes.discard_upload(&upload.node, &name).await;
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds the changes of replicas that would split a volume, or leave a part of a split one behind.
+
+use pontoon_cache::Cache;
+use pontoon_compose::DesiredStack;
+use pontoon_controllers::volumes::nodes_meeting;
+use pontoon_docker_types::app::AppService;
+use pontoon_model::stack_plan::Harm;
+
+use super::mounted::{Mounted, Storage, constraints};
+use super::{groups, on_nodes};
+
+pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
+    let namespace = &desired.name.namespace;
+    let mut harms = Vec::new();
+    for service in &desired.services {
+        let spec = &service.spec;
+        let old = present.iter().find(|old| old.name == spec.name);
+        let tasks = |spec: &AppService| spec.mode.tasks_at_once().unwrap_or(u64::MAX);
+        for volume in Mounted::by_id([spec])
+            .into_values()
+            .filter(|it| it.is_shared_on_node() && it.storage() == Storage::Node)
+        {
+            let Some(nodes) = volume.nodes(namespace, cache) else { continue };
+            let old = old.filter(|old| Mounted::by_id([*old]).contains_key(&volume.id()));
+            // A stopped stack returns to the replicas that it had.
+            let before = old.map(tasks).filter(|count| *count > 0).unwrap_or(nodes.len() as u64);
+            let was_together = before == 1 || old.is_none_or(groups::has_all_replicas);
+            let is_together = tasks(spec) <= 1
+                || groups::keeps_replicas_together(
+                    spec,
+                    groups::linked_services(desired, service).len(),
+                );
+            let (name, user, place) = (volume.name(), &service.name, on_nodes(&nodes));
+            let message = if nodes.len() > 1 && (1..before).contains(&tasks(spec)) {
+                format!(
+                    "the volume {name} has different files {place}, and with fewer replicas \
+                     {user} may lose some of them; first merge the files with `pontoon volume \
+                     export {name}@NODE`"
+                )
+            } else if nodes.len() == 1
+                && was_together
+                && !is_together
+                && !nodes_meeting(cache, constraints(spec)).is_subset(&nodes)
+            {
+                let advice = if spec.fits_one_node() {
+                    "deploy with --compose-semantics"
+                } else {
+                    "don't spread them"
+                };
+                format!(
+                    "the replicas of {user} on other nodes would get an empty volume {name}, \
+                     while its data is {place}; to share the volume, {advice}"
+                )
+            } else {
+                continue;
+            };
+            harms.push(Harm::new(format!("split={name}"), message));
+        }
+    }
+    harms
+}
