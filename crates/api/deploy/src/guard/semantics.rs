@@ -27,13 +27,7 @@ impl StackGuard {
             new.spec.version.takeover = None;
         }
 
-        let spec = &mut new.spec;
-        let has_files =
-            !(spec.version.project_volumes.is_empty() && spec.version.copied_files.is_empty());
-        if old.is_none() && !has_files && !self.reader.serves_compose(&self.objects) {
-            spec.version.semantics = Semantics::Swarm;
-            spec.git.iter_mut().for_each(|git| git.compose_semantics = false);
-        }
+        let spec = &new.spec;
         let is_compose = spec.version.semantics == Semantics::Compose
             || spec.git.iter().any(|git| git.compose_semantics);
         if is_compose && self.objects.store().protocol() < STACK_APPS_PROTOCOL {

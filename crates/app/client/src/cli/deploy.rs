@@ -98,6 +98,12 @@ pub struct DeployOptions {
     /// Don't store your `docker login` for the registries of the images in the namespace
     #[arg(long)]
     pub no_registry_auth: bool,
+    /// Replace this path of the project in its volume, even if a service has changed it
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template", "image"])]
+    pub overwrite: Vec<String>,
+    /// Run the files as Docker Compose does, with `./data` as a volume; the stack keeps this
+    #[arg(long)]
+    pub compose_semantics: bool,
     /// Run all steps of the builds, even if they are cached
     #[arg(long, conflicts_with = "git")]
     pub no_cache: bool,

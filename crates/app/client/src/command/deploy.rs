@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{ProjectOrigin, Stack, StackName, StackSpec, StackVersion};
+use pontoon_model::stack::{ProjectOrigin, Semantics, Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_git::project_name;
 use pontoon_model::stack_order::VersionOrder;
 use serde_json::json;
@@ -103,7 +103,7 @@ async fn check_context(
     let other_sources = [&options.repository.git, &options.template, &options.app.image];
     // If the deployment needs a directory that cannot be shared, it says so later.
     if other_sources.iter().all(|source| source.is_none()) && share(files, options, true).is_ok() {
-        scan(files, stack, options).await?;
+        scan(files, stack, &StackSpec::default(), options).await?;
     }
     Ok(())
 }
@@ -121,6 +121,11 @@ async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::
     created.with_context(|| format!("create the namespace {name}"))?;
     output::note(&format!("created namespace {name}"));
     Ok(())
+}
+
+/// A stack keeps its semantics until the user asks for those of Compose.
+pub(super) fn semantics(spec: &StackSpec, options: &DeployOptions) -> Semantics {
+    if options.compose_semantics { Semantics::Compose } else { spec.version.semantics }
 }
 
 /// Sets what the options say for all sources of a stack.
@@ -204,6 +209,7 @@ async fn make_version(
     let present = stack.version();
     let mut project = project_of(options)?;
     let mut earlier = present.known.clone();
+    earlier.semantics = semantics(&stack.known.spec, options);
     settings::update_version(&mut earlier, options);
     settings::inherit(&mut project, &earlier, options)?;
 
@@ -228,7 +234,7 @@ async fn make_version(
         has_app_options: options.app != AppOptions::default(),
         ignores_cache: options.no_cache,
         pulls: options.pull,
-        overwrite: Vec::new(),
+        overwrite: options.overwrite.clone(),
     };
     confine_root(files, client, &stack.known, options, &order, image.is_none()).await?;
     let built = files.order(&client.id(), &order).await?;

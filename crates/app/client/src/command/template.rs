@@ -117,6 +117,7 @@ pub(super) async fn deploy(
             client.name
         );
         spec.version = version.known.clone();
+        spec.version.semantics = super::deploy::semantics(earlier, options);
         (spec.request, spec.rollback_to) = (request.clone(), None);
         super::deploy::apply_options(spec, options);
         Ok(())

@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use pontoon_model::stack::{Stack, StackName, StackVersion};
+use pontoon_model::stack::{Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_order::{ProjectChoice, ProjectScan, ScanOrder, VersionOrder};
 use pontoon_model::stack_previews::Preview;
 use serde_json::json;
@@ -61,9 +61,11 @@ pub(super) fn share(
 pub(super) async fn scan(
     files: &mut SharedFiles<'_>,
     stack: &StackName,
+    spec: &StackSpec,
     options: &DeployOptions,
 ) -> anyhow::Result<ProjectScan> {
-    let mut settings = StackVersion::default();
+    let semantics = super::semantics(spec, options);
+    let mut settings = StackVersion { semantics, ..StackVersion::default() };
     settings::update_version(&mut settings, options);
     // A preview reads no `.env` unless it is named, so neither does its scan.
     settings.preview = options.preview.is_some().then(Preview::default);
@@ -93,7 +95,7 @@ pub(super) async fn confine_root(
     // The default files can be those of another stack, such as production's beside staging's.
     files.local.forget_requested_paths();
     let scan = match has_project && !has_stored_selection(order, options)? {
-        true => scan(files, &client.id(), options).await?,
+        true => scan(files, &client.id(), &stack.spec, options).await?,
         false => ProjectScan::default(),
     };
     let named = named_paths(options, has_project);
