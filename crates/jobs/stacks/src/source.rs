@@ -143,18 +143,7 @@ impl Source<'_> {
         &self,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<StackVersion, String> {
-        let data = builder.data_options();
-        let mut earlier = self.earlier.clone();
-        if earlier.semantics == Semantics::Compose
-            && !earlier.has_source()
-            && !data.host.reader.serves_compose(&data.host.objects)
-        {
-            builder.note(
-                "warning: the stack gets Swarm semantics, because not all nodes are upgraded",
-            );
-            earlier.semantics = Semantics::Swarm;
-        }
-        let (builds, paths, mut version) = self.read(earlier).await?;
+        let (builds, paths, mut version) = self.read(self.earlier.clone()).await?;
         self.commit.clone_into(&mut version.commit);
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
@@ -204,6 +193,12 @@ impl Source<'_> {
 
         let desired =
             StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
+        let data = builder.data_options();
+        let is_new = version.semantics == Semantics::Compose && !self.earlier.has_source();
+        if is_new && !data.host.reader.serves_compose(&data.host.objects) {
+            let why = "all nodes must be upgraded, and the managers for an hour";
+            return Err(format!("for --compose-semantics, {why}"));
+        }
         version.takeover = takeover::find(&data, &desired, &paths).await?;
         uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
         Ok(version)

@@ -347,3 +347,22 @@ fn a_volume_is_left_behind_unless_each_node_is_meant_to_have_one() {
         );
     }
 }
+
+fn replicas(count: u32) -> String {
+    format!("db: {{image: app, volumes: ['x:/data'], deploy: {{replicas: {count}}}}}")
+}
+
+#[test]
+fn more_replicas_would_split_a_volume() {
+    let cache = cluster(&replicas(1));
+    assert_eq!(harmed(&completed(stack(&replicas(1)), &cache), &cache), "");
+    assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "split=shop_x");
+}
+
+#[test]
+fn fewer_replicas_would_leave_a_part_behind() {
+    let mut cache = cluster(&replicas(2));
+    add_record(&mut cache, "shop_x", "b", "shop_db");
+    assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "");
+    assert_eq!(harmed(&completed(stack(&replicas(1)), &cache), &cache), "split=shop_x");
+}
