@@ -2,6 +2,8 @@
 
 use http::Method;
 use pontoon_http::percent::encode;
+use pontoon_model::names::ANNOTATION_PINS;
+use pontoon_model::stack_volumes::Pins;
 use pontoon_model::tunnel::TunnelLink;
 use serde_json::{Value, json};
 
@@ -32,6 +34,7 @@ pub(super) async fn run(
             kube::cordon(client, &name).await?;
             kube::evict_all(client, &name).await?;
             note_volumes(client, &name).await;
+            note_host_paths(client, &name).await;
             output::print_result(
                 output,
                 &json!({ "node": name, "drained": true }),
@@ -56,12 +59,10 @@ pub(super) async fn run(
     }
 }
 
-/// Names the volumes in use that stay on a drained node, if the user may list them.
+/// Names the volumes that stay on a drained node, if the user may list them.
 async fn note_volumes(client: &DaemonClient, node: &str) {
     let Ok(list) = client.get("/pontoon/v1/volumes").await else { return };
-    let stays = |volume: &&Value| {
-        volume["node"] == node && volume["replicas"].is_null() && !volume["users"][0].is_null()
-    };
+    let stays = |volume: &&Value| volume["node"] == node && volume["replicas"].is_null();
 
     let volumes = list["volumes"].as_array().into_iter().flatten().filter(stays);
     let names = Vec::from_iter(volumes.filter_map(|volume| volume["name"].as_str())).join(", ");
@@ -70,6 +71,20 @@ async fn note_volumes(client: &DaemonClient, node: &str) {
             "these volumes stay on {node}, and evicted pods wait for them: {names}; `pontoon volume \
              move VOLUME NODE` takes one to another node"
         ));
+    }
+}
+
+/// Names the host paths that pin services to a drained node, if the user may list stacks.
+async fn note_host_paths(client: &DaemonClient, node: &str) {
+    let Ok(list) = client.get("/apis/pontoon.io/v1/stacks").await else { return };
+    for stack in list["items"].as_array().into_iter().flatten() {
+        let pins = stack["metadata"]["annotations"][ANNOTATION_PINS].as_str().unwrap_or_default();
+        for (service, pin) in serde_json::from_str::<Pins>(pins).unwrap_or_default() {
+            if !pin.data.is_empty() && pin.nodes.iter().all(|name| name == node) {
+                let paths = Vec::from_iter(pin.data).join(", ");
+                output::note(&format!("{service} waits for {node}, which has its data in {paths}"));
+            }
+        }
     }
 }
 
