@@ -9,6 +9,7 @@ mod namespaces;
 mod plans;
 mod registry;
 pub(super) mod repository;
+mod semantics;
 mod sequences;
 mod sleep;
 mod templates;
@@ -40,6 +41,8 @@ scenario!(three_managers: set_up => [
     directory::a_deployer_gets_no_more_than_the_role,
     volumes::data_is_shared_and_outlives_its_task,
     volumes::a_rollback_can_undo_a_migration,
+    semantics::an_upload_never_replaces_what_the_service_wrote,
+    semantics::containers_see_the_same_after_a_takeover,
     sleep::a_request_with_the_password_wakes_an_idle_stack,
     templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,

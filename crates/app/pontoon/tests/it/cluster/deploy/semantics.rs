@@ -1,0 +1,94 @@
+//! Stacks with Compose semantics: uploads, and a comparison with Docker Compose.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
+
+use super::{Cluster, QUICK, assert_refused};
+use crate::harness::require;
+
+fn exec(cluster: &Cluster, service: &str, command: &str) -> String {
+    let pod = cluster.task("default", service);
+    cluster.world.kubectl("a", &["exec", &pod, "--", "sh", "-c", command]).expect_ok().out
+}
+
+const NOTES: &str = "services:
+  app: {image: 'box:1', command: sleep 3600, init: true, volumes: ['./data:/data'], QUICK}
+";
+
+pub(super) fn an_upload_never_replaces_what_the_service_wrote(cluster: &Cluster) {
+    let directory = cluster.write("notes", &[("compose.yaml", &NOTES.replace("QUICK", QUICK))]);
+    let files = || exec(cluster, "notes_app", "cat /data/config /data/rows");
+    cluster.write("notes/data", &[("config", "one "), ("rows", "seed")]);
+    cluster.dev(&directory, "deploy --compose-semantics").expect_ok();
+    assert_eq!(files(), "one seed");
+
+    exec(cluster, "notes_app", "printf live > /data/rows");
+    cluster.write("notes/data", &[("config", "two ")]);
+    cluster.dev(&directory, "deploy").expect_ok();
+    assert_eq!(files(), "two live");
+
+    cluster.root("rollback notes");
+    assert_eq!(files(), "one live");
+
+    cluster.write("notes/data", &[("config", "three "), ("rows", "laptop")]);
+    assert_refused(cluster.dev(&directory, "deploy"), &["rows", "--overwrite"]);
+    assert_eq!(files(), "one live");
+
+    cluster.dev(&directory, "deploy --overwrite data").expect_ok();
+    assert_eq!(files(), "three laptop");
+    cluster.remove("notes");
+}
+
+const WIKI: &str = "services:
+  app: {image: 'box:1', command: sleep 3600, init: true, restart: always, QUICK,
+        hostname: wiki, working_dir: /data, environment: {PRICE: '$$5 each'},
+        post_start: [{command: touch /started}],
+        volumes: ['./data:/data', './data/pages:/pages', './run.sh:/run.sh:ro', 'rows:/rows']}
+  reader: {image: 'box:1', command: sleep 3600, init: true, user: '1000:1000', QUICK,
+           volumes: ['./data:/data:ro', 'rows:/rows']}
+volumes: {rows: {}}
+";
+
+/// Services, and commands that must print the same under both.
+const PROBES: [(&str, &str); 8] = [
+    ("app", "hostname && pwd && echo $PRICE"),
+    ("app", "ls /started && ls -A /data"),
+    ("app", "stat -c '%N %a %u:%g' /data /data/* /pages/* /run.sh"),
+    ("app", "/run.sh && ! touch /run.sh"),
+    ("app", "touch /pages/new && ls /data/pages && rm /pages/new"),
+    ("reader", "id -u && cat /data/key"),
+    ("reader", "cat /rows/row /data/pages/home"),
+    ("reader", "touch /data/key || echo read-only"),
+];
+
+pub(super) fn containers_see_the_same_after_a_takeover(cluster: &Cluster) {
+    let file = WIKI.replace("QUICK", QUICK);
+    let directory = cluster.write("wiki", &[("compose.yaml", &file), ("run.sh", "echo runs")]);
+    cluster.write("wiki/data/pages", &[("../key", "private")]);
+    fs::set_permissions(directory.join("run.sh"), Permissions::from_mode(0o750)).unwrap();
+    fs::set_permissions(directory.join("data/key"), Permissions::from_mode(0o600)).unwrap();
+    chown(directory.join("data/key"), Some(1000), Some(1000)).unwrap();
+    symlink("pages/home", directory.join("data/index")).unwrap();
+
+    let plugins = cluster.world.machine_dir("a").join("docker/cli-plugins");
+    fs::create_dir_all(&plugins).unwrap();
+    symlink(require("docker-compose"), plugins.join("docker-compose")).unwrap();
+    cluster.docker(&format!("compose --project-directory {} up --detach", directory.display()));
+    let under_compose = |(service, command): (&str, &str)| {
+        let container = format!("wiki-{service}-1");
+        cluster.world.docker("a", &["exec", &container, "sh", "-c", command]).expect_ok().out
+    };
+    under_compose(("app", "echo row > /rows/row && echo home > /pages/home"));
+    let expected = PROBES.map(under_compose);
+
+    assert_refused(cluster.dev(&directory, "deploy --compose-semantics --yes"), &["wiki-"]);
+    cluster.root(&format!("deploy {} --compose-semantics --yes", directory.display()));
+
+    let seen = PROBES.map(|(service, command)| exec(cluster, &format!("wiki_{service}"), command));
+    assert_eq!(seen, expected);
+    let format = "{{.State.Running}},{{.HostConfig.RestartPolicy.Name}}";
+    assert_eq!(cluster.docker(&format!("inspect --format {format} wiki-app-1")), "false,no\n");
+
+    cluster.docker("rm wiki-app-1 wiki-reader-1");
+    cluster.remove("wiki");
+}
