@@ -30,7 +30,7 @@ pub struct Ps {
 }
 
 /// Options of `logs`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(group = clap::ArgGroup::new("search").multiple(true).conflicts_with_all(["follow", "previous"]))]
 pub struct Logs {
     /// A pod, or an application, service or stack for all its pods; also as KIND/NAME. A search

@@ -25,6 +25,14 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
     let target = Target::find(&client, &options.namespace, &options.pod).await?;
     client.announce();
     let _awake = target.wake(&client).await?;
+    if let Target::Service(service) = &target
+        && let Some(sidecar) = &service.sidecar
+    {
+        if options.new {
+            bail!("--new cannot start the sidecar {} alone; leave the option out", options.pod);
+        }
+        options.container.get_or_insert_with(|| sidecar.clone());
+    }
     if options.new {
         return new_task::run(&client, &target, options).await;
     }

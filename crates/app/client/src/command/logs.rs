@@ -61,8 +61,15 @@ async fn print(client: &DaemonClient, output: OutputFormat, options: &Logs) -> a
     };
 
     application.note_sleep(client).await;
+    let options = &options_for(application, options);
     let logs = ApplicationLogs { client, output, options, application };
     if options.follow && !options.previous { logs.follow().await } else { logs.merge().await }
+}
+
+/// The name of a sidecar selects its container.
+fn options_for(application: &Application, options: &Logs) -> Logs {
+    let container = options.container.clone().or_else(|| application.sidecar.clone());
+    Logs { container, ..options.clone() }
 }
 
 struct ApplicationLogs<'a> {

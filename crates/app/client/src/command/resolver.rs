@@ -30,6 +30,8 @@ pub struct Application {
     pub selector: String,
     pub is_stack: bool,
     pub workloads: Vec<Workload>,
+    /// The container, if the name was that of a sidecar.
+    pub sidecar: Option<String>,
     namespace: String,
 }
 
@@ -87,10 +89,18 @@ impl Application {
             return Ok(None);
         }
 
-        let stack = directory_stack(client, namespace).await?;
+        let mut stacks = services.iter().filter_map(Workload::stack_service);
+        let stack = match stacks
+            .find(|(stack, short)| *short != name && name.starts_with(&format!("{}_", stack.name)))
+        {
+            Some((stack, _)) => Some(stack.name),
+            None => directory_stack(client, namespace).await?,
+        };
         let service = short_name::choose(services, name, stack.as_deref())?;
-        output::note(&format!("{name} is {}", service.title()));
-        Ok(Self::of_workload(namespace, service))
+        let sidecar = service.sidecar(name);
+        let relation = if sidecar.is_some() { "is a sidecar of" } else { "is" };
+        output::note(&format!("{name} {relation} {}", service.title()));
+        Ok(Self::of_workload(namespace, service).map(|found| Self { sidecar, ..found }))
     }
 
     /// The workload with this name, or else the service that Docker's clients know by it, or else
@@ -132,6 +142,7 @@ impl Application {
             selector: workload.selector()?,
             is_stack: false,
             workloads: vec![workload],
+            sidecar: None,
             namespace: namespace.to_owned(),
         })
     }
@@ -148,6 +159,7 @@ impl Application {
             selector: format!("{LABEL_DOCKER_SERVICE} in ({services})"),
             is_stack: true,
             workloads,
+            sidecar: None,
             namespace: stack.namespace.clone(),
         })
     }

@@ -63,7 +63,8 @@ pub(super) async fn print(
     // The name as typed comes first: its application may be deleted, or the cluster lack a quorum.
     let mut has_lines = search(client, output, &path(namespace, name, options)).await?;
     if !has_lines && let Some(service) = full_name(client, namespace, name).await? {
-        has_lines = search(client, output, &path(namespace, &service, options)).await?;
+        let options = super::options_for(&service, options);
+        has_lines = search(client, output, &path(namespace, &service.name, &options)).await?;
     }
 
     if !has_lines {
@@ -79,11 +80,11 @@ async fn full_name(
     client: &DaemonClient,
     namespace: &str,
     name: &str,
-) -> anyhow::Result<Option<String>> {
+) -> anyhow::Result<Option<Application>> {
     if !matches!(Application::find(client, namespace, name).await, Ok(None)) {
         return Ok(None);
     }
-    Ok(Application::find_service(client, namespace, name).await?.map(|service| service.name))
+    Application::find_service(client, namespace, name).await
 }
 
 fn path(namespace: &str, name: &str, options: &Logs) -> String {

@@ -41,9 +41,12 @@ pub async fn directory_stack(
     Ok(has_any(&PROJECT_FILES).then(|| name.trim_start_matches(['_', '-']).to_owned()))
 }
 
-/// The services that have this name in their stacks' files.
+/// The services that have this name in their stacks' files, or a sidecar with it.
 pub(super) fn namesakes(mut services: Vec<Workload>, name: &str) -> Vec<Workload> {
-    services.retain(|service| service.stack_service().is_some_and(|(_, short)| short == name));
+    services.retain(|service| {
+        service.stack_service().is_some_and(|(_, short)| short == name)
+            || service.sidecar(name).is_some()
+    });
     services
 }
 

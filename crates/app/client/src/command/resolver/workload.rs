@@ -2,7 +2,10 @@
 
 use futures::future::try_join_all;
 use pontoon_http::percent::encode;
-use pontoon_model::names::{ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
+use pontoon_model::docker::ContainerSettings;
+use pontoon_model::names::{
+    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
+};
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
 use pontoon_model::stack::StackName;
 use serde_json::Value;
@@ -71,6 +74,18 @@ impl Workload {
         let stack = StackName::of_label(namespace, self.label(LABEL_DOCKER_STACK)?)?;
         let service = self.docker_name()?.strip_prefix(&stack.name)?.strip_prefix('_')?;
         Some((stack, service))
+    }
+
+    /// The container of the sidecar with this name in the stack's file, or as `STACK_NAME`.
+    pub(super) fn sidecar(&self, name: &str) -> Option<String> {
+        let annotations = &self.object["spec"]["template"]["metadata"]["annotations"];
+        let settings: ContainerSettings =
+            serde_json::from_str(annotations[ANNOTATION_CONTAINER].as_str()?).ok()?;
+        let (stack, _) = self.stack_service()?;
+        settings.sidecars.into_iter().find_map(|(container, sidecar)| {
+            let service = sidecar.compose?.service;
+            (name == service || name == format!("{}_{service}", stack.name)).then_some(container)
+        })
     }
 
     pub fn name(&self) -> &str {

@@ -7,8 +7,7 @@ use super::{Cluster, QUICK, assert_refused};
 use crate::harness::require;
 
 fn exec(cluster: &Cluster, service: &str, command: &str) -> String {
-    let pod = cluster.task("default", service);
-    cluster.world.kubectl("a", &["exec", &pod, "--", "sh", "-c", command]).expect_ok().out
+    cluster.world.pontoon("a", &["exec", service, "--", "sh", "-c", command]).expect_ok().out
 }
 
 const NOTES: &str = "services:
@@ -44,7 +43,8 @@ const WIKI: &str = "services:
         hostname: wiki, working_dir: /data, environment: {PRICE: '$$5 each'},
         post_start: [{command: touch /started}],
         volumes: ['./data:/data', './data/pages:/pages', './run.sh:/run.sh:ro', 'rows:/rows']}
-  reader: {image: 'box:1', command: sleep 3600, init: true, user: '1000:1000', QUICK,
+  reader: {image: 'box:1', command: sleep 3600, init: true, user: '1000:1000',
+           network_mode: 'service:app', container_name: reader, stop_grace_period: 1s,
            volumes: ['./data:/data:ro', 'rows:/rows']}
 volumes: {rows: {}}
 ";
@@ -75,13 +75,13 @@ pub(super) fn containers_see_the_same_after_a_takeover(cluster: &Cluster) {
     symlink(require("docker-compose"), plugins.join("docker-compose")).unwrap();
     cluster.docker(&format!("compose --project-directory {} up --detach", directory.display()));
     let under_compose = |(service, command): (&str, &str)| {
-        let container = format!("wiki-{service}-1");
-        cluster.world.docker("a", &["exec", &container, "sh", "-c", command]).expect_ok().out
+        let container = if service == "app" { "wiki-app-1" } else { service };
+        cluster.world.docker("a", &["exec", container, "sh", "-c", command]).expect_ok().out
     };
     under_compose(("app", "echo row > /rows/row && echo home > /pages/home"));
     let expected = PROBES.map(under_compose);
 
-    assert_refused(cluster.dev(&directory, "deploy --compose-semantics --yes"), &["wiki-"]);
+    assert_refused(cluster.dev(&directory, "deploy --compose-semantics --yes"), &["wiki_rows"]);
     cluster.root(&format!("deploy {} --compose-semantics --yes", directory.display()));
 
     let seen = PROBES.map(|(service, command)| exec(cluster, &format!("wiki_{service}"), command));
@@ -89,6 +89,8 @@ pub(super) fn containers_see_the_same_after_a_takeover(cluster: &Cluster) {
     let format = "{{.State.Running}},{{.HostConfig.RestartPolicy.Name}}";
     assert_eq!(cluster.docker(&format!("inspect --format {format} wiki-app-1")), "false,no\n");
 
-    cluster.docker("rm wiki-app-1 wiki-reader-1");
-    cluster.remove("wiki");
+    cluster.docker("rm wiki-app-1 reader");
+    assert_eq!(cluster.docker("exec reader id -u"), "1000\n");
+
+    cluster.root("stack rm wiki");
 }
