@@ -6,6 +6,7 @@ mod generated;
 mod git;
 mod guests;
 mod namespaces;
+mod placement;
 mod plans;
 mod registry;
 pub(super) mod repository;
@@ -89,15 +90,18 @@ fn set_up() -> Option<Cluster> {
         require(program);
     }
     let cluster = Cluster { world: cluster_of_managers(&NODES)? };
+    build_box(&cluster);
+    cluster.add_user("dev", "--role pontoon:deployer --namespace default");
+    Some(cluster)
+}
+
+fn build_box(cluster: &Cluster) {
     cluster.root(&format!("image import {} bare:1", box_archive(&cluster.world)));
 
     let base =
         "FROM bare:1\nRUN [\"/bin/busybox\", \"--install\", \"-s\", \"/bin\"]\nENV PATH=/bin";
     let directory = cluster.write("base", &[("Dockerfile", base)]);
     cluster.root(&format!("build --tag box:1 {}", directory.display()));
-
-    cluster.add_user("dev", "--role pontoon:deployer --namespace default");
-    Some(cluster)
 }
 
 /// Asserts that a command has failed, and that its error has all of these parts.

@@ -71,16 +71,20 @@ struct Settings {
     domains: BTreeSet<String>,
 }
 
-fn plans_hold_and_nothing_is_lost() {
-    let Some(cluster) = set_up() else { return };
+pub(super) fn seeds() -> std::ops::Range<u64> {
     let seeds = std::env::var("PONTOON_DEPLOY_SEEDS").unwrap_or_else(|_| "0..1".to_owned());
     let (first, end) = seeds.split_once("..").expect("a range such as 1..20");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+fn plans_hold_and_nothing_is_lost() {
+    let Some(cluster) = set_up() else { return };
 
     let mut neighbour = Sequence::new(&cluster, "blog".to_owned(), 0);
     neighbour.take(Step::Deploy);
     let untouched = neighbour.observe();
 
-    for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+    for seed in seeds() {
         let mut sequence = Sequence::new(&cluster, format!("shop{seed}"), seed);
         let mut steps = STEPS.to_vec();
         steps.extend(
