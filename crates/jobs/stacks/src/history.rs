@@ -48,10 +48,13 @@ pub(crate) fn origin<'h>(
     })
 }
 
-/// The app of a deployment, for a version with the same source. It is empty if the variables have
-/// changed since: a rollback keeps the new values, and a variable can affect any field.
+/// The app of a deployment, for a version with the same source. It is empty if settings that a
+/// rollback keeps have changed since: a variable can affect any field.
 pub(crate) fn stored_app<'d>(deployment: &'d StackDeployment, version: &StackVersion) -> &'d str {
-    let is_current = deployment.spec.version.variables == version.variables;
+    let then = &deployment.spec.version;
+    let is_current = then.variables == version.variables
+        && then.app == version.app
+        && then.preview == version.preview;
     if is_current { &deployment.spec.resolved_app } else { "" }
 }
 
