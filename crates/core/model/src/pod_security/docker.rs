@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::Violation;
 use super::pod::{CheckedPod, quoted};
-use crate::docker::{ContainerSettings, VolumeSettings};
+use crate::docker::{ComposeSettings, ContainerSettings, VolumeSettings};
 use crate::names::{ANNOTATION_CONTAINER, NAMESPACE_DEFAULT};
 
 /// The settings whose effects end at the container, whatever their values. A `user` by name cannot
@@ -37,6 +37,22 @@ const HARMLESS: &[&str] = &[
 /// The same of a volume. Its name and options are checked by their values.
 const HARMLESS_OF_VOLUME: &[&str] =
     &["class", "exec", "labels", "mode", "mountOptions", "name", "noCopy", "options", "owner"];
+/// The same of Compose's settings. Nodes take ports, addresses and namespaces from the pod itself.
+const HARMLESS_OF_COMPOSE: &[&str] = &[
+    "addresses",
+    "boundPorts",
+    "containerName",
+    "defaultPort",
+    "hostIpc",
+    "hostPid",
+    "postStart",
+    "preStop",
+    "privateFiles",
+    "service",
+    "stack",
+    "startsAfter",
+    "uploads",
+];
 /// The limits that let a process take the CPUs from those of other pods.
 const PRIORITY_LIMITS: [&str; 2] = ["nice", "rtprio"];
 
@@ -70,6 +86,11 @@ pub(super) fn forbidden(
                 let what = volume_fault(volume, may_have_name(pod, name), is_restricted)?;
                 Some(format!("{what} for volume {}", quoted([name])))
             })),
+            "compose" => {
+                let compose = settings.compose.iter();
+                forbidden
+                    .extend(compose.flat_map(|compose| compose_faults(compose, is_restricted)));
+            }
             "sidecars" => {
                 let sidecars = settings.sidecars.values();
                 forbidden.extend(sidecars.flat_map(|own| self::forbidden(own, pod, is_restricted)));
@@ -79,6 +100,17 @@ pub(super) fn forbidden(
         }
     }
     forbidden
+}
+
+fn compose_faults(compose: &ComposeSettings, is_restricted: bool) -> Vec<String> {
+    let mut faults = Vec::from_iter(set_fields(compose).into_iter().map(|(field, _)| field));
+    faults.retain(|field| !HARMLESS_OF_COMPOSE.contains(&field.as_str()));
+    // The node checks `runAsNonRoot` only for the container's own user.
+    let mut hooks = compose.post_start.iter().chain(&compose.pre_stop);
+    if is_restricted && hooks.any(|hook| !hook.user.is_empty()) {
+        faults.push("the user of a hook".to_owned());
+    }
+    faults
 }
 
 /// The fields that do not have their defaults.
@@ -131,6 +163,16 @@ mod tests {
             json!({"metadata": {"annotations": {ANNOTATION_CONTAINER: settings.to_string()}}});
         let found = check(&CheckedPod::new(&pod, namespace), false)?;
         Some(found.detail.split_once("must not set ").unwrap().1.to_owned())
+    }
+
+    #[test]
+    fn a_hook_has_its_own_user_only_under_baseline() {
+        let compose = json!({"stack": "a", "postStart": [{"command": ["id"], "user": "root"}]});
+        assert_eq!(forbidden("default", &json!({"compose": compose})), None);
+        assert_eq!(
+            compose_faults(&serde_json::from_value(compose).unwrap(), true),
+            ["the user of a hook"]
+        );
     }
 
     #[test]

@@ -10,7 +10,8 @@ use crate::names::ANNOTATION_CONTAINER;
 use crate::version::KUBERNETES_MINOR;
 
 /// The violations of `baseline` that have kinds of grants of their own.
-const ITEMIZED: [&str; 3] = ["non-default capabilities", "hostPath volumes", "hostPort"];
+const ITEMIZED: [&str; 4] =
+    ["host namespaces", "non-default capabilities", "hostPath volumes", "hostPort"];
 
 /// Empty only if the pod meets `baseline`, so that a new check opens no way round the grants.
 #[must_use]
@@ -22,6 +23,14 @@ pub fn beyond_baseline(pod: &CheckedPod<'_>) -> Grants {
     }
     for container in containers(pod.spec) {
         add_of_container(container, &mut needs);
+    }
+
+    for (field, name) in
+        [("hostNetwork", "host-network"), ("hostPID", "host-pid"), ("hostIPC", "host-ipc")]
+    {
+        if pod.spec[field] == true {
+            needs.insert(GrantKind::Privilege.of(name));
+        }
     }
 
     let others = baseline::check(pod, KUBERNETES_MINOR, false).into_iter();
@@ -84,7 +93,6 @@ fn take_itemized(pod: &CheckedPod<'_>, settings: &mut ContainerSettings, needs: 
 /// The name of a privilege, from the words of Pod Security for its violation.
 fn privilege(violation: &str) -> String {
     let name = match violation {
-        "host namespaces" => "host-network",
         "seccompProfile" => "unconfined-seccomp",
         "forbidden AppArmor profile" | "forbidden AppArmor profiles" => "unconfined-apparmor",
         "forbidden sysctls" => "sysctls",

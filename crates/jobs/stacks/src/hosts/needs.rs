@@ -28,9 +28,10 @@ impl HostNeeds {
         let mut needs = Self { addresses, ..Self::default() };
         for mount in service.mounts() {
             let options = &mount.volume_options.driver_config.options;
-            let device = options
-                .get("device")
-                .filter(|_| options.get("o").is_some_and(|it| it.contains("bind")));
+            // The same test as that of the grant `host-path`.
+            let is_bound = mount.storage_class().is_none()
+                && options.get("type").is_some_and(|kind| kind == "none");
+            let device = options.get("device").filter(|_| is_bound);
             let Some(path) = device.or(mount.is_bind().then_some(&mount.source)) else { continue };
             if is_system_path(path) || path.ends_with(".sock") || path.contains("{{") {
                 continue;
