@@ -86,4 +86,7 @@ pub struct Pin {
     /// The paths that it only reads, and the addresses of its ports.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub needs: BTreeSet<String>,
+    /// The nodes from which a deployment in progress moves the service.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub previous: BTreeSet<String>,
 }

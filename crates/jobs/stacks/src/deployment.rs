@@ -418,10 +418,7 @@ impl Run<'_> {
             let desired =
                 self.load(&good.spec.version, good, good.status.hides_variables, report).await?;
             let account = self.account_for(&desired);
-            // Without a survey, the services keep the pins that they have.
-            if let Ok(survey) = Survey::take(account.host, &desired, None).await {
-                survey.save_pins(account.host, account.stack).await?;
-            }
+            hosts::restore_pins(account.host, &desired).await?;
             self.rollout(&account, &desired, report).replace_services().await?;
             if let Err(why) =
                 uploads::verify(account.host, &desired, Some(&self.deployment.spec.version)).await

@@ -55,7 +55,7 @@ impl Survey {
             false => host.volumes.inspect_hosts(&query).await,
         };
 
-        takeover::check_writers(desired, &present, takeover, &facts)?;
+        takeover::check_writers(desired, &present, takeover, &facts, &host.view.read())?;
         let cache = &host.view.read();
         let networks = networks::plan(desired, &facts, takeover, cache)?;
         let provided = networks.iter().map(|network| network.name.clone()).collect();
@@ -104,7 +104,12 @@ impl Survey {
         host: &StackHost,
         stack: &StackName,
     ) -> Result<(), String> {
-        save_pins(host, stack, &self.locations.pins).await
+        let Locations { pins, has_spread, has_unknown, .. } = &self.locations;
+        // Without an annotation, the stack is surveyed again later.
+        if *has_spread && !has_unknown && pins_of(&host.view.read(), stack).is_none() {
+            return write_pins(host, stack, pins).await;
+        }
+        save_pins(host, stack, pins).await
     }
 }
 
@@ -112,8 +117,23 @@ impl Survey {
 pub(crate) async fn settle_pins(host: &StackHost, desired: &DesiredStack) -> Result<(), String> {
     let mut pins = pins_of(&host.view.read(), &desired.name).unwrap_or_default();
     pins.retain(|name, pin| {
+        pin.previous.clear();
         desired.declared.contains(name) && !(pin.data.is_empty() && pin.needs.is_empty())
     });
+    save_pins(host, &desired.name, &pins).await
+}
+
+/// Pins the services of the version to which a failed deployment rolls back.
+pub(crate) async fn restore_pins(host: &StackHost, desired: &DesiredStack) -> Result<(), String> {
+    let failed = pins_of(&host.view.read(), &desired.name).unwrap_or_default();
+    let survey = Survey::take(host, desired, None).await;
+    let mut pins = survey.map_or_else(|_| failed.clone(), |survey| survey.locations.pins);
+    for (name, pin) in &mut pins {
+        pin.previous.clear();
+        if let Some(moved) = failed.get(name).filter(|moved| !moved.previous.is_empty()) {
+            pin.nodes.clone_from(&moved.previous);
+        }
+    }
     save_pins(host, &desired.name, &pins).await
 }
 
@@ -121,6 +141,10 @@ async fn save_pins(host: &StackHost, stack: &StackName, pins: &Pins) -> Result<(
     if pins_of(&host.view.read(), stack).unwrap_or_default() == *pins {
         return Ok(());
     }
+    write_pins(host, stack, pins).await
+}
+
+async fn write_pins(host: &StackHost, stack: &StackName, pins: &Pins) -> Result<(), String> {
     let annotations = json!({ANNOTATION_PINS: json!(pins).to_string()});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     let options = WriteOptions::default();

@@ -42,6 +42,10 @@ pub(crate) async fn find(
     if !options.may_take_over || desired.semantics != Semantics::Compose || desired.is_preview {
         return Ok(None);
     }
+    // A failed takeover removes all services, so there must be none from before.
+    if crate::needs::workloads_of(name, &options.host.view.read()).next().is_some() {
+        return Ok(None);
+    }
     match options.host.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
         Ok(stack) if stack.status.current > 0 => return Ok(None),
         Err(status) if !status.is_not_found() => return Err(status.message),
@@ -74,7 +78,8 @@ pub(crate) async fn find(
             Some(first) if !containers.is_empty() && first.containers == containers => {}
             Some(first) => {
                 return Err(format!(
-                    "the nodes {} and {node} both have a Compose project {}; remove one, or choose another --name",
+                    "the nodes {} and {node} both have a Compose project {}; remove one, or \
+                     choose another --name",
                     first.node, name.name
                 ));
             }

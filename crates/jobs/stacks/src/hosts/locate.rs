@@ -31,6 +31,10 @@ pub(super) struct Locations {
     /// The node of each path that a service writes to.
     data: BTreeMap<String, String>,
     pub warnings: Vec<String>,
+    /// Whether a service needs no pin, because it runs on several nodes.
+    pub has_spread: bool,
+    /// Whether a service has no pin yet, because the node of its data is unknown.
+    pub has_unknown: bool,
 }
 
 impl Locations {
@@ -66,6 +70,14 @@ fn prefer(nodes: &mut Nodes, preferred: &Nodes) -> bool {
     let has_any = !nodes.is_disjoint(preferred);
     nodes.retain(|node| !has_any || preferred.contains(node));
     has_any
+}
+
+/// What a service had before this deployment.
+struct Past {
+    pin: Pin,
+    written: BTreeSet<String>,
+    /// The nodes of its tasks, if it keeps any of their data.
+    running: Nodes,
 }
 
 pub(super) struct Locator<'l> {
@@ -152,40 +164,74 @@ impl Locator<'_> {
             .collect()
     }
 
+    fn allowed_nodes(&self, service: &AppService) -> Nodes {
+        let mut allowed = nodes_meeting(self.cache, constraints(service));
+        allowed.retain(|node| {
+            !self.is_compose() || self.cache.node(node).is_some_and(|it| serves_compose(it))
+        });
+        allowed
+    }
+
+    fn past(&self, service: &AppService, needs: &HostNeeds) -> Past {
+        let old = self.present.iter().find(|old| old.name == service.name);
+        let written = old.map(HostNeeds::of).unwrap_or_default().written;
+        let running = match written.is_disjoint(&needs.written) {
+            true => Nodes::new(),
+            false => running_nodes(&self.desired.name.namespace, service, self.cache),
+        };
+        Past { pin: self.earlier.get(&service.name).cloned().unwrap_or_default(), written, running }
+    }
+
+    /// Whether a service has a directory on each node. After a stop or a drain, only the files
+    /// tell.
+    fn is_spread(&self, service: &AppService, past: &Past) -> bool {
+        let has_replicas = service.mode.tasks_at_once().is_none_or(|count| count > 1);
+        let has_copies =
+            past.written.iter().any(|path| self.nodes_with(path, |it| it.has_data).len() > 1);
+        let was_spread =
+            past.running.len() > 1 || (has_copies && (has_replicas || past.running.is_empty()));
+        !service.fits_one_node()
+            || service.options.waits_for_node == Some(false)
+            || (was_spread && past.pin.data.is_empty())
+    }
+
     fn locate_service(
         &self,
         service: &DesiredService,
         needs: &HostNeeds,
         found: &mut Locations,
     ) -> Result<(), String> {
-        let spec = &service.spec;
-        let mut allowed = nodes_meeting(self.cache, constraints(spec));
-        allowed.retain(|node| {
-            !self.is_compose() || self.cache.node(node).is_some_and(|it| serves_compose(it))
-        });
-        let earlier = self.earlier.get(&spec.name).cloned().unwrap_or_default();
-        let had = self
-            .present
-            .iter()
-            .find(|old| old.name == spec.name)
-            .map(HostNeeds::of)
-            .unwrap_or_default();
-        let keeps_data = !had.written.is_disjoint(&needs.written);
-        let running = if keeps_data {
-            running_nodes(&self.desired.name.namespace, spec, self.cache)
-        } else {
-            Nodes::new()
-        };
-
-        let is_spread = !spec.fits_one_node() || (running.len() > 1 && earlier.data.is_empty());
-        if is_spread || spec.options.waits_for_node == Some(false) {
+        let past = self.past(&service.spec, needs);
+        let allowed = self.allowed_nodes(&service.spec);
+        if self.is_spread(&service.spec, &past) {
             for path in needs.paths().filter(|_| self.is_compose()) {
                 let lacking = &self.nodes_with(path, |it| it.missing > 0) & &allowed;
                 found.created.extend(lacking.into_iter().map(|node| (path.clone(), node)));
             }
+            found.has_spread = true;
             return Ok(());
         }
 
+        let is_certain = !past.pin.data.is_empty()
+            || (!past.running.is_empty() && service.spec.mode.tasks_at_once() == Some(1))
+            || allowed.iter().all(|node| self.facts.contains_key(node));
+        if !is_certain && !self.is_compose() {
+            found.has_unknown = true;
+            return Ok(());
+        }
+        self.pin_service(service, needs, past, allowed, found)
+    }
+
+    fn pin_service(
+        &self,
+        service: &DesiredService,
+        needs: &HostNeeds,
+        past: Past,
+        allowed: Nodes,
+        found: &mut Locations,
+    ) -> Result<(), String> {
+        let spec = &service.spec;
+        let Past { pin: earlier, written, running } = past;
         let mut nodes = allowed.clone();
         let is_known = |path: &String| earlier.data.contains(path) || earlier.needs.contains(path);
         let has_home = needs.written.iter().any(is_known)
@@ -196,7 +242,7 @@ impl Locator<'_> {
         prefer(&mut nodes, &self.volume_nodes(&linked));
         let new_paths = needs
             .paths()
-            .filter(|path| !is_settled || !(is_known(path) || had.written.contains(*path)));
+            .filter(|path| !is_settled || !(is_known(path) || written.contains(*path)));
         for path in new_paths {
             self.follow_path(path, &allowed, &mut nodes, found)?;
         }
@@ -227,15 +273,19 @@ impl Locator<'_> {
                 missing.iter().find(|path| is_known(path) && earlier.nodes.contains(node))
             {
                 return Err(format!(
-                    "{path} is gone from node {node}; mount its disk, or create the directory to start empty"
+                    "{path} is gone from node {node}; mount its disk, or create the directory to \
+                     start empty"
                 ));
             }
             found.created.extend(missing.into_iter().map(|path| (path.clone(), node.clone())));
         } else if !is_settled && (!missing.is_empty() || !self.facts.contains_key(node)) {
+            found.has_unknown = true;
             return Ok(());
         }
         found.data.extend(needs.written.iter().map(|path| (path.clone(), node.clone())));
-        let pin = self.pin(node, needs, allowed, found);
+        let mut pin = self.pin(node, needs, allowed, found);
+        let moves = has_home && earlier.previous.is_empty() && !earlier.nodes.contains(node);
+        pin.previous = if moves { earlier.nodes } else { earlier.previous };
         if !is_settled {
             found.warnings.extend(self.ambiguity(&service.name, &pin, &nodes));
         }
@@ -263,7 +313,8 @@ impl Locator<'_> {
         }
         if !with_data.is_empty() {
             return Err(format!(
-                "{path} has files on {}, but its other data is on {}; bring them together, or choose a node in `deploy.placement`",
+                "{path} has files on {}, but its other data is on {}; bring them together, or \
+                 choose a node in `deploy.placement`",
                 list(&with_data),
                 list(&*nodes)
             ));
@@ -271,7 +322,8 @@ impl Locator<'_> {
         let silent = nodes.iter().find(|node| !self.facts.contains_key(*node));
         match silent.filter(|_| !has_writer && !exists) {
             Some(node) => Err(format!(
-                "node {node} doesn't respond, and may have {path}; wait for it, or create the directory on another node"
+                "node {node} doesn't respond, and may have {path}; wait for it, or create the \
+                 directory on another node"
             )),
             None => Ok(()),
         }
@@ -304,7 +356,8 @@ impl Locator<'_> {
             .iter()
             .find(|path| !self.nodes_with(path, |it| it.has_data).is_disjoint(&others))?;
         Some(format!(
-            "{service} gets {path} of node {}, but {} has files there, too; `deploy.placement` chooses the node",
+            "{service} gets {path} of node {}, but {} has files there, too; `deploy.placement` \
+             chooses the node",
             list(&pin.nodes),
             list(&others)
         ))
@@ -330,6 +383,7 @@ impl Locator<'_> {
             nodes,
             data: needs.written.clone(),
             needs: needs.read.iter().cloned().chain(addresses).collect(),
+            previous: Nodes::new(),
         }
     }
 }

@@ -12,7 +12,9 @@ use pontoon_docker_types::spec::TaskMount;
 use pontoon_image::ImageReference;
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount, Takeover};
+use pontoon_model::stack::{
+    ContainerEngine, OriginalContainer, OriginalMount, Semantics, Takeover,
+};
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
@@ -122,8 +124,20 @@ pub(crate) fn describe(
                 volume,
                 &format!("copied from {}", path.source),
             ));
-        } else if !running.is_empty() {
-            conflicts.push(format!("the cluster has a volume {volume}, and the containers have other data in {}; remove the volume to copy their data, or stop them to use the volume", path.source));
+        } else if running.is_empty() {
+            let detail = format!("already in the cluster; {} is not copied", path.source);
+            lines.push(PlannedChange::new(
+                PlannedAction::Keep,
+                PlannedKind::Volume,
+                volume,
+                &detail,
+            ));
+        } else {
+            conflicts.push(format!(
+                "the cluster has a volume {volume}, and the containers have other data in {}; \
+                 remove the volume to copy their data, or stop them to use the volume",
+                path.source
+            ));
         }
     }
 
@@ -133,7 +147,8 @@ pub(crate) fn describe(
         let stops =
             if running.is_empty() { String::new() } else { format!("stops {}, ", list(running)) };
         let message = format!(
-            "this takes over the Compose project {} on node {node}: it {stops}copies the data as shown, and starts the stack",
+            "this takes over the Compose project {} on node {node}: it {stops}copies the data as \
+             shown, and starts the stack",
             desired.name.name
         );
         harms.push(Harm::new("takeover".to_owned(), message));
@@ -233,7 +248,8 @@ pub(super) fn still_writes(container: &OriginalContainer, node: &str, data: &str
     let advice = match container.service.is_empty() {
         true => String::new(),
         false => format!(
-            ", or have a cluster admin take it over with `pontoon deploy --name {}` in its directory",
+            ", or have a cluster admin take it over with `pontoon deploy --compose-semantics \
+             --name {}` in its directory",
             container.project
         ),
     };
@@ -250,11 +266,17 @@ pub(crate) fn check_writers(
     present: &[AppService],
     takeover: Option<&Takeover>,
     facts: &Facts,
+    cache: &Cache,
 ) -> Result<(), String> {
     let new = new_data(desired, present);
     let repository = |image: &str| image.parse::<ImageReference>().ok().map(|image| image.name());
-    for (node, facts) in facts.iter().filter(|_| !new.is_empty()) {
-        if let Some(why) = &facts.engine_error {
+    // With Swarm semantics, only a certain second writer stops a deployment.
+    let is_strict = desired.semantics == Semantics::Compose && !new.is_empty();
+    let usable = BTreeSet::from_iter(
+        new.iter().flat_map(|(service, _)| nodes_meeting(cache, constraints(service))),
+    );
+    for (node, facts) in facts.iter().filter(|(node, _)| is_strict || usable.contains(*node)) {
+        if let Some(why) = facts.engine_error.as_ref().filter(|_| is_strict) {
             return Err(format!(
                 "cannot list the containers on node {node}, which may have this data: {why}"
             ));
