@@ -50,6 +50,8 @@ pub enum UploadError {
     Changed(String),
     #[error("the volume no longer has the earlier version of {0}")]
     Missing(String),
+    #[error("a later upload has replaced the service's files; the volume has them in {0}")]
+    Replaced(String),
     #[error(transparent)]
     Files(#[from] io::Error),
 }
@@ -164,6 +166,15 @@ impl ProjectDirectory {
         is_known: bool,
         download: &dyn Fn() -> io::Result<Box<dyn BufRead>>,
     ) -> Result<(), UploadError> {
+        // Reverting that upload would leave the service with neither its files nor the project's.
+        let later = self.ledger.history.iter().rev().take_while(|id| **id != wanted.id);
+        for id in later.filter(|id| is_known && !id.is_empty()) {
+            let kept = ledger::replaced(id, &self.files.in_top(""));
+            if self.files.metadata(&kept)?.is_some() {
+                return Err(UploadError::Replaced(kept));
+            }
+        }
+
         let mut contents = if is_known { Box::new(io::empty()) } else { download()? };
         let upload = if is_known {
             let manifest = self.ledger.manifest(&self.files, &wanted.id)?;
@@ -174,6 +185,7 @@ impl ProjectDirectory {
         let Upload { manifest, overwrite, .. } = &upload;
         let baseline = self.baseline()?.without(overwrite);
         self.stage(&baseline, &upload, &mut contents)?;
+        self.files.sync()?;
 
         // After the download, since another service may have written meanwhile.
         if self.files.has_top()? {

@@ -70,6 +70,7 @@ pub(super) fn finish(files: &VolumeFiles, ledger: &mut Ledger) -> io::Result<()>
         ledger.save(files)?;
     }
 
+    keep_late_writes(files, ledger, &pending)?;
     for path in &pending.removed {
         remove(files, path)?;
     }
@@ -88,6 +89,24 @@ pub(super) fn finish(files: &VolumeFiles, ledger: &mut Ledger) -> io::Result<()>
     };
     ledger.save(files)?;
     ledger.prune(files)
+}
+
+/// Saves what another service has written since the check for conflicts.
+fn keep_late_writes(
+    files: &VolumeFiles,
+    ledger: &Ledger,
+    pending: &ledger::Pending,
+) -> io::Result<()> {
+    let manifests = [ledger.manifest(files, &ledger.id)?, ledger.manifest(files, &pending.id)?];
+    for path in pending.removed.iter().chain(&pending.written) {
+        let Found::Content(content @ Content::File { .. }) = files.find(path)? else { continue };
+        let mut uploaded = manifests.iter().flatten().filter_map(|manifest| manifest.0.get(path));
+        if !uploaded.any(|entry| entry.content == content) {
+            let path = files.in_top(path);
+            files.rename(&path, &ledger::replaced(&pending.id, &path))?;
+        }
+    }
+    Ok(())
 }
 
 /// Keeps a file for a rollback, before it is replaced or deleted.

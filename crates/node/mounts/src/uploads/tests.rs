@@ -123,6 +123,9 @@ fn overwriting_replaces_only_the_chosen_path_and_keeps_what_it_had() {
     assert_eq!(setup.files(), "conf=2 db/a=laptop");
     let kept = setup.volume.path().join(ledger::replaced("3", "data/db/b"));
     assert_eq!(fs::read_to_string(kept).unwrap(), "live");
+
+    let outcome = setup.start(1, 4, b"").unwrap();
+    assert!(matches!(outcome, UploadOutcome::Skipped(UploadError::Replaced(_))), "{outcome:?}");
 }
 
 #[test]
@@ -168,8 +171,11 @@ fn the_next_start_completes_an_interrupted_upload() {
     let wanted = VolumeUpload { id: "2".to_owned(), serial: 2, ..VolumeUpload::default() };
     setup.open().prepare(&wanted, false, &|| Ok(Box::new(Cursor::new(upload.clone())))).unwrap();
     setup.open().files.rename(&ledger::staged("a"), "data/a").unwrap();
+    edit(&setup.top(), "b=late");
     setup.start(1, 1, b"").unwrap();
     assert_eq!(setup.files(), "a=2 b=2");
+    let kept = setup.volume.path().join(ledger::replaced("2", "data/b"));
+    assert_eq!(fs::read_to_string(kept).unwrap(), "late");
 }
 
 #[test]
