@@ -229,7 +229,8 @@ impl<'n> ProjectBind<'n> {
         };
         if listing.keys().all(is_placeholder) {
             return Err(format!(
-                "{source} is missing or empty; for data, use a volume, as in `NAME:{target}`"
+                "{source} is missing or empty; for data, use a volume, as in `NAME:{target}`, or \
+                 deploy with --compose-semantics"
             ));
         }
 
@@ -244,7 +245,7 @@ impl<'n> ProjectBind<'n> {
     fn meant_for_writing(&self, evidence: &str) -> String {
         format!(
             "the tasks would get a read-only copy of {}, but {evidence}; use a named volume for \
-             data, or add `:ro` if it is only read",
+             data, or add `:ro` if it is only read; --compose-semantics makes it a volume",
             self.source
         )
     }
