@@ -11,10 +11,10 @@ use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::listing::{DetailedListing, FileListing};
-use crate::pasted::IS_ALONE;
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
 
+pub(crate) const IS_ALONE: &str = "a pasted file has no other files, and no variables of a shell";
 /// The largest file. A config has a megabyte at most.
 const FILE_BYTES_MAX: usize = 4 << 20;
 /// The path that means the standard input.

@@ -10,7 +10,7 @@ use crate::budget::Budget;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
-use crate::files::{FileLoader, ProjectFiles};
+use crate::files::{FileLoader, IS_ALONE, ProjectFiles};
 use crate::include;
 use crate::project::{VARIABLE_NAME, checked};
 use crate::variables::{ComposeVariables, Expander};
@@ -33,7 +33,6 @@ const REFUSED: [(&str, &str); 8] = [
     ("configs.*.file", "write the text in `content`"),
     ("configs.*.environment", "write the text in `content`"),
 ];
-pub(crate) const IS_ALONE: &str = "a pasted file has no other files, and no variables of a shell";
 
 struct OneText<'t>(&'t str);
 
