@@ -125,7 +125,7 @@ impl Ledger {
         write(files, &manifest_path(id), manifest)?;
         self.history.retain(|known| known != id);
         self.history.push(id.to_owned());
-        // The first state has no ID, and couldn't be told from a volume that began empty.
+        // Keep the initial manifest, which has no ID. Without it, a rollback assumes no files.
         let oldest = self.history.iter().position(|known| !known.is_empty());
         if let Some(oldest) = oldest.filter(|_| self.history.len() > HISTORY_MAX + 1) {
             self.history.remove(oldest);
