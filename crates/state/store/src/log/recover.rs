@@ -131,7 +131,11 @@ fn list(dir: &Path, purpose: RecoveryPurpose) -> io::Result<Vec<(u64, PathBuf)>>
         } else if purpose == RecoveryPurpose::Open
             && (name.ends_with(".new") || name.ends_with(RECYCLED_SUFFIX))
         {
-            disk::remove_file(&path)?;
+            // The recycler of a log that was just closed may remove it first.
+            match disk::remove_file(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                result => result?,
+            }
         }
     }
     files.sort();
