@@ -243,15 +243,19 @@ impl TaggedSnapshot {
     /// The snapshot of images that belongs to this one of the cluster's state. Images are saved
     /// only when their list has changed, so it can be from a much earlier round. `None` if the
     /// cluster had never had a loaded image.
+    ///
+    /// It can also be from a later round: a `backup now` can begin before a scheduled round has
+    /// saved its state, and then only one of the two saves the images.
     #[must_use]
     pub fn images<'a>(&self, all: &'a [Self]) -> Option<&'a Self> {
         let fits = |other: &&Self| {
             other.tags.kind == BackupKind::Images
                 && other.snapshot.host == self.snapshot.host
-                && other.tags.round <= self.tags.round
+                && other.tags.round <= self.tags.round.max(self.snapshot.time)
         };
         let rank = |other: &&Self| {
-            (other.tags.writer == self.tags.writer, other.tags.round, other.snapshot.time)
+            let round = other.tags.round.min(self.tags.round);
+            (other.tags.writer == self.tags.writer, round, other.snapshot.time)
         };
         all.iter().filter(fits).max_by_key(rank)
     }
@@ -280,5 +284,34 @@ mod tests {
         assert_eq!((tags.volumes[1].uid.as_str(), tags.is_consistent), ("u2", false));
         assert_eq!(tags.to_strings(), strings);
         assert_eq!(BackupTags::parse(&strings[1..]), None);
+    }
+
+    fn saved(kind: BackupKind, round: &str, time: &str) -> TaggedSnapshot {
+        let at = |time: &str| format!("2026-01-05T{time}:00Z").parse().unwrap();
+        let tags = BackupTags::new(kind, at(round), "me", "a");
+        let snapshot = Snapshot {
+            id: time.to_owned(),
+            time: at(time),
+            host: "c".to_owned(),
+            tags: tags.to_strings(),
+            paths: Vec::new(),
+            files: 0,
+            bytes: 0,
+            added: 0,
+        };
+        TaggedSnapshot { snapshot, tags }
+    }
+
+    #[test]
+    fn a_state_gets_the_images_of_an_overlapping_round() {
+        let all = [
+            saved(BackupKind::Images, "09:00", "09:01"),
+            saved(BackupKind::Images, "10:01", "10:05"),
+        ];
+        let images_at = |time| saved(BackupKind::Cluster, "10:00", time).images(&all);
+
+        assert_eq!(images_at("10:00"), all.first());
+        assert_eq!(images_at("10:03"), all.last());
+        assert_eq!(images_at("10:06"), all.last());
     }
 }

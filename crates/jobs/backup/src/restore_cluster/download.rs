@@ -122,8 +122,7 @@ impl ChosenBackup {
         }
         let files = Staging::create(data_dir).map_err(|it| io_error("write in", data_dir, &it))?;
 
-        let images =
-            images::choose(&state, &self.snapshots).map(|it| (it, IMAGES_PATH, "the images"));
+        let images = state.images(&self.snapshots).map(|it| (it, IMAGES_PATH, "the images"));
         for (it, path, what) in [(&state, CLUSTER_PATH, "the state")].into_iter().chain(images) {
             let report = Arc::clone(report);
             let client = Client::new(self.request.repository.clone()).on_progress(move |step| {
