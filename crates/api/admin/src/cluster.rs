@@ -92,8 +92,12 @@ pub(crate) async fn leave(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Va
         let remaining_managers = managers.saturating_sub(1);
         redundancy_warning(remaining_managers)
     });
+    let remaining = match daemon.member().await {
+        Ok(member) => Some(member.running.remaining_data().await),
+        Err(_) => None,
+    };
     daemon.leave(options.force).await?;
-    Ok(json!({ "left": true, "warning": warning }))
+    Ok(json!({ "left": true, "remaining": remaining, "warning": warning }))
 }
 
 #[derive(Deserialize)]

@@ -27,7 +27,7 @@ use pontoon_manager::view::View;
 use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_store::{Read, Store};
-use pontoon_volumes::VolumeCoordinator;
+use pontoon_volumes::{RemainingData, VolumeCoordinator};
 use serde_json::Value;
 
 /// A node that runs in a cluster, for the time of one request.
@@ -59,6 +59,9 @@ pub trait RunningMember: Send + Sync {
 
     /// On a manager, the nodes that are outside of the cluster by accident.
     fn outsiders(&self) -> BoxFuture<'_, Conditions>;
+
+    /// What would stay on this server if it left now.
+    fn remaining_data(&self) -> BoxFuture<'_, RemainingData>;
 }
 
 /// The parts that only a manager has.

@@ -8,6 +8,7 @@ use pontoon_diagnosis::node::Conditions;
 use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
+use pontoon_volumes::RemainingData;
 
 use super::ClusterMember;
 
@@ -70,5 +71,11 @@ impl RunningMember for ClusterMember {
 
     fn outsiders(&self) -> BoxFuture<'_, Conditions> {
         Box::pin(ClusterMember::outsiders(self))
+    }
+
+    fn remaining_data(&self) -> BoxFuture<'_, RemainingData> {
+        let agent = self.inner.agent.clone();
+        let listing = tokio::task::spawn_blocking(move || RemainingData::of(&agent));
+        Box::pin(async { listing.await.unwrap_or_default() })
     }
 }

@@ -10,6 +10,7 @@ use pontoon_files::write_private;
 use pontoon_http::percent::encode;
 use pontoon_join::host;
 use pontoon_join::trial::addresses::describe_choice;
+use pontoon_volumes::RemainingData;
 use serde_json::{Value, json};
 
 use super::secret;
@@ -175,8 +176,9 @@ pub(super) async fn leave(
     let spinner = output::spinner("leaving the cluster …");
     let response = client.post("/pontoon/v1/leave", &json!({ "force": options.force })).await?;
     drop(spinner);
-    let mut message =
-        "This node has left its cluster. Its volumes, their copies, its images and its audit log remain."
+    let remaining = serde_json::from_value::<RemainingData>(response["remaining"].clone());
+    remaining.unwrap_or_default().to_string().lines().for_each(output::note);
+    let mut message = "This node has left its cluster. Its volumes, their copies, its images and its audit log remain."
             .to_owned();
     if options.force {
         message.push_str(

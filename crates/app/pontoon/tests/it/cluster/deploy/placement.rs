@@ -59,6 +59,9 @@ fn data_is_never_lost_or_split() {
             sequence.take(step);
             sequence.check_and_add_row();
         }
+
+        let shown = sequence.cluster.world.pontoon("a", &["leave", "--force"]).expect_ok().err;
+        assert!(shown.contains("stay on this server: shop_named"), "{shown}");
     }
 }
 
