@@ -2,6 +2,7 @@
 //! for the deployment, which then prepares the hosts and records the pins.
 
 mod locate;
+mod missing;
 mod needs;
 mod networks;
 #[cfg(test)]
@@ -48,6 +49,7 @@ impl Survey {
         for service in &desired.services {
             let needs = HostNeeds::of(&service.spec);
             query.paths.extend(needs.paths().cloned());
+            query.paths.extend(needs.devices);
             query.addresses.extend(needs.addresses);
         }
         let facts = match query == HostQuery::default() {
@@ -69,7 +71,10 @@ impl Survey {
             takeover,
             cache,
         };
-        Ok(Self { locations: locator.locate()?, networks })
+        let mut locations = locator.locate()?;
+        locations.warnings.extend(missing::devices(desired, &facts, cache));
+        locations.warnings.extend(missing::external_volumes(desired, takeover, cache));
+        Ok(Self { locations, networks })
     }
 
     /// Returns its warnings.

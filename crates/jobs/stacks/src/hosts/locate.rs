@@ -145,6 +145,12 @@ impl Locator<'_> {
         for paths in [&mut needs.written, &mut needs.read] {
             paths.retain(|path| self.nodes_with(path, |it| it.is_special).is_empty());
         }
+        // A device that all nodes have, such as /dev/net/tun, must not exclude those that join
+        // later.
+        needs.devices.retain(|device| {
+            let count = self.nodes_with(device, |it| it.missing == 0).len();
+            count > 0 && count < self.facts.len()
+        });
         needs
     }
 
@@ -240,6 +246,9 @@ impl Locator<'_> {
             prefer(&mut nodes, &running) || (has_home && prefer(&mut nodes, &earlier.nodes));
         let linked = linked_services(self.desired, service);
         prefer(&mut nodes, &self.volume_nodes(&linked));
+        for device in &needs.devices {
+            prefer(&mut nodes, &self.nodes_with(device, |it| it.missing == 0));
+        }
         let new_paths = needs
             .paths()
             .filter(|path| !is_settled || !(is_known(path) || written.contains(*path)));
@@ -378,11 +387,15 @@ impl Locator<'_> {
             other == node
                 || (needs.addresses.is_empty() && needs.paths().all(|path| has_same(other, path)))
         });
+        for device in &needs.devices {
+            let equipped = self.nodes_with(device, |it| it.missing == 0);
+            nodes.retain(|other| other == node || equipped.contains(other));
+        }
         let addresses = needs.addresses.iter().map(ToString::to_string);
         Pin {
             nodes,
             data: needs.written.clone(),
-            needs: needs.read.iter().cloned().chain(addresses).collect(),
+            needs: needs.read.iter().chain(&needs.devices).cloned().chain(addresses).collect(),
             previous: Nodes::new(),
         }
     }

@@ -19,13 +19,18 @@ pub(crate) struct HostNeeds {
     pub written: BTreeSet<String>,
     pub read: BTreeSet<String>,
     pub addresses: BTreeSet<IpAddr>,
+    pub devices: BTreeSet<String>,
 }
 
 impl HostNeeds {
     /// With Swarm semantics, only data pins a service.
     pub(crate) fn of(service: &AppService) -> Self {
         let addresses = service.bound_ports().map(|port| port.address).collect();
-        let mut needs = Self { addresses, ..Self::default() };
+        let containers = service.containers().filter(|container| container.compose.is_some());
+        let devices = containers.flat_map(|it| &it.devices).map(|it| it.path_on_host.clone());
+        // Other names are those of CDI, which the scheduler checks.
+        let devices = devices.filter(|path| path.starts_with("/dev/")).collect();
+        let mut needs = Self { addresses, devices, ..Self::default() };
         for mount in service.mounts() {
             let options = &mount.volume_options.driver_config.options;
             // The same test as that of the grant `host-path`.

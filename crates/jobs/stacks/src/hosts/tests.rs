@@ -109,3 +109,44 @@ fn system_paths_and_sockets_pin_nothing() {
         assert_eq!(nodes(&locate(source, [Files, Missing], &Pins::new()).unwrap()), "", "{source}");
     }
 }
+
+#[test]
+fn a_service_goes_to_the_nodes_with_its_device() {
+    let mut desired = desired("default", "shop", "services: {hub: {image: a, devices: [/dev/zb]}}");
+    desired.services[0].spec.container.compose = Some(Box::default());
+    let cache = &cluster();
+
+    for ([a, b], expected, warnings) in [
+        ([Missing, Empty], "b", 0),
+        ([Empty, Empty], "", 0),
+        ([Missing, Unknown], "", 0),
+        ([Missing, Missing], "", 1),
+    ] {
+        let mut facts = Facts::from_iter(facts_of("a", a).into_iter().chain(facts_of("b", b)));
+        for node in facts.values_mut() {
+            node.paths = [("/dev/zb".to_owned(), node.paths[PATH].clone())].into();
+        }
+        let locator = Locator {
+            desired: &desired,
+            present: &[],
+            earlier: &Pins::new(),
+            facts: &facts,
+            takeover: None,
+            cache,
+        };
+        assert_eq!(nodes(&locator.locate().unwrap()), expected, "{a:?} {b:?}");
+        assert_eq!(missing::devices(&desired, &facts, cache).len(), warnings, "{a:?} {b:?}");
+    }
+}
+
+#[test]
+fn a_missing_external_volume_causes_a_warning() {
+    let file = "services: {db: {image: a, volumes: ['own:/a', 'old:/b', /c]}}\n\
+                volumes: {own: {}, old: {external: true}}";
+    let mut desired = desired("default", "shop", file);
+    desired.semantics = Semantics::Compose;
+    assert_eq!(
+        missing::external_volumes(&desired, None, &cluster()),
+        ["no node has the external volume old, so it starts empty"]
+    );
+}
