@@ -69,7 +69,7 @@ impl StackGuard {
         self.complete_older(request, old.as_ref(), &mut new).await?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
-        self.admit_semantics(old.as_ref(), &mut new, request.user.is_master())
+        self.admit_semantics(&name, old.as_ref(), &mut new, request.user.is_master())
             .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
         new.metadata.namespace = Some(name.namespace.clone());
         new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());

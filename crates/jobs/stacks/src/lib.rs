@@ -51,7 +51,7 @@ pub use needs::{ImageNames, advice};
 pub use plan::obstacles;
 pub use planner::Planner;
 pub use previews::{NewPreview, labels_in_use, new_password, read_previews};
-pub use reader::{StackReader, off_runtime};
+pub use reader::{NeedsSwarm, StackReader, off_runtime};
 pub use source::{Generated, Source, SourceBuilder, build_of};
 pub use source_tree::{ClientTree, SourceTree};
 pub use uploads::DataOptions;

@@ -37,6 +37,16 @@ pub async fn off_runtime<T: Send + 'static>(
     work.await.map_err(|error| format!("read the project: {error}"))?
 }
 
+/// Why a new stack cannot have Compose semantics.
+#[derive(Debug, thiserror::Error)]
+pub enum NeedsSwarm {
+    #[error("Compose semantics need all nodes to be upgraded, and the managers for an hour")]
+    Upgrade,
+    /// They may be writing to the paths that would be copied to volumes.
+    #[error("it adopts running Swarm services; to get Compose semantics, remove those first")]
+    RunningServices,
+}
+
 /// Finds the objects of versions, and the grants that they need. Cheap to clone.
 #[derive(Clone)]
 pub struct StackReader {
@@ -51,15 +61,21 @@ impl StackReader {
         STACK_GRANTS.is_on(self.view.read().setting_annotations())
     }
 
-    /// Whether all managers and nodes can run a stack with Compose semantics.
-    #[must_use]
-    pub fn serves_compose(&self, objects: &Objects) -> bool {
-        objects.store().protocol() >= STACK_APPS_PROTOCOL
-            && self
-                .view
-                .read()
-                .list::<Node>(None)
-                .all(|node| serves_compose(node) || !node.is_ready())
+    /// Checks that a new stack can have Compose semantics.
+    ///
+    /// # Errors
+    /// Why it gets Swarm semantics instead.
+    pub fn check_compose(&self, name: &StackName, objects: &Objects) -> Result<(), NeedsSwarm> {
+        let cache = self.view.read();
+        let has_old_node =
+            cache.list::<Node>(None).any(|node| node.is_ready() && !serves_compose(node));
+        if has_old_node || objects.store().protocol() < STACK_APPS_PROTOCOL {
+            return Err(NeedsSwarm::Upgrade);
+        }
+        if needs::workloads_of(name, &cache).next().is_some() {
+            return Err(NeedsSwarm::RunningServices);
+        }
+        Ok(())
     }
 
     /// False in a rehearsal that does not allow Git.

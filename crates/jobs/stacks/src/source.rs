@@ -143,7 +143,7 @@ impl Source<'_> {
         &self,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<StackVersion, String> {
-        let (builds, paths, mut version) = self.read(self.earlier.clone()).await?;
+        let (builds, paths, mut version) = self.read(self.settings(builder)).await?;
         self.commit.clone_into(&mut version.commit);
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
@@ -194,14 +194,25 @@ impl Source<'_> {
         let desired =
             StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
         let data = builder.data_options();
-        let is_new = version.semantics == Semantics::Compose && !self.earlier.has_source();
-        if is_new && !data.host.reader.serves_compose(&data.host.objects) {
-            let why = "all nodes must be upgraded, and the managers for an hour";
-            return Err(format!("for --compose-semantics, {why}"));
-        }
         version.takeover = takeover::find(&data, &desired, &paths).await?;
         uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
         Ok(version)
+    }
+
+    /// The settings of the earlier version, with the semantics that a new stack can get.
+    fn settings(&self, builder: &mut dyn SourceBuilder) -> StackVersion {
+        let mut settings = self.earlier.clone();
+        if settings.semantics == Semantics::Compose
+            && !settings.has_source()
+            && settings.preview.is_none()
+        {
+            let host = builder.data_options().host;
+            if let Err(why) = host.reader.check_compose(self.stack, &host.objects) {
+                builder.note(&format!("warning: {} gets Swarm semantics: {why}", self.stack.name));
+                settings.semantics = Semantics::Swarm;
+            }
+        }
+        settings
     }
 
     /// Reads the files that [`Self::build`] would read, and returns the build contexts. It ignores

@@ -1,7 +1,7 @@
 //! Admits what comes with Compose semantics: the semantics themselves, pins and takeovers.
 
 use pontoon_model::names::ANNOTATION_PINS;
-use pontoon_model::stack::{STACK_APPS_PROTOCOL, Semantics, Stack};
+use pontoon_model::stack::{STACK_APPS_PROTOCOL, Semantics, Stack, StackName};
 
 use super::StackGuard;
 use super::plan::is_deployment;
@@ -9,6 +9,7 @@ use super::plan::is_deployment;
 impl StackGuard {
     pub(super) fn admit_semantics(
         &self,
+        name: &StackName,
         old: Option<&Stack>,
         new: &mut Stack,
         is_admin: bool,
@@ -25,6 +26,14 @@ impl StackGuard {
                 return Err("only a cluster admin can take over a Compose project");
             }
             new.spec.version.takeover = None;
+        }
+
+        // Clients ask for Compose semantics for every new stack.
+        if old.is_none()
+            && new.preview().is_none()
+            && self.reader.check_compose(name, &self.objects).is_err()
+        {
+            new.spec.version.semantics = Semantics::Swarm;
         }
 
         let spec = &new.spec;

@@ -14,7 +14,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  * @typedef {{files?: Record<string, string>, binaryFiles?: object, directory?: string, composeFiles?: string[],
  *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
  *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, stopped?: boolean,
- *   preview?: object}} Version
+ *   preview?: object, semantics?: 'swarm' | 'compose', projectVolumes?: object}} Version
  */
 /** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
 /** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} Harm */
@@ -128,6 +128,7 @@ export async function changeStack({ namespace, name }, change, { isNew, isDryRun
     /** @type {Stack & {apiVersion?: string, kind?: string}} */
     const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { namespace, name }, spec: { version: {} } };
     await change(json.spec);
+    if (!found) json.spec.version.semantics = 'compose';
     json.metadata.annotations = {
       ...json.metadata.annotations, 'pontoon.io/accept': accepted.join(',') || undefined, 'pontoon.io/exact-rollback': isExact ? 'true' : undefined,
     };

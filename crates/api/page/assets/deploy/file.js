@@ -73,9 +73,15 @@ export function fromFile(values) {
 /** @param {string} name @param {Input} input @returns {Promise<Plan>} */
 async function checkStack(name, { text, namespace, variables }) {
   const [stack, given] = [{ namespace, name }, parseVariables(variables)];
-  /** Like `pontoon deploy`, it inherits variables and domains. @param {Version | undefined} earlier @returns {Version} */
-  const after = (earlier) => ({ files: { [FILE]: text }, variables: { ...earlier?.variables, ...given }, domains: earlier?.domains });
   const present = (await findStack(stack))?.spec;
+  /** Like `pontoon deploy`, it inherits the stack's settings. @param {Version | undefined} earlier @returns {Version} */
+  const after = (earlier) => ({
+    files: { [FILE]: text },
+    variables: { ...earlier?.variables, ...given },
+    domains: earlier?.domains,
+    semantics: present ? earlier?.semantics : 'compose',
+    projectVolumes: earlier?.projectVolumes,
+  });
   const { services, notices } = await checkVersion(stack, after(present?.version));
   const warnings = [
     ...(present ? [`This replaces the version of ${name}${present.git ? ', until its branch has a new commit' : ''}.`] : []), ...notices];

@@ -101,7 +101,7 @@ pub struct DeployOptions {
     /// Replace this path of the project in its volume, even if a service has changed it
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template", "image"])]
     pub overwrite: Vec<String>,
-    /// Run the files as Docker Compose does, with `./data` as a volume; the stack keeps this
+    /// Switch a stack from before 0.6.0 to Compose semantics, which new stacks have by default
     #[arg(long)]
     pub compose_semantics: bool,
     /// Run all steps of the builds, even if they are cached

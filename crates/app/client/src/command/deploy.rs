@@ -75,6 +75,12 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     };
     let Some(stack) = written else { return Ok(()) };
 
+    if options.compose_semantics
+        && options.repository.git.is_none()
+        && stack.spec.version.semantics != Semantics::Compose
+    {
+        output::note("warning: --compose-semantics has no effect yet; use it again later");
+    }
     if options.detach {
         let text = format!(
             "{name} is being deployed; see `pontoon stack history {}`",
@@ -123,9 +129,11 @@ async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::
     Ok(())
 }
 
-/// A stack keeps its semantics until the user asks for those of Compose.
+/// A new stack gets Compose semantics, unless the manager finds that it can't. An existing stack
+/// keeps its semantics until the user opts in, and a preview has those of its parent.
 pub(super) fn semantics(spec: &StackSpec, options: &DeployOptions) -> Semantics {
-    if options.compose_semantics { Semantics::Compose } else { spec.version.semantics }
+    let is_new = !spec.version.has_source() && spec.version.preview.is_none() && spec.git.is_none();
+    if is_new || options.compose_semantics { Semantics::Compose } else { spec.version.semantics }
 }
 
 /// Sets what the options say for all sources of a stack.
@@ -264,6 +272,11 @@ fn check_version(
         !version.builds.is_empty()
             || (options.build_arg.is_empty() && options.app.target.is_none()),
         "--build-arg and --target are for builds, and {stack} builds nothing"
+    );
+
+    ensure!(
+        !options.compose_semantics || version.semantics == Semantics::Compose,
+        "{stack} cannot get --compose-semantics yet; nothing has changed"
     );
 
     for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {

@@ -248,8 +248,8 @@ pub(super) fn still_writes(container: &OriginalContainer, node: &str, data: &str
     let advice = match container.service.is_empty() {
         true => String::new(),
         false => format!(
-            ", or have a cluster admin take it over with `pontoon deploy --compose-semantics \
-             --name {}` in its directory",
+            ", or have a cluster admin take it over with `pontoon deploy --name {}` in its \
+             directory",
             container.project
         ),
     };

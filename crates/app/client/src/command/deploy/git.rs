@@ -8,7 +8,7 @@ use http::Method;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{AppSettings, GitSource, Semantics, Stack, StackSpec, StackVersion};
+use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
 use pontoon_model::stack_git::{
     KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, KEY_WEBHOOK, webhook_path,
 };
@@ -37,9 +37,13 @@ pub(super) async fn follow(
     let (client, given) = (deployer.client, &options.repository);
     let present = client.find_whole().await?.unwrap_or_default();
     let mut git = source(&present.known.spec, options, url)?;
-    git.compose_semantics |= super::semantics(&present.known.spec, options) == Semantics::Compose;
+    git.compose_semantics |= options.compose_semantics;
     let credentials = credentials(given)?;
+    let semantics = super::semantics(&present.known.spec, options);
     let edit = |spec: &mut StackSpec| {
+        if !spec.version.has_source() {
+            spec.version.semantics = semantics;
+        }
         if options.reset.contains(&KeptOption::Shell) {
             spec.version.environment.clear();
         }

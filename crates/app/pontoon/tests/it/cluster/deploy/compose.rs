@@ -8,7 +8,8 @@ use super::{Cluster, QUICK, assert_refused};
 pub(super) fn a_migration_runs_from_a_copied_directory(cluster: &Cluster) {
     let file = format!(
         "services:
-  migrate: {{image: box:1, command: /tools/bin/migrate, volumes: ['./tools:/tools', /tools/cache]}}
+  migrate: {{image: box:1, command: /tools/bin/migrate,
+    volumes: ['./tools:/tools:ro', /tools/cache]}}
   web: {{image: box:1, command: [sh, -c, 'sleep 4; httpd -f'], expose: [80], {QUICK},
     depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}
   front: {{image: bare:1, command: /bin/busybox httpd -f, ports: [80], depends_on: [web], {QUICK}}}"

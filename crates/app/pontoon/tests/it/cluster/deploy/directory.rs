@@ -154,12 +154,6 @@ pub(super) fn a_compose_file_has_steps_sidecars_and_files(cluster: &Cluster) {
     });
     cluster.wait_for_page("https://shop.test/banner", "closed");
 
-    cluster.write("shop", &[("compose.yaml", &SHOP.replace("./banner:/www/banner:ro", ".:/data"))]);
-    let error = dev("deploy").expect_error();
-    assert!(
-        error.contains("services.web.volumes") && error.contains("use a named volume"),
-        "{error}"
-    );
     cluster.remove("shop");
     assert!(cluster.root("volume ls").contains("shop_data"));
 }

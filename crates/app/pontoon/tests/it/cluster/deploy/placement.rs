@@ -100,7 +100,7 @@ impl Sequence {
         });
         let file = format!("services: {{db: {service}}}\nvolumes: {{named: {{}}}}");
         let directory = self.cluster.write("shop", &[("compose.yaml", &file)]);
-        self.cluster.root(&format!("deploy {} --compose-semantics --yes", directory.display()));
+        self.cluster.root(&format!("deploy {} --yes", directory.display()));
     }
 
     fn check_and_add_row(&mut self) {

@@ -18,7 +18,7 @@ pub(super) fn an_upload_never_replaces_what_the_service_wrote(cluster: &Cluster)
     let directory = cluster.write("notes", &[("compose.yaml", &NOTES.replace("QUICK", QUICK))]);
     let files = || exec(cluster, "notes_app", "cat /data/config /data/rows");
     cluster.write("notes/data", &[("config", "one "), ("rows", "seed")]);
-    cluster.dev(&directory, "deploy --compose-semantics").expect_ok();
+    cluster.dev(&directory, "deploy").expect_ok();
     assert_eq!(files(), "one seed");
 
     exec(cluster, "notes_app", "printf live > /data/rows");
@@ -81,8 +81,8 @@ pub(super) fn containers_see_the_same_after_a_takeover(cluster: &Cluster) {
     under_compose(("app", "echo row > /rows/row && echo home > /pages/home"));
     let expected = PROBES.map(under_compose);
 
-    assert_refused(cluster.dev(&directory, "deploy --compose-semantics --yes"), &["wiki_rows"]);
-    cluster.root(&format!("deploy {} --compose-semantics --yes", directory.display()));
+    assert_refused(cluster.dev(&directory, "deploy --yes"), &["wiki_rows"]);
+    cluster.root(&format!("deploy {} --yes", directory.display()));
 
     let seen = PROBES.map(|(service, command)| exec(cluster, &format!("wiki_{service}"), command));
     assert_eq!(seen, expected);

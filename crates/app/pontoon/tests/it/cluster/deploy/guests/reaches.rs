@@ -29,7 +29,7 @@ pub(super) const HARMLESS: &[Reach] = &[
     ("cap_add: [CHOWN], security_opt: [no-new-privileges], ulimits: {nofile: 99}", "", ""),
     ("sysctls: {net.ipv4.tcp_syncookies: 1}", "", ""),
     // These have no effect, with a warning.
-    ("pid: host, ipc: host, uts: host, userns_mode: host, cgroup: host", "", ""),
+    ("uts: host, userns_mode: host, cgroup: host", "", ""),
     ("networks: [n@]", "networks: {n@: {name: free}}", ""),
     ("secrets: [s@]", "secrets: {s@: {name: free, file: content}}", ""),
     ("configs: [c@]", "configs: {c@: {name: free, content: text}}", ""),
@@ -184,6 +184,8 @@ pub(super) const OF_NODES: &[Reach] = &[
         "volumes: {v@: {driver_opts: {type: overlay, device: overlay, o: 'lowerdir=<DIR>/@'}}}",
         "privilege=path-or-device-of-the-node",
     ),
+    ("pid: host", "", "privilege=host-pid"),
+    ("ipc: host", "", "privilege=host-ipc"),
     ("network_mode: host", "", "privilege=host-network"),
     ("networks: [n@]", "networks: {n@: {external: true, name: host}}", "privilege=host-network"),
     ("ports: [{target: 80, published: 8301, mode: host}]", "", "host-port=8301"),
