@@ -154,7 +154,7 @@ pub(crate) fn translate(
     add_lone_networks(&active, &scope, &mut objects.networks)?;
     let mut services = translate_services(&active, &scope, &objects, &mut notices)?;
     let placed = semantics::place_binds(&mut services, &scope, &objects, &mut notices)?;
-    semantics::reserve_addresses(&services, &mut objects.networks)?;
+    semantics::reserve_addresses(&mut services, &mut objects.networks)?;
     let bound_files = Vec::from_iter(services.iter().flat_map(|one| one.bound_files.clone()));
     let hidden = objects.configs.extract_if(.., |_, config| config.is_hidden(&scope));
     let hidden = BTreeMap::from_iter(hidden);

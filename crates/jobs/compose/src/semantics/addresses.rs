@@ -58,14 +58,14 @@ pub(crate) fn read_address(
 
 /// Checks the fixed addresses, and keeps them out of the range from which others get theirs.
 pub(crate) fn reserve_addresses(
-    services: &[StackService],
+    services: &mut [StackService],
     networks: &mut BTreeMap<String, DeclaredObject<AppNetwork>>,
 ) -> ComposeResult<()> {
     for network in networks.values_mut() {
         let subnet: Option<Ipv4Net> =
             network.request.as_ref().and_then(|it| it.range()?.subnet.as_ref()?.parse().ok());
         let mut fixed = Vec::new();
-        for service in services {
+        for service in services.iter_mut() {
             let compose = service.spec.container.compose.as_ref();
             let Some(address) = compose.and_then(|it| it.addresses.get(&network.name)) else {
                 continue;
@@ -78,6 +78,11 @@ pub(crate) fn reserve_addresses(
                 "needs a network whose `ipam` has a subnet with that address"
             } else {
                 fixed.push(*address);
+                // Its name resolves to this address, unless published ports need a virtual one.
+                let endpoint = &mut service.spec.endpoint;
+                if endpoint.mode.is_empty() && endpoint.ports.is_empty() {
+                    "dnsrr".clone_into(&mut endpoint.mode);
+                }
                 continue;
             };
             let place = service.place.of_part(&ServicePart::Networks);

@@ -1,6 +1,7 @@
 //! `pontoon deploy` from another computer, kept stacks, deployments from Git, and the registry.
 
 mod compose;
+mod differential;
 mod directory;
 mod generated;
 mod git;
