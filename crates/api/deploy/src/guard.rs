@@ -69,8 +69,11 @@ impl StackGuard {
         self.complete_older(request, old.as_ref(), &mut new).await?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
-        self.admit_semantics(&name, old.as_ref(), &mut new, request.user.is_master())
-            .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
+        semantics::keep_pins(old.as_ref(), &mut new);
+        if !request.user.is_master() {
+            semantics::refuse_takeover(old.as_ref(), &mut new)
+                .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
+        }
         new.metadata.namespace = Some(name.namespace.clone());
         new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
         if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
@@ -95,6 +98,9 @@ impl StackGuard {
             None => Vec::new(),
         };
         plan::settle_rollback(old.as_ref(), &mut new, &history);
+        let check = || self.reader.check_compose(&name, &self.objects);
+        semantics::settle(old.as_ref().map(|old| &old.spec), &mut new.spec, check)
+            .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
 
         let needs = self.needs(&name, old.as_ref(), &new).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };

@@ -110,7 +110,9 @@ impl Template {
         mut fill: impl FnMut(VariableKind) -> Option<String>,
     ) -> Result<StackVersion, ComposeError> {
         let files = [("compose.yaml".to_owned(), self.text.clone())].into();
-        let mut version = StackVersion { files, ..StackVersion::default() }.inheriting(earlier);
+        let version =
+            StackVersion { files, semantics: earlier.semantics, ..StackVersion::default() };
+        let mut version = version.inheriting(earlier);
         for TemplateVariable { name, kind, default, .. } in &self.variables {
             let known = version.variables.get(name).or(default.as_ref()).cloned();
             let option = if *kind == VariableKind::Host {

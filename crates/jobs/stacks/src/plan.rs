@@ -69,6 +69,7 @@ impl Transition<'_> {
         }
 
         let mut changes = Vec::from_iter(source::change(self));
+        changes.extend(source::semantics(self));
         changes.extend(services::changes(desired, &before, cache));
         changes.extend(variables::changes(self, &before, &after, cache));
         changes.extend(domains);

@@ -128,7 +128,6 @@ export async function changeStack({ namespace, name }, change, { isNew, isDryRun
     /** @type {Stack & {apiVersion?: string, kind?: string}} */
     const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { namespace, name }, spec: { version: {} } };
     await change(json.spec);
-    if (!found) json.spec.version.semantics = 'compose';
     json.metadata.annotations = {
       ...json.metadata.annotations, 'pontoon.io/accept': accepted.join(',') || undefined, 'pontoon.io/exact-rollback': isExact ? 'true' : undefined,
     };
@@ -148,6 +147,7 @@ export async function changeStack({ namespace, name }, change, { isNew, isDryRun
 export const deployChange = (name, change, options) => changeStack(name, async (spec) => {
   Object.assign(spec, { request: randomText(), rollbackTo: undefined });
   change(spec);
+  if (options?.isNew) spec.version.semantics = 'compose';
   if (hasSource(spec.version)) await checkVersion(name, spec.version);
   else if (spec.git) spec.git.request = spec.request;
 }, options);

@@ -73,6 +73,7 @@ export async function follow(stack, values, which, change) {
 
   const { metadata: { uid } } = await changeStack(stack, (spec) => {
     spec.git = { app: present?.app, ...same, url, branch, directory, secretName: created || same?.secretName, request: randomText() };
+    if (which === 'new') spec.version.semantics = 'compose';
     change?.(spec);
   }, { isNew: which === 'new' }).catch(async (error) => {
     if (created) await request(pathOf(secretRef(namespace, created)), { method: 'DELETE' }).catch(() => undefined);

@@ -75,11 +75,13 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     };
     let Some(stack) = written else { return Ok(()) };
 
-    if options.compose_semantics
-        && options.repository.git.is_none()
-        && stack.spec.version.semantics != Semantics::Compose
-    {
-        output::note("warning: --compose-semantics has no effect yet; use it again later");
+    // For a directory, the manager has said so already.
+    let is_new = stack.status.current == 0
+        && (options.repository.git.is_some() || options.template.is_some());
+    if is_new && stack.spec.version.semantics == Semantics::Swarm {
+        output::note(&format!(
+            "warning: {name} has Swarm semantics; deploy with --compose-semantics to switch"
+        ));
     }
     if options.detach {
         let text = format!(

@@ -97,10 +97,12 @@ pub(super) async fn deploy(
     let client = deployer.client;
     let template = find(client.cluster, name).await?;
     let present = client.find_whole().await?.unwrap_or_default();
+    let mut wanted = present.known.clone();
+    wanted.spec.version.semantics = super::deploy::semantics(&wanted.spec, options);
     let order = TemplateOrder {
         name: template.name,
         text: template.text,
-        spec: present.json()["spec"].take(),
+        spec: present.edited(&wanted)["spec"].take(),
         hosts: options.app.host.clone(),
         variables: options.env.iter().cloned().collect(),
         old_volume: old_volume(client).await,
@@ -117,7 +119,7 @@ pub(super) async fn deploy(
             client.name
         );
         spec.version = version.known.clone();
-        spec.version.semantics = super::deploy::semantics(earlier, options);
+
         (spec.request, spec.rollback_to) = (request.clone(), None);
         super::deploy::apply_options(spec, options);
         Ok(())

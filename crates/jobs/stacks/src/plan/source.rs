@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use pontoon_model::stack::{ProjectOrigin, StackVersion};
+use pontoon_model::stack::{ProjectOrigin, Semantics, StackVersion};
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 
 use super::{LINES_MAX, Transition, cut};
@@ -68,6 +68,15 @@ pub(super) fn change(transition: &Transition<'_>) -> Option<PlannedChange> {
     let (old, new) = origins(transition)?;
     let detail = format!("in place of {old}");
     Some(PlannedChange::new(PlannedAction::Change, PlannedKind::Source, &new, &detail))
+}
+
+pub(super) fn semantics(transition: &Transition<'_>) -> Option<PlannedChange> {
+    let detail = match (transition.old?.semantics, transition.new.semantics) {
+        (Semantics::Swarm, Semantics::Compose) => "from Swarm to Compose",
+        (Semantics::Compose, Semantics::Swarm) => "from Compose back to Swarm",
+        _ => return None,
+    };
+    Some(PlannedChange::new(PlannedAction::Change, PlannedKind::Source, "semantics", detail))
 }
 
 /// Another project would get the stack, with its variables and volumes, and drop its sites. Either

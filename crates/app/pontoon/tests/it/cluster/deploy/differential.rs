@@ -5,7 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 
-use super::{Cluster, QUICK, build_box};
+use super::{Cluster, QUICK, build_box, semantics};
 use crate::harness::{require, scenario};
 use crate::world::{machines, wait_until};
 
@@ -15,6 +15,7 @@ scenario!(one_node: set_up => [
     names_and_addresses_are_the_same,
     the_start_order_is_the_same,
     a_failed_takeover_restores_the_containers,
+    semantics::a_swarm_stack_keeps_its_semantics_until_it_opts_in,
 ]);
 
 fn set_up() -> Option<Cluster> {

@@ -94,3 +94,22 @@ pub(super) fn containers_see_the_same_after_a_takeover(cluster: &Cluster) {
 
     cluster.root("stack rm wiki");
 }
+
+pub(super) fn a_swarm_stack_keeps_its_semantics_until_it_opts_in(cluster: &Cluster) {
+    let file = NOTES.replace("QUICK", QUICK).replace("./data:/data", "./conf:/conf");
+    let directory = cluster.write("older", &[("compose.yaml", &file)]).display().to_string();
+    cluster.write("older/conf", &[("app.ini", "one")]);
+    cluster.root(&format!("compose -f {directory}/compose.yaml up"));
+    let write = || exec(cluster, "older_app", "touch /conf/app.ini || printf read-only");
+
+    let deploy = |option| cluster.world.pontoon("a", &["deploy", &directory, "--yes", option]);
+    assert_refused(deploy("--compose-semantics"), &["adopts running Swarm services"]);
+    for _ in 0..2 {
+        deploy("--no-cache").expect_ok();
+        assert_eq!(write(), "read-only");
+    }
+
+    let shown = deploy("--compose-semantics").expect_ok().err;
+    assert!(shown.contains("from Swarm to Compose"), "{shown}");
+    assert_eq!(write(), "");
+}
