@@ -405,6 +405,8 @@ pub const LABEL_EPHEMERAL_VOLUMES: &str = "pontoon.ephemeral-volumes";
 pub const ANNOTATION_HANDOVERS: &str = "pontoon.io/handovers";
 /// `true` on a node whose version carries them out.
 pub const ANNOTATION_SERVES_HANDOVERS: &str = "pontoon.io/serves-handovers";
+/// On a volume, the path of the project that it stands for. A claim has it as an annotation.
+pub const LABEL_PROJECT_PATH: &str = "pontoon.project-path";
 /// `true` on a node whose version runs stacks with Compose semantics.
 pub const ANNOTATION_SERVES_COMPOSE: &str = "pontoon.io/serves-compose";
 /// The nodes to which host paths tie the services of a stack. The leader sets it on the stack.

@@ -343,11 +343,14 @@ impl App {
             app.project_paths.iter().filter(|it| !version.project_volumes.contains_key(&it.key))
         {
             let mut files = version.files.keys().chain(version.binary_files.keys());
-            if files.any(|file| Path::new("/").join(file).starts_with(&path.source)) {
+            if !path.is_written
+                || files.any(|file| Path::new("/").join(file).starts_with(&path.source))
+            {
                 let why =
                     "would be an empty volume; run `pontoon deploy` in the project to upload it";
                 return Err(ComposeError::new(format!("{} {why}", path.shown())));
             }
+            app.notices.push(format!("{} is a volume without the project's files", path.shown()));
         }
         take_build_secrets(&mut app);
         app.use_builds(&version.builds)?;

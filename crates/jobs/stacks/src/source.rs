@@ -123,6 +123,9 @@ pub trait SourceBuilder {
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>>;
 }
 
+/// The images to build, the paths to upload, and the version without either.
+type Project = (Vec<ImageBuild>, Vec<ProjectPath>, StackVersion);
+
 /// The source of a stack.
 pub struct Source<'s> {
     pub stack: &'s StackName,
@@ -143,7 +146,7 @@ impl Source<'_> {
         &self,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<StackVersion, String> {
-        let (builds, paths, mut version) = self.read(self.settings(builder)).await?;
+        let (builds, paths, mut version) = self.read_with_volumes(builder).await?;
         self.commit.clone_into(&mut version.commit);
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
@@ -197,6 +200,28 @@ impl Source<'_> {
         version.takeover = takeover::find(&data, &desired, &paths).await?;
         uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
         Ok(version)
+    }
+
+    /// Reads the project so that each path stays in the volume that has its data.
+    async fn read_with_volumes(
+        &self,
+        builder: &mut (dyn SourceBuilder + Send),
+    ) -> Result<Project, String> {
+        let mut settings = self.settings(builder);
+        let (builds, paths, version) = self.read(settings.clone()).await?;
+        let existing = match paths.is_empty() {
+            true => Vec::new(),
+            false => {
+                uploads::overlapping(self.stack, &paths, &builder.data_options().host.view.read())
+            }
+        };
+        if existing.iter().all(|key| version.project_volumes.contains_key(key)) {
+            return Ok((builds, paths, version));
+        }
+        for key in existing {
+            settings.project_volumes.entry(key).or_default();
+        }
+        self.read(settings).await
     }
 
     /// The settings of the earlier version, with the semantics that a new stack can get.
@@ -256,11 +281,7 @@ impl Source<'_> {
         }
     }
 
-    /// The images to build, the paths to upload, and the version without either.
-    async fn read(
-        &self,
-        earlier: StackVersion,
-    ) -> Result<(Vec<ImageBuild>, Vec<ProjectPath>, StackVersion), String> {
+    async fn read(&self, earlier: StackVersion) -> Result<Project, String> {
         let name = self.stack.clone();
         let read = move |options: &ProjectOptions, tree: &SourceTree| {
             let (stack, version) = pontoon_compose::snapshot(&name, options, tree, &earlier)?;

@@ -1,6 +1,7 @@
 //! Receives what has changed in the paths of a project that are volumes. The rules are in
 //! `pontoon-uploads`, and a volume gets its upload when the next task starts.
 
+mod existing;
 mod rollout;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use pontoon_volumes::ClaimName;
 use pontoon_volumes::uploads::{UploadName, UploadSpool, VolumeState};
 use tokio::task::spawn_blocking;
 
+pub(crate) use self::existing::overlapping;
 pub(crate) use self::rollout::{discard, number, plan, verify};
 use crate::source::Source;
 use crate::volumes::claims_of;

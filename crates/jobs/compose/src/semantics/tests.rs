@@ -101,3 +101,18 @@ fn what_cannot_work_is_refused_at_its_place() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_pasted_file_cannot_turn_configuration_into_an_empty_volume() {
+    let paste = |mount: &str| {
+        let text = format!("services: {{web: {{image: a, volumes: [{mount}]}}}}");
+        let files = [("compose.yaml".to_owned(), text)].into();
+        let version = StackVersion { files, semantics: Semantics::Compose, ..Default::default() };
+        load_kept(&StackName::new("default", "shop"), &version)
+    };
+    assert!(paste("./conf:/a:ro").unwrap_err().to_string().contains("./conf would be an empty"));
+    assert_eq!(
+        paste("./data:/a").unwrap().notices,
+        ["./data is a volume without the project's files"]
+    );
+}

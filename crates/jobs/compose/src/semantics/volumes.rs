@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::docker::VolumeUpload;
-use pontoon_model::names::{LABEL_EXACT_DEVICE, STORAGE_CLASS_LOCAL};
+use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH, STORAGE_CLASS_LOCAL};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -150,6 +150,7 @@ impl<'v> ProjectVolumes<'v> {
         let mut declared =
             self.objects.volumes.get(&name).map(|it| it.options.clone()).unwrap_or_default();
         options.labels = self.scope.labels(declared.labels);
+        options.labels.insert(LABEL_PROJECT_PATH.to_owned(), key.clone());
         if self.scope.has_claims() {
             let needed = self.kept.volumes.get(&key).map_or(0, |record| record.size).max(1);
             let size = declared.driver_config.options.remove("size");

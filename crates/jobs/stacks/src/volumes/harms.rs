@@ -7,7 +7,7 @@ use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
 use pontoon_image::{ImageConfig, ImageReference};
-use pontoon_model::names::LABEL_LEAVE_VOLUMES;
+use pontoon_model::names::{LABEL_LEAVE_VOLUMES, LABEL_PROJECT_PATH};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::build_prefix;
 use pontoon_model::stack_plan::Harm;
@@ -192,6 +192,21 @@ impl Comparison<'_> {
         common
     }
 
+    /// Whether a reader would get the project's files in place of those that another service wrote.
+    fn gets_stale_copy(&self, volume: &Mounted, reader: &AppService) -> bool {
+        let target = &volume.mount.target;
+        let has_copy = reader.containers().any(|container| {
+            container.directories.iter().any(|directory| directory.target == *target)
+                || container.config.secrets.iter().any(|secret| secret.file.name == *target)
+        });
+        let writes = |service: &AppService| {
+            service.mounts().any(|it| it.source == volume.mount.source && !it.read_only)
+        };
+        has_copy
+            && volume.mount.volume_options.labels.contains_key(LABEL_PROJECT_PATH)
+            && present_specs(self.desired, self.cache).iter().any(writes)
+    }
+
     /// The volumes that a service loses, unless it has filled the one in their place.
     fn dropped(&self, service: &DesiredService, old: &AppService) -> Vec<Finding> {
         let new = Mounted::all(&service.spec);
@@ -207,7 +222,7 @@ impl Comparison<'_> {
                         && !successor.is_empty(&self.desired.name.namespace, self.cache)
                 }
                 None if volume.is_unnamed() => is_ephemeral(container, None, &path),
-                None => volume.mount.read_only,
+                None => volume.mount.read_only && !self.gets_stale_copy(&volume, &service.spec),
             };
             // At another path, only a changed program would find the files.
             let is_moved = new.iter().any(|new| new.id() == volume.id());
@@ -220,6 +235,9 @@ impl Comparison<'_> {
             let source = if has_one { &name } else { &volume.mount.source };
             let advice = match successor {
                 Some(new) if new.name() == name => "leave its driver as it is".to_owned(),
+                _ if let Some(key) = volume.mount.volume_options.labels.get(LABEL_PROJECT_PATH) => {
+                    format!("keep a mount of ./{key} without `:ro`")
+                }
                 _ => match source.strip_prefix(&format!("{}_", self.desired.name.name)) {
                     Some(own) if !own.contains("{{") => format!("mount {own}:{path}"),
                     _ => format!("mount a volume with `name: {source}` there"),

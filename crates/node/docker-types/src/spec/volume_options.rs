@@ -5,11 +5,11 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_model::backups::ClaimOptions;
 use pontoon_model::copy_schedule::CopySchedule;
 use pontoon_model::docker_volumes::{OPTION_PREFIX, is_option, options};
-use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_model::names::{
     ANNOTATION_COPIES, ANNOTATION_DOCKER_NAME, ANNOTATION_ERASE_ON_DELETE,
     ANNOTATION_PRE_DEPLOY_COPY,
 };
+use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_PROJECT_PATH};
 use pontoon_model::quantity;
 use pontoon_model::validate::name::label_value;
 use pontoon_model::volume_undo::parse_pre_deploy_copy;
@@ -139,6 +139,9 @@ impl TaskMount {
             (object_name(&self.source), options(&self.volume_options.labels));
         if name != self.source {
             annotations.insert(ANNOTATION_DOCKER_NAME.to_owned(), self.source.clone());
+        }
+        if let Some(path) = self.volume_options.labels.get(LABEL_PROJECT_PATH) {
+            annotations.insert(LABEL_PROJECT_PATH.to_owned(), path.clone());
         }
         let mut claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim",

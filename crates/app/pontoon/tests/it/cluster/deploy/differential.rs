@@ -16,6 +16,7 @@ scenario!(one_node: set_up => [
     the_start_order_is_the_same,
     a_failed_takeover_restores_the_containers,
     semantics::a_swarm_stack_keeps_its_semantics_until_it_opts_in,
+    semantics::a_nested_path_keeps_its_data_when_the_stack_is_recreated,
 ]);
 
 fn set_up() -> Option<Cluster> {

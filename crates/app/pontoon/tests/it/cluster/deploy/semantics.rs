@@ -113,3 +113,20 @@ pub(super) fn a_swarm_stack_keeps_its_semantics_until_it_opts_in(cluster: &Clust
     assert!(shown.contains("from Swarm to Compose"), "{shown}");
     assert_eq!(write(), "");
 }
+
+pub(super) fn a_nested_path_keeps_its_data_when_the_stack_is_recreated(cluster: &Cluster) {
+    for namespace in ["default", "other"] {
+        let deploy = |mounts: &str| {
+            let file = NOTES.replace("QUICK", QUICK).replace("'./data:/data'", mounts);
+            let directory = cluster.write("nested", &[("compose.yaml", &file)]);
+            cluster.root(&format!("deploy -n {namespace} {}", directory.display()));
+        };
+        let run = |line: &str| cluster.root(&format!("exec -n {namespace} nested_app -- {line}"));
+        deploy("./data/db:/db");
+        run("touch /db/row");
+        cluster.root(&format!("stack rm -n {namespace} nested"));
+
+        deploy("./data:/all");
+        assert_eq!(run("ls /all/db"), "row\n");
+    }
+}
