@@ -162,6 +162,8 @@ pub struct Upload {
     pub files: BTreeSet<String>,
     /// The paths that the user has chosen to replace, whatever the service wrote there.
     pub overwrite: Vec<String>,
+    /// Whether it was made for an empty volume, which then becomes a preview's copy of another.
+    pub is_for_copy: bool,
 }
 
 impl Upload {
@@ -171,7 +173,7 @@ impl Upload {
         let baseline = baseline.without(&overwrite);
         let changed = manifest.changed_since(&baseline).filter(|(_, entry)| entry.size() > 0);
         let files = changed.map(|(path, _)| path.clone()).collect();
-        Self { manifest, files, overwrite }
+        Self { manifest, files, overwrite, is_for_copy: false }
     }
 
     /// The path and the size of each included file, in the order of their contents.

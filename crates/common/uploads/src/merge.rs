@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::manifest::{Content, Entry, Manifest, is_within, parent};
 
-/// A larger directory is data, so deleting its files in the project doesn't delete them in the
-/// volume.
+/// A larger writable directory is data, so deleting its files in the project doesn't delete them
+/// in the volume.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// The search for conflicts ends after this many.
 const CONFLICTS_MAX: usize = 5;
@@ -57,22 +57,11 @@ pub fn compare(
     baseline: &Manifest,
     project: &Manifest,
     overwrite: &[String],
+    is_written: bool,
     live: &dyn LiveFiles,
 ) -> io::Result<Comparison> {
     let baseline = &baseline.without(overwrite);
-    let mut target = project.clone();
-    let mut kept_files = 0;
-    // A colleague's checkout lacks the data that Git ignores, which must not delete that data.
-    let has_removals = project.removed_since(baseline).next().is_some();
-    if has_removals && !(project.has_data() && is_only_config(baseline, live)?) {
-        for (path, entry) in project.removed_since(baseline) {
-            if target.has_parent(path) {
-                target.0.insert(path.clone(), entry.clone());
-                kept_files += usize::from(!entry.is_directory());
-            }
-        }
-    }
-
+    let (mut target, kept_files) = keep_data(baseline, project, is_written, live)?;
     let conflicts = conflicts(baseline, &target, overwrite, live)?;
     if !conflicts.is_empty() {
         let is_chosen = |path: &str| {
@@ -84,11 +73,34 @@ pub fn compare(
     Ok(Comparison { target, conflicts, kept_files })
 }
 
-/// Whether the volume is small, and the service has written nothing to it.
-fn is_only_config(baseline: &Manifest, live: &dyn LiveFiles) -> io::Result<bool> {
-    if baseline.bytes() > CONFIG_BYTES_MAX {
-        return Ok(false);
+/// The project's manifest with the files that it lacks but the volume keeps, and their number. A
+/// colleague's checkout lacks the data that Git ignores, which must not delete that data.
+///
+/// # Errors
+/// If the volume cannot be read.
+pub fn keep_data(
+    baseline: &Manifest,
+    project: &Manifest,
+    is_written: bool,
+    live: &dyn LiveFiles,
+) -> io::Result<(Manifest, usize)> {
+    let mut target = project.clone();
+    let mut kept_files = 0;
+    let may_be_config = project.has_data() && (!is_written || baseline.bytes() <= CONFIG_BYTES_MAX);
+    let has_removals = project.removed_since(baseline).next().is_some();
+    if has_removals && !(may_be_config && is_untouched(baseline, live)?) {
+        for (path, entry) in project.removed_since(baseline) {
+            if target.has_parent(path) {
+                target.0.insert(path.clone(), entry.clone());
+                kept_files += usize::from(!entry.is_directory());
+            }
+        }
     }
+    Ok((target, kept_files))
+}
+
+/// Whether the service has written nothing to the volume.
+fn is_untouched(baseline: &Manifest, live: &dyn LiveFiles) -> io::Result<bool> {
     for (path, entry) in &baseline.0 {
         if live.find(path)? != expected(Some(entry)) {
             return Ok(false);

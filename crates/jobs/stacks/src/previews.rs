@@ -4,7 +4,7 @@
 mod branches;
 mod child;
 mod claims;
-mod originals;
+pub(crate) mod originals;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -20,6 +20,7 @@ use tokio::task::spawn_blocking;
 
 pub(crate) use self::existing::overlapping;
 pub(crate) use self::rollout::{discard, number, plan, verify};
+use crate::previews::originals::has_opted_out;
 use crate::source::Source;
 use crate::volumes::claims_of;
 use crate::{StackHost, takeover};
@@ -120,7 +121,9 @@ struct Uploader<'u> {
 impl Uploader<'_> {
     async fn run(&self, earlier: &ProjectVolume, note: Note<'_>) -> Result<ProjectVolume, String> {
         let claim = claim_of(self.host, &self.source.stack.namespace, self.path);
-        if self.is_copied && claim == Ok(None) {
+        let volume = Mounted { container: 0, mount: self.path.mount.clone() };
+        let starts_empty = self.source.earlier.preview.is_some() && has_opted_out(&volume);
+        if starts_empty || (self.is_copied && claim == Ok(None)) {
             return Ok(ProjectVolume::default());
         }
         let project = self.read_project(claim != Ok(None), note).await?;
@@ -141,6 +144,7 @@ impl Uploader<'_> {
                     self.path.top(),
                     project,
                     self.overwrite.clone(),
+                    !self.path.is_written,
                 );
                 state = comparing.await.map_err(|error| error.message)?;
             }
@@ -210,7 +214,9 @@ impl Uploader<'_> {
         earlier: &ProjectVolume,
         note: Note<'_>,
     ) -> io::Result<ProjectVolume> {
-        let upload = Upload::new(baseline, target, self.overwrite.clone());
+        let mut upload = Upload::new(baseline, target, self.overwrite.clone());
+        upload.is_for_copy =
+            baseline.0.is_empty() && self.source.earlier.preview.iter().any(|it| it.copy_volumes);
         let mut header = Vec::new();
         upload.write_header(&mut header)?;
         // A deploy after its dry run gets the same ID, and so doesn't send the files again.

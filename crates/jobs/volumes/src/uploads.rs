@@ -38,6 +38,8 @@ struct CompareRequest {
     top: String,
     project: Option<Manifest>,
     overwrite: Vec<String>,
+    #[serde(default)]
+    is_read_only: bool,
 }
 
 /// What a volume has, and how a project differs from it.
@@ -68,9 +70,16 @@ impl VolumeCoordinator {
         top: &str,
         project: Option<Manifest>,
         overwrite: Vec<String>,
+        is_read_only: bool,
     ) -> Result<VolumeState, RpcError> {
         let volume = self.find(claim).await?;
-        let request = CompareRequest { data: volume.data, top: top.to_owned(), project, overwrite };
+        let request = CompareRequest {
+            data: volume.data,
+            top: top.to_owned(),
+            project,
+            overwrite,
+            is_read_only,
+        };
         let body = serde_json::to_vec(&request).map_err(|error| RpcError::internal(&error))?;
         let sent = tokio::time::timeout(
             COMPARE_TIMEOUT,
@@ -102,7 +111,7 @@ impl LocalVolumes {
             let mut state = VolumeState { status: directory.status(), ..VolumeState::default() };
             if let Some(project) = &request.project {
                 (state.baseline, state.comparison) =
-                    directory.compare(project, &request.overwrite)?;
+                    directory.compare(project, &request.overwrite, !request.is_read_only)?;
             }
             Ok(json(&state))
         })

@@ -24,6 +24,8 @@ use self::files::VolumeFiles;
 pub use self::ledger::LEDGER_DIRECTORY;
 use self::ledger::{Ledger, Pending};
 
+const ENV_FILE: &str = ".env";
+
 /// Names an upload on the manager that keeps it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UploadName {
@@ -101,9 +103,11 @@ impl ProjectDirectory {
         &self,
         project: &Manifest,
         overwrite: &[String],
+        is_written: bool,
     ) -> io::Result<(Manifest, Comparison)> {
         let baseline = self.baseline()?;
-        let comparison = pontoon_uploads::compare(&baseline, project, overwrite, &self.files)?;
+        let comparison =
+            pontoon_uploads::compare(&baseline, project, overwrite, is_written, &self.files)?;
         Ok((baseline, comparison))
     }
 
@@ -176,12 +180,15 @@ impl ProjectDirectory {
         }
 
         let mut contents = if is_known { Box::new(io::empty()) } else { download()? };
-        let upload = if is_known {
+        let mut upload = if is_known {
             let manifest = self.ledger.manifest(&self.files, &wanted.id)?;
             Upload { manifest: manifest.unwrap_or_else(empty_directory), ..Upload::default() }
         } else {
             Upload::read_header(&mut contents)?
         };
+        if upload.is_for_copy {
+            upload.manifest = self.adopt_copy(&upload.manifest)?;
+        }
         let Upload { manifest, overwrite, .. } = &upload;
         let baseline = self.baseline()?.without(overwrite);
         self.stage(&baseline, &upload, &mut contents)?;
@@ -208,6 +215,20 @@ impl ProjectDirectory {
         });
         self.files.sync()?;
         Ok(self.ledger.save(&self.files)?)
+    }
+
+    /// Prepares a preview's copy of a volume, which keeps the parent's data but not its env files.
+    /// Returns the manifest that it should get.
+    fn adopt_copy(&self, branch: &Manifest) -> io::Result<Manifest> {
+        let baseline = self.baseline()?;
+        let (mut target, _) = pontoon_uploads::keep_data(&baseline, branch, true, &self.files)?;
+        for (path, _) in branch.removed_since(&baseline).filter(|(_, it)| !it.is_directory()) {
+            if path.split('/').any(|name| name.starts_with(ENV_FILE) || name.ends_with(ENV_FILE)) {
+                self.files.remove_all(&self.files.in_top(path))?;
+                target.0.remove(path);
+            }
+        }
+        Ok(target)
     }
 
     fn stage(

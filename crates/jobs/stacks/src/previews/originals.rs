@@ -16,7 +16,7 @@ pub(super) fn opt_out() -> String {
     format!("with the label {LABEL_COPY}=false, a volume starts empty")
 }
 
-pub(super) fn has_opted_out(volume: &Mounted) -> bool {
+pub(crate) fn has_opted_out(volume: &Mounted) -> bool {
     volume.mount.volume_options.labels.get(LABEL_COPY).is_some_and(|value| value == "false")
 }
 

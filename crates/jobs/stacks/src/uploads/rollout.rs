@@ -105,6 +105,15 @@ pub(crate) fn plan(
             };
             add(PlannedAction::Change, &(describe(path, record) + hint));
         }
+        let is_open_preview =
+            new.preview.iter().any(|it| !it.is_of_branch && it.password.is_empty());
+        if is_open_preview && running.is_none() && path.is_written && record.bytes > 0 {
+            let message = format!(
+                "this preview has no password, and would get your files in {name}, which may be \
+                 production data; if they are only configuration, mount them with `:ro`"
+            );
+            harms.push(Harm::new(format!("preview-data={}", path.mount.source), message));
+        }
         if record.conflicts.is_empty() {
             continue;
         }
@@ -141,7 +150,7 @@ pub(crate) async fn verify(
         else {
             continue;
         };
-        let state = host.volumes.compare_upload(&claim, path.top(), None, Vec::new()).await;
+        let state = host.volumes.compare_upload(&claim, path.top(), None, Vec::new(), false).await;
         let status = state
             .map_err(|why| format!("check the upload of {}: {}", path.shown(), why.message))?
             .status;

@@ -50,7 +50,7 @@ impl Setup {
         edit(self.project.path(), edits);
         let overwrite = Vec::from_iter(overwrite.iter().map(|path| path.to_string()));
         let manifest = scan(self.project.path(), &|_| false).unwrap();
-        let (baseline, comparison) = self.open().compare(&manifest, &overwrite).unwrap();
+        let (baseline, comparison) = self.open().compare(&manifest, &overwrite, true).unwrap();
         let upload = Upload::new(&baseline, comparison.target, overwrite);
         let mut bytes = Vec::new();
         upload.write_header(&mut bytes).unwrap();
@@ -201,4 +201,28 @@ fn modes_are_kept_and_the_history_is_bounded() {
     assert_eq!(fs::metadata(setup.top().join("key")).unwrap().mode() & 0o777, 0o600);
     let versions = setup.volume.path().join(LEDGER_DIRECTORY).join("versions");
     assert_eq!(fs::read_dir(versions).unwrap().count(), 12);
+}
+
+#[test]
+fn a_preview_gets_its_own_code_and_its_parents_data_but_no_env_file() {
+    let setup = Setup::seeded(".env=production code=1 db=1 photo=1");
+    edit(&setup.top(), "db=live");
+    edit(setup.project.path(), "-.env -db -photo code=2");
+    let branch = scan(setup.project.path(), &|_| false).unwrap();
+    let upload = Upload { is_for_copy: true, ..Upload::new(&Manifest::default(), branch, vec![]) };
+    let mut bytes = Vec::new();
+    upload.write_header(&mut bytes).unwrap();
+    bytes.push(b'2');
+
+    setup.start(2, 0, &bytes).unwrap();
+    assert_eq!(setup.files(), "code=2 db=live photo=1");
+}
+
+#[test]
+fn deletions_reach_a_large_directory_only_if_it_is_read_only() {
+    let setup = Setup::seeded(&format!("page=1 video={}", "x".repeat(2 << 20)));
+    edit(setup.project.path(), "-page");
+    let project = scan(setup.project.path(), &|_| false).unwrap();
+    let kept = |is_written| setup.open().compare(&project, &[], is_written).unwrap().1.kept_files;
+    assert_eq!((kept(true), kept(false)), (1, 0));
 }
