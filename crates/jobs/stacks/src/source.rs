@@ -120,6 +120,9 @@ pub trait SourceBuilder {
 
     fn data_options(&self) -> DataOptions;
 
+    /// Marks a failure from here on as temporary.
+    fn allow_retry(&mut self) {}
+
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>>;
 }
 
@@ -198,6 +201,10 @@ impl Source<'_> {
             StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
         let data = builder.data_options();
         version.takeover = takeover::find(&data, &desired, &paths).await?;
+        let namespace = &self.stack.namespace;
+        if paths.iter().any(|path| uploads::offline_node(&data.host, namespace, path).is_some()) {
+            builder.allow_retry();
+        }
         uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
         Ok(version)
     }

@@ -10,6 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use pontoon_compose::{ProjectPath, preview_filter};
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::stack::{ProjectVolume, StackVersion};
 use pontoon_services::mounted::Mounted;
 use pontoon_units::format_size;
@@ -58,6 +59,17 @@ fn claim_of(
             volume.name()
         )),
     }
+}
+
+/// The node of a path's volume, if that is not ready.
+pub(crate) fn offline_node(
+    host: &StackHost,
+    namespace: &str,
+    path: &ProjectPath,
+) -> Option<String> {
+    let cache = host.view.read();
+    let nodes = Mounted { container: 0, mount: path.mount.clone() }.nodes(namespace, &cache)?;
+    nodes.into_iter().find(|node| !cache.node(node).is_some_and(|node| node.is_ready()))
 }
 
 /// Sorts the paths of `--overwrite` by their volumes, and makes them relative to those.
@@ -109,6 +121,26 @@ pub(crate) async fn receive(
     Ok(())
 }
 
+/// A service on several nodes gets an empty directory on each.
+fn check_spread(project: Option<&Manifest>) -> Result<(), String> {
+    let is_file = |project: &Manifest| project.0.get("").is_some_and(|root| !root.is_directory());
+    if project.is_some_and(|project| project.has_data() || is_file(project)) {
+        let why = "a service with it runs on several nodes, so it must be small, not empty, and \
+                   read-only for all services; copy the files into the image, or use one node";
+        return Err(why.to_owned());
+    }
+    Ok(())
+}
+
+fn why_not_copied(path: &ProjectPath, project: Option<&Manifest>) -> String {
+    let why = match project {
+        None => "is missing, so it becomes an empty directory",
+        Some(project) if project.bytes() == 0 => "is empty, so it becomes a volume",
+        Some(_) => "is large or has symlinks, so it becomes a volume",
+    };
+    format!("warning: {} {why}, which keeps its services on one node", path.shown())
+}
+
 struct Uploader<'u> {
     source: &'u Source<'u>,
     host: &'u StackHost,
@@ -128,13 +160,19 @@ impl Uploader<'_> {
         }
         let project = self.read_project(claim != Ok(None), note).await?;
         if self.path.is_spread {
-            let why = "a service with it runs on several nodes, so it needs a small directory that no \
-                       other service writes to; copy the files into the image, or use one node";
-            let has_data = project.is_some_and(|project| project.has_data());
-            return if has_data { Err(why.to_owned()) } else { Ok(earlier.clone()) };
+            return check_spread(project.as_ref()).map(|()| earlier.clone());
+        }
+        if !self.path.is_written && claim == Ok(None) {
+            note(&why_not_copied(self.path, project.as_ref()));
         }
 
         let digest = project.as_ref().map(Manifest::digest).unwrap_or_default();
+        if let Some(node) = offline_node(self.host, &self.source.stack.namespace, self.path) {
+            let is_unchanged =
+                self.overwrite.is_empty() && (project.is_none() || digest == earlier.digest);
+            let why = format!("its volume is on node {node}, which is not ready; try again later");
+            return if is_unchanged { Ok(earlier.clone()) } else { Err(why) };
+        }
         let mut state = VolumeState::default();
         match claim? {
             None => state.comparison.target = project.unwrap_or_default(),
@@ -170,6 +208,7 @@ impl Uploader<'_> {
         } else {
             ProjectVolume { upload: status.id, size: earlier.size, ..ProjectVolume::default() }
         };
+        record.digest.clone_from(&digest);
         record.declined = if comparison.conflicts.is_empty() { String::new() } else { digest };
         record.conflicts = comparison.conflicts;
         Ok(record)
@@ -204,6 +243,11 @@ impl Uploader<'_> {
         manifest
             .0
             .retain(|file, entry| entry.is_directory() || !is_hidden(&path.source.join(file)));
+        if manifest.0.is_empty() && is_hidden(&path.source) {
+            let why = "a preview doesn't get its parent's variables and secrets; name the file \
+                       with --env-file, or mount another file";
+            return Err(why.to_owned());
+        }
         Ok(Some(manifest).filter(|manifest| !manifest.0.is_empty()))
     }
 

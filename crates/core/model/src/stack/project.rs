@@ -55,6 +55,9 @@ pub struct ProjectVolume {
     /// The digest of the project's files that were left out for those conflicts.
     #[serde(skip_serializing_if = "is_default")]
     pub declined: String,
+    /// The digest of the project's files, which shows without the volume that they are unchanged.
+    #[serde(skip_serializing_if = "is_default")]
+    pub digest: String,
 }
 
 /// A Compose project on a node, which the stack's first deployment replaces.

@@ -22,7 +22,7 @@ use crate::uploads::DataOptions;
 pub(super) struct OwnBuilder<'o> {
     keeper: &'o Keeper,
     status: &'o watch::Sender<GitStatus>,
-    /// That of the last build, if it has failed at a registry that is busy or down.
+    /// Set if a registry or a volume's node is busy or down.
     pub retry_in: Option<Duration>,
 }
 
@@ -64,6 +64,10 @@ impl SourceBuilder for OwnBuilder<'_> {
             may_upload: true,
             may_take_over: false,
         }
+    }
+
+    fn allow_retry(&mut self) {
+        self.retry_in = Some(Duration::ZERO);
     }
 
     fn note(&mut self, text: &str) {
