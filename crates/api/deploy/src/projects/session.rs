@@ -10,7 +10,7 @@ use pontoon_compose::{ProjectOptions, pinned_context};
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::StackVersion;
+use pontoon_model::stack::{Stack, StackVersion};
 use pontoon_model::stack_order::ProjectChoice;
 use pontoon_stacks::{
     Checkout, ClientTree, DataOptions, SourceBuilder, SourceTree, build_checkout,
@@ -79,9 +79,9 @@ impl Session {
 
     fn data_options(&self) -> DataOptions {
         let Caller { stack, host, .. } = &self.caller;
-        let may_upload = ["create", "update"]
-            .iter()
-            .any(|verb| self.caller.may(verb, STACKS, &stack.namespace, &stack.name));
+        let exists = host.view.read().get::<Stack>(Some(&stack.namespace), &stack.name).is_some();
+        let verb = if exists { "update" } else { "create" };
+        let may_upload = self.caller.may(verb, STACKS, &stack.namespace, &stack.name);
         DataOptions {
             host: Arc::clone(host),
             overwrite: Vec::new(),

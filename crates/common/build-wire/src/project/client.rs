@@ -112,7 +112,7 @@ impl Session<'_> {
             Question::List { path, skipped } => json!(self.project.list(&path, &skipped)?),
             Question::Describe { path, skipped } => json!(self.project.describe(&path, &skipped)?),
             Question::Scan { path, skipped } => {
-                let root = self.project.locate(&path)?;
+                let root = self.project.locate_upload(&path)?;
                 let is_remote = self.project.is_confined();
                 self.scanned =
                     ScannedFiles::scan(&mut self.connection, root, skipped, is_remote).await?;

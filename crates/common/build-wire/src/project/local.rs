@@ -32,6 +32,8 @@ pub struct LocalProject {
     scope: ProjectScope,
     /// The paths that the manager has asked for while the scope was unconfined.
     requested: BTreeSet<String>,
+    /// Those of them that services mount.
+    mounted: BTreeSet<String>,
     /// A pipe can be read only once, but each order needs its content.
     pipes: BTreeMap<PathBuf, Vec<u8>>,
     context_check: Option<ContextCheck>,
@@ -114,6 +116,7 @@ impl LocalProject {
     /// Keeps the paths of the orders so far out of [`Self::confine`].
     pub fn forget_requested_paths(&mut self) {
         self.requested.clear();
+        self.mounted.clear();
     }
 
     /// Ends an unconfined scope before an order that has input from `other_user`. Beyond `scope`,
@@ -227,7 +230,24 @@ impl LocalProject {
         path: &str,
         skipped: &[String],
     ) -> io::Result<BTreeMap<String, FileDetails>> {
+        if self.scope.is_unconfined {
+            self.mounted.insert(path.to_owned());
+        }
         describe_files(&self.locate(path)?, &Vec::from_iter(skipped.iter().map(PathBuf::from)))
+    }
+
+    /// The place of a path that is uploaded with all its files. Having been a build context, or a
+    /// file that was read, doesn't allow that.
+    pub(super) fn locate_upload(&mut self, path: &str) -> io::Result<PathBuf> {
+        if self.is_confined()
+            && !self.mounted.contains(path)
+            && self.scope.exact_paths.contains(path)
+        {
+            let mut scope = self.scope.clone();
+            scope.exact_paths.clear();
+            return scope.locate(path);
+        }
+        self.locate(path)
     }
 
     pub(super) fn is_confined(&self) -> bool {

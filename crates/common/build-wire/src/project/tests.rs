@@ -250,6 +250,8 @@ fn a_confined_project_keeps_only_the_exact_paths_that_it_has_used() {
         assert_eq!(project.read(&path(name)).unwrap(), name.as_bytes());
     }
     project.names(&path("context")).unwrap();
+    project.locate_upload(&path("context")).unwrap_err();
+    project.locate_upload(&path("shop")).unwrap();
     for name in ["secret", "shop/../secret", "shop/up/secret", "context/.env"] {
         let error = project.read(&path(name)).unwrap_err();
         assert!(error.to_string().contains("that dev stored"), "{name}: {error}");

@@ -9,6 +9,8 @@ use std::time::{Duration, SystemTime};
 use pontoon_mounts::uploads::UploadName;
 use pontoon_units::format_size;
 use pontoon_uploads::digest_of;
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
 
 /// A dry run, or a service that never starts, leaves its upload behind.
 const LIFETIME: Duration = Duration::from_hours(8 * 24);
@@ -16,6 +18,8 @@ const LIFETIME: Duration = Duration::from_hours(8 * 24);
 const UPLOADS_MAX: usize = 3;
 /// The store is on the same disk.
 const RESERVED_BYTES: u64 = 512 << 20;
+/// A change of configuration up to this size is accepted even if the spool is full.
+const SMALL_BYTES: u64 = 64 << 10;
 
 #[derive(Clone)]
 pub struct UploadSpool(PathBuf);
@@ -60,9 +64,26 @@ impl UploadSpool {
             let why = format!("it has {needed}, and the manager's disk has only {free} free");
             return Err(io::Error::new(ErrorKind::StorageFull, why));
         }
+        // Dry runs under many names must not fill the disk.
+        let sizes = self.files("").into_iter().flat_map(|(_, path)| fs::metadata(path));
+        let waiting: u64 = sizes.map(|metadata| metadata.len()).sum();
+        if waiting > free && bytes > SMALL_BYTES {
+            let why = format!(
+                "{} of uploads are waiting in {} on the manager; deploy or delete those first",
+                format_size(waiting),
+                self.0.display()
+            );
+            return Err(io::Error::new(ErrorKind::StorageFull, why));
+        }
+
         let path = self.path(name);
         let temporary = path.with_extension(crate::coordinator::new_operation());
-        Ok(Some(PartialUpload { file: File::create_new(&temporary)?, temporary, path }))
+        let partial = PartialUpload { file: File::create_new(&temporary)?, temporary, path };
+        // Concurrent uploads must not count on the same space. Some file systems cannot reserve it.
+        match rustix::fs::fallocate(&partial.file, FallocateFlags::KEEP_SIZE, 0, bytes) {
+            Err(error @ Errno::NOSPC) => Err(error.into()),
+            _ => Ok(Some(partial)),
+        }
     }
 
     pub(crate) fn open(&self, name: &UploadName) -> io::Result<File> {
