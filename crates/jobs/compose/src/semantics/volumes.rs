@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use pontoon_docker_types::spec::TaskMount;
+use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount};
 use pontoon_model::docker::VolumeUpload;
-use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH, STORAGE_CLASS_LOCAL};
+use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -154,7 +154,7 @@ impl<'v> ProjectVolumes<'v> {
         if self.scope.has_claims() {
             let needed = self.kept.volumes.get(&key).map_or(0, |record| record.size).max(1);
             let size = declared.driver_config.options.remove("size");
-            STORAGE_CLASS_LOCAL.clone_into(&mut options.driver_config.name);
+            DRIVER_DEFAULT_CLASS.clone_into(&mut options.driver_config.name);
             options
                 .driver_config
                 .options

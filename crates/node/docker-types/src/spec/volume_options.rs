@@ -7,7 +7,7 @@ use pontoon_model::copy_schedule::CopySchedule;
 use pontoon_model::docker_volumes::{OPTION_PREFIX, is_option, options};
 use pontoon_model::names::{
     ANNOTATION_COPIES, ANNOTATION_DOCKER_NAME, ANNOTATION_ERASE_ON_DELETE,
-    ANNOTATION_PRE_DEPLOY_COPY,
+    ANNOTATION_PRE_DEPLOY_COPY, STORAGE_CLASS_LOCAL,
 };
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_PROJECT_PATH};
 use pontoon_model::quantity;
@@ -154,6 +154,9 @@ impl TaskMount {
         }
         if class != Some(DRIVER_DEFAULT_CLASS) {
             claim["spec"]["storageClassName"] = json!(class);
+        } else if self.volume_options.labels.contains_key(LABEL_PROJECT_PATH) {
+            // Uploads are compared with the files on a node's disk.
+            claim["spec"]["storageClassName"] = json!(STORAGE_CLASS_LOCAL);
         }
         Ok(claim)
     }
