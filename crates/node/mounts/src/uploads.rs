@@ -7,6 +7,7 @@
 //! New files are staged first, and then recorded as pending. From there on each step can be
 //! repeated, so the next start completes an upload that a crash has interrupted.
 
+mod adopt;
 mod commit;
 mod files;
 mod ledger;
@@ -137,6 +138,7 @@ impl ProjectDirectory {
         wanted: &VolumeUpload,
         download: &dyn Fn() -> io::Result<Box<dyn BufRead>>,
     ) -> Result<UploadOutcome, UploadError> {
+        adopt::run(&self.files)?;
         commit::finish(&self.files, &mut self.ledger)?;
         let has_files = self.files.has_top()?;
         let is_known = wanted.id.is_empty() || self.ledger.history.contains(&wanted.id);

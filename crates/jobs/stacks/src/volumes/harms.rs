@@ -175,6 +175,13 @@ fn has_same_program(old: &AppService, new: &AppService) -> bool {
     program(old) == program(new)
 }
 
+fn has_copy_at(service: &AppService, target: &str) -> bool {
+    service.containers().any(|container| {
+        container.directories.iter().any(|directory| directory.target == target)
+            || container.config.secrets.iter().any(|secret| secret.file.name == target)
+    })
+}
+
 impl Comparison<'_> {
     fn nodes(&self, volume: &Mounted) -> Option<BTreeSet<String>> {
         volume.nodes(&self.desired.name.namespace, self.cache)
@@ -194,15 +201,10 @@ impl Comparison<'_> {
 
     /// Whether a reader would get the project's files in place of those that another service wrote.
     fn gets_stale_copy(&self, volume: &Mounted, reader: &AppService) -> bool {
-        let target = &volume.mount.target;
-        let has_copy = reader.containers().any(|container| {
-            container.directories.iter().any(|directory| directory.target == *target)
-                || container.config.secrets.iter().any(|secret| secret.file.name == *target)
-        });
         let writes = |service: &AppService| {
             service.mounts().any(|it| it.source == volume.mount.source && !it.read_only)
         };
-        has_copy
+        has_copy_at(reader, &volume.mount.target)
             && volume.mount.volume_options.labels.contains_key(LABEL_PROJECT_PATH)
             && present_specs(self.desired, self.cache).iter().any(writes)
     }
@@ -215,8 +217,14 @@ impl Comparison<'_> {
             let container = service.spec.configs().nth(volume.container)?;
             let successor =
                 new.iter().find(|new| new.container == volume.container && new.path() == path);
+            let project_path = volume.mount.volume_options.labels.get(LABEL_PROJECT_PATH);
             let is_meant = match successor {
-                Some(successor) if successor.id() == volume.id() => true,
+                // The files of a project's path are in a subdirectory of its volume.
+                Some(successor) if successor.id() == volume.id() => {
+                    project_path.is_none()
+                        || successor.mount.volume_options.subpath
+                            == volume.mount.volume_options.subpath
+                }
                 Some(successor) => {
                     Mounted::by_id([old]).contains_key(&successor.id())
                         && !successor.is_empty(&self.desired.name.namespace, self.cache)
@@ -231,13 +239,22 @@ impl Comparison<'_> {
             }
 
             let place = format!("{name} {}", on_nodes(&self.nodes(&volume)?));
+            if let Some(key) = project_path {
+                let change = match has_copy_at(&service.spec, &volume.mount.target) {
+                    true => "would get a read-only copy of the project's files",
+                    false => "would start without its data",
+                };
+                let text = format!(
+                    "{user} {change} at {path}; anything that was written to ./{key} stays in the \
+                     volume {}, and comes back with the previous mounts",
+                    place.trim()
+                );
+                return Some((name, text));
+            }
             let has_one = old.mode.tasks_at_once() == Some(1);
             let source = if has_one { &name } else { &volume.mount.source };
             let advice = match successor {
                 Some(new) if new.name() == name => "leave its driver as it is".to_owned(),
-                _ if let Some(key) = volume.mount.volume_options.labels.get(LABEL_PROJECT_PATH) => {
-                    format!("keep a mount of ./{key} without `:ro`")
-                }
                 _ => match source.strip_prefix(&format!("{}_", self.desired.name.name)) {
                     Some(own) if !own.contains("{{") => format!("mount {own}:{path}"),
                     _ => format!("mount a volume with `name: {source}` there"),

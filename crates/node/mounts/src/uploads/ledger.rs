@@ -4,6 +4,7 @@
 //! - `manifests/` has the manifest of each recent upload.
 //! - `versions/` has the files that uploads have replaced or deleted, by their digests.
 //! - `staged/` has the new files of an upload in progress.
+//! - `adopted/` has the files of a restored archive while they move into the top.
 //! - `replaced/` has what `--overwrite` has removed, for a week.
 
 use std::collections::BTreeSet;
@@ -65,6 +66,10 @@ pub(super) fn replaced(id: &str, path: &str) -> String {
     own(&format!("replaced/{id}/{path}"))
 }
 
+pub(super) fn adopted() -> String {
+    own("adopted")
+}
+
 pub(super) fn clear_staged(files: &VolumeFiles) -> io::Result<()> {
     files.remove_all(&own("staged"))
 }
@@ -97,6 +102,10 @@ fn write(files: &VolumeFiles, path: &str, value: &impl Serialize) -> io::Result<
 }
 
 impl Ledger {
+    pub(super) fn exists(files: &VolumeFiles) -> io::Result<bool> {
+        Ok(files.metadata(&own("ledger.json"))?.is_some())
+    }
+
     pub(super) fn read(files: &VolumeFiles) -> io::Result<Self> {
         Ok(read(files, &own("ledger.json"))?.unwrap_or_default())
     }

@@ -226,3 +226,19 @@ fn deletions_reach_a_large_directory_only_if_it_is_read_only() {
     let kept = |is_written| setup.open().compare(&project, &[], is_written).unwrap().1.kept_files;
     assert_eq!((kept(true), kept(false)), (1, 0));
 }
+
+#[test]
+fn the_files_of_a_plain_archive_become_those_of_the_service() {
+    let interrupted = format!("{}/db=1 data/a=1", ledger::adopted());
+    for (restored, expected) in [
+        ("db=1", "db=1"),
+        ("db=1 data/a=1", "data/a=1 db=1"),
+        (&interrupted, "data/a=1 db=1"),
+        ("data/a=1", "a=1"),
+    ] {
+        let setup = Setup::seeded("old=1");
+        edit(setup.volume.path(), &format!("-data -{LEDGER_DIRECTORY} {restored}"));
+        setup.start(1, 1, b"").unwrap();
+        assert_eq!(setup.files(), expected);
+    }
+}
