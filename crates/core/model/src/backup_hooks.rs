@@ -118,6 +118,16 @@ pub struct DumpOptions {
     pub timeout: Duration,
 }
 
+/// Whether a mount's subpath has all the data of a volume that stands for a path of a project.
+fn is_project_path(pod: &Pod, mount: &VolumeMount) -> bool {
+    let top = || {
+        let settings = docker_settings(pod)?;
+        let volume = &settings.volumes.get(&mount.name)?.name;
+        Some(settings.compose?.uploads.remove(volume)?.top)
+    };
+    mount.sub_path.is_some() && mount.sub_path == top()
+}
+
 impl DumpOptions {
     /// The dump that a pod asks for.
     ///
@@ -160,7 +170,8 @@ impl DumpOptions {
         }
 
         let parts = [&mount.sub_path, &mount.sub_path_expr];
-        if parts.into_iter().flatten().any(|part| !part.is_empty()) {
+        if parts.into_iter().flatten().any(|part| !part.is_empty()) && !is_project_path(pod, mount)
+        {
             let path = &mount.mount_path;
             return Err(format!("a dump replaces a whole volume, but {path} is a subpath"));
         }

@@ -62,3 +62,16 @@ fn only_official_images_are_known() {
     }
     assert_eq!(["bitnami/mysql:8", "mysql-router"].map(Database::of_image), [None, None]);
 }
+
+#[test]
+fn a_dump_can_replace_a_project_path_but_not_a_part_of_it() {
+    let mut pod = pod(&json!({ANNOTATION_BACKUP_DUMP: "mysql"}), &["/var/lib/mysql"]);
+    let volume = pod["spec"]["volumes"][0]["name"].as_str().unwrap();
+    let settings =
+        json!({"volumes": {volume: {"name": "v"}}, "compose": {"uploads": {"v": {"top": "db"}}}});
+    pod["metadata"]["annotations"][ANNOTATION_CONTAINER] = json!(settings.to_string());
+    for (subpath, is_whole) in [("db", true), ("db/mysql", false)] {
+        pod["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = json!(subpath);
+        assert_eq!(replaced_path(pod.clone()).is_ok(), is_whole, "{subpath}");
+    }
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 use pontoon_agent::ContainerKey;
 use pontoon_agent::aside::{AsideDirectory, Recipe, Twin, TwinOptions};
 use pontoon_mounts::disk_usage::disk_usage;
+use pontoon_mounts::uploads::LEDGER_DIRECTORY;
 use pontoon_restic::{Client, Restore};
 use serde::{Deserialize, Serialize};
 use tokio::io::sink;
@@ -45,6 +46,9 @@ struct DumpRecipe {
     uid: u32,
     gid: u32,
     mode: u32,
+    /// In a project volume, the directory that the container mounts. It counts as the root.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    top: String,
 }
 
 /// A volume to rebuild.
@@ -86,9 +90,11 @@ impl LocalVolumes {
 
         let file = directory.join(RECIPE_FILE);
         blocking(move || {
-            let (root, bytes) = (fs::metadata(&volume)?, disk_usage(&volume));
+            let top = project_top(&volume)?;
+            let root = fs::metadata(volume.join(&top))?;
+            let bytes = disk_usage(&volume);
             let (uid, gid, mode) = (root.uid(), root.gid(), root.mode() & 0o7777);
-            let recipe = DumpRecipe { container, load, bytes, uid, gid, mode };
+            let recipe = DumpRecipe { container, load, bytes, uid, gid, mode, top };
             fs::write(file, serde_json::to_vec_pretty(&recipe)?)
         })
         .await
@@ -110,8 +116,10 @@ impl LocalVolumes {
         client.restore(&restore).await.map_err(io::Error::other)?;
         // The kernel reports later errors of the disk to this descriptor.
         let disk = File::open(tree)?;
-        chown(tree, Some(recipe.uid), Some(recipe.gid))?;
-        fs::set_permissions(tree, Permissions::from_mode(recipe.mode))?;
+        let root = &tree.join(Path::new(&recipe.top).file_name().unwrap_or_default());
+        fs::create_dir_all(root)?;
+        chown(root, Some(recipe.uid), Some(recipe.gid))?;
+        fs::set_permissions(root, Permissions::from_mode(recipe.mode))?;
 
         let options = TwinOptions { files, volumes: vec![tree.to_owned()], is_background };
         self.run_server(&recipe, &options, Some(job)).await?;
@@ -181,6 +189,19 @@ impl LocalVolumes {
         };
         result.and(twin.remove().await)
     }
+}
+
+/// The directory beside the record of uploads; empty for other volumes.
+fn project_top(volume: &Path) -> io::Result<String> {
+    if volume.join(LEDGER_DIRECTORY).exists() {
+        for entry in fs::read_dir(volume)? {
+            let entry = entry?;
+            if entry.file_name() != LEDGER_DIRECTORY && entry.file_type()?.is_dir() {
+                return Ok(entry.file_name().to_string_lossy().into_owned());
+            }
+        }
+    }
+    Ok(String::new())
 }
 
 async fn load(twin: &Twin, recipe: &DumpRecipe, job: &Rebuild<'_>) -> Result<(), String> {
