@@ -47,6 +47,7 @@ pub struct Comparison {
     pub conflicts: Vec<String>,
     /// How many files the project no longer has, and the volume keeps.
     pub kept_files: usize,
+    pub first_kept: Option<String>,
 }
 
 /// Compares the project with the volume. The paths in `overwrite` become those of the project.
@@ -62,6 +63,8 @@ pub fn compare(
 ) -> io::Result<Comparison> {
     let baseline = &baseline.without(overwrite);
     let (mut target, kept_files) = keep_data(baseline, project, is_written, live)?;
+    let first_kept = project.removed_since(&target).find(|(_, entry)| !entry.is_directory());
+    let first_kept = first_kept.map(|(path, _)| path.clone());
     let conflicts = conflicts(baseline, &target, overwrite, live)?;
     if !conflicts.is_empty() {
         let is_chosen = |path: &str| {
@@ -70,7 +73,7 @@ pub fn compare(
         target.0.retain(|path, _| is_chosen(path));
         target.0.extend(baseline.0.clone());
     }
-    Ok(Comparison { target, conflicts, kept_files })
+    Ok(Comparison { target, conflicts, kept_files, first_kept })
 }
 
 /// The project's manifest with the files that it lacks but the volume keeps, and their number. A

@@ -29,6 +29,8 @@ use crate::{StackHost, takeover};
 /// One request to the client has at most this many files, and ends once it has this many bytes.
 const BATCH_FILES: usize = 1_000;
 const BATCH_BYTES: u64 = 256 << 20;
+/// A change of configuration up to this size may use a node's reserved disk space.
+const SMALL_BYTES: u64 = 1 << 20;
 
 /// What whoever deploys may do with the stack's data.
 pub struct DataOptions {
@@ -170,7 +172,9 @@ impl Uploader<'_> {
         if let Some(node) = offline_node(self.host, &self.source.stack.namespace, self.path) {
             let is_unchanged =
                 self.overwrite.is_empty() && (project.is_none() || digest == earlier.digest);
-            let why = format!("its volume is on node {node}, which is not ready; try again later");
+            let why = format!(
+                "its volume is on node {node}, which is not ready; see `pontoon volume ls`"
+            );
             return if is_unchanged { Ok(earlier.clone()) } else { Err(why) };
         }
         let mut state = VolumeState::default();
@@ -187,12 +191,13 @@ impl Uploader<'_> {
                 state = comparing.await.map_err(|error| error.message)?;
             }
         }
-        let VolumeState { status, baseline, comparison } = state;
-        if comparison.kept_files > 0 {
-            let (count, path) = (comparison.kept_files, self.path.shown());
+        let VolumeState { status, baseline, comparison, free_bytes } = state;
+        if let Some(first) = &comparison.first_kept {
+            let first = Path::new(&self.path.shown()).join(first).display().to_string();
             note(&format!(
-                "{path} lacks {count} of its files here; they stay in the volume unless you name \
-                 them with --overwrite"
+                "the volume keeps the files that the project no longer has ({}); to delete one, \
+                 add `--overwrite {first}`",
+                comparison.kept_files
             ));
         }
 
@@ -200,6 +205,7 @@ impl Uploader<'_> {
         let has_changes =
             target.changed_since(&baseline).chain(target.removed_since(&baseline)).next().is_some();
         let mut record = if has_changes || !self.overwrite.is_empty() {
+            self.check_space(&baseline, &target, free_bytes)?;
             self.upload(&baseline, target, earlier, note)
                 .await
                 .map_err(|error| error.to_string())?
@@ -212,6 +218,33 @@ impl Uploader<'_> {
         record.declined = if comparison.conflicts.is_empty() { String::new() } else { digest };
         record.conflicts = comparison.conflicts;
         Ok(record)
+    }
+
+    /// The service is stopped by the time its node would run out of space.
+    fn check_space(
+        &self,
+        baseline: &Manifest,
+        target: &Manifest,
+        free: Option<u64>,
+    ) -> Result<(), String> {
+        let baseline = baseline.without(&self.overwrite);
+        let bytes: u64 = target.changed_since(&baseline).map(|(_, entry)| entry.size()).sum();
+        let volume = Mounted { container: 0, mount: self.path.mount.clone() };
+        let nodes = volume.nodes(&self.source.stack.namespace, &self.host.view.read());
+        let Some((node, free)) = nodes.into_iter().flatten().next().zip(free) else {
+            return Ok(());
+        };
+
+        // This manager keeps a second copy until the volume has the files.
+        let needed = if node == self.host.node { 2 * bytes } else { bytes };
+        if needed <= free || bytes <= SMALL_BYTES {
+            return Ok(());
+        }
+        Err(format!(
+            "it needs {} of disk space on node {node}, which has {} available",
+            format_size(needed),
+            format_size(free)
+        ))
     }
 
     /// `None` if there is nothing to upload.
@@ -243,6 +276,12 @@ impl Uploader<'_> {
         manifest
             .0
             .retain(|file, entry| entry.is_directory() || !is_hidden(&path.source.join(file)));
+        // Like a missing directory, an empty one that root has created goes to the service's user.
+        if path.is_written && !manifest.has_data() {
+            for entry in manifest.0.values_mut() {
+                entry.owner.take_if(|owner| owner.uid == 0);
+            }
+        }
         if manifest.0.is_empty() && is_hidden(&path.source) {
             let why = "a preview doesn't get its parent's variables and secrets; name the file \
                        with --env-file, or mount another file";

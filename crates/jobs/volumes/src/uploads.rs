@@ -48,6 +48,8 @@ pub struct VolumeState {
     pub status: UploadStatus,
     pub baseline: Manifest,
     pub comparison: Comparison,
+    /// The disk space that an upload may use on the volume's node.
+    pub free_bytes: Option<u64>,
 }
 
 async fn read_large<T: serde::de::DeserializeOwned + Send + 'static>(
@@ -108,7 +110,11 @@ impl LocalVolumes {
         self.block(move |volumes| {
             let path = volumes.directories.path(&StoredTree::Volume(request.data))?;
             let directory = ProjectDirectory::open(&path, &request.top)?;
-            let mut state = VolumeState { status: directory.status(), ..VolumeState::default() };
+            let mut state = VolumeState {
+                status: directory.status(),
+                free_bytes: volumes.directories.free_bytes().ok(),
+                ..VolumeState::default()
+            };
             if let Some(project) = &request.project {
                 (state.baseline, state.comparison) =
                     directory.compare(project, &request.overwrite, !request.is_read_only)?;

@@ -188,6 +188,7 @@ impl ProjectDirectory {
         } else {
             Upload::read_header(&mut contents)?
         };
+        self.files.check_space(upload.sizes().map(|(_, size)| size).sum())?;
         if upload.is_for_copy {
             upload.manifest = self.adopt_copy(&upload.manifest)?;
         }

@@ -58,12 +58,20 @@ fn in_project(path: &ProjectPath, inside: &[String]) -> String {
 
 fn describe(path: &ProjectPath, record: &ProjectVolume) -> String {
     let files = |count| format!("{count} file{}", if count == 1 { "" } else { "s" });
-    let mut text = format!("upload {} ({})", files(record.written), format_size(record.bytes));
+    let mut text = format!(
+        "upload {} ({}) to {}",
+        files(record.written),
+        format_size(record.bytes),
+        path.mount.source
+    );
     if record.deleted > 0 {
         text += &format!(", delete {}", files(record.deleted));
     }
     if !record.overwritten.is_empty() {
-        text += &format!(", replacing {}", in_project(path, &record.overwritten));
+        text += &format!(
+            ", replacing all that the service has in {}",
+            in_project(path, &record.overwritten)
+        );
     }
     text
 }
@@ -90,7 +98,7 @@ pub(crate) fn plan(
             if is_changed {
                 add(
                     PlannedAction::Change,
-                    "revert the uploaded files, unless the service changed them",
+                    "revert the uploaded files, unless the service or --overwrite changed them",
                 );
             }
             continue;
@@ -119,13 +127,13 @@ pub(crate) fn plan(
         }
 
         let conflicts = in_project(path, &record.conflicts);
-        add(PlannedAction::Keep, &format!("not uploaded: the service has changed {conflicts}"));
+        add(PlannedAction::Keep, &format!("not uploaded: conflict at {conflicts}"));
         let earlier = old.and_then(|old| old.project_volumes.get(&path.key));
         if earlier.is_none_or(|earlier| earlier.declined != record.declined) {
             let message = format!(
-                "your changes in {name} would not be uploaded, because the service has changed \
-                 {conflicts}; continue to keep the service's files, or replace a file or directory \
-                 with yours by `--overwrite PATH`"
+                "your changes in {name} are skipped, because they would overwrite or mix with what \
+                 the service wrote ({conflicts}); to use yours instead, run `pontoon deploy \
+                 --overwrite PATH` in a checkout of the project"
             );
             harms.push(Harm::new(format!("upload={}", path.mount.source), message));
         }
@@ -140,6 +148,7 @@ pub(crate) async fn verify(
     old: Option<&StackVersion>,
 ) -> Result<(), String> {
     let wanted = newest(desired.services.iter().map(|service| &service.spec));
+    let mut skipped = Vec::new();
     for path in &desired.project_paths {
         let earlier = old.and_then(|old| old.project_volumes.get(&path.key));
         let upload = wanted
@@ -165,9 +174,9 @@ pub(crate) async fn verify(
             None if has_started && !upload.id.is_empty() => "see `pontoon problems`".to_owned(),
             None => continue,
         };
-        return Err(format!("{} keeps the files that it had: {why}", path.shown()));
+        skipped.push(format!("{} keeps the files that it had: {why}", path.shown()));
     }
-    Ok(())
+    if skipped.is_empty() { Ok(()) } else { Err(skipped.join("; ")) }
 }
 
 /// Deletes the uploads that the volumes of a removed stack never got.

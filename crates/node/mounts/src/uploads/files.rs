@@ -136,6 +136,17 @@ impl VolumeFiles {
         }
     }
 
+    pub(super) fn check_space(&self, bytes: u64) -> io::Result<()> {
+        let disk = rustix::fs::fstatvfs(&self.root)?;
+        if bytes > disk.f_bavail.saturating_mul(disk.f_frsize) {
+            return Err(io::Error::new(
+                ErrorKind::StorageFull,
+                "the upload doesn't fit on the disk",
+            ));
+        }
+        Ok(())
+    }
+
     pub(super) fn sync(&self) -> io::Result<()> {
         Ok(rustix::fs::syncfs(&self.root)?)
     }
