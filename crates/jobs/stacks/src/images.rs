@@ -19,6 +19,7 @@ use pontoon_image::{
 use pontoon_model::docker::{DockerPlatform, registry_secret};
 use pontoon_model::registry_logins;
 use pontoon_model::resource::{SECRETS, SERVICE_ACCOUNTS};
+use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 use pontoon_model::stack::StackName;
 use pontoon_services::{logins, named};
 use tokio::time::{Instant, timeout_at};
@@ -96,6 +97,14 @@ pub(crate) async fn pin(
         let compose = service.spec.container.compose.get_or_insert_default();
         compose.default_port = config
             .map_or(former, |config| default_port(config, compose.default_port.or(published)));
+    }
+    if !has_run
+        && desired.services.iter().any(|service| has_traefik_labels(&service.spec))
+        && !INGRESS_TRAEFIK_LABELS.is_on(host.view.read().setting_annotations())
+    {
+        let advice = "to serve the routes in Traefik's labels without your own Traefik, run \
+                      `pontoon settings set ingress-traefik-labels=true`";
+        report(StackEvent::Notice(advice.to_owned()));
     }
     let notices = volumes::complete(desired, &configs, is_way_back, &host.view.read())?;
     notices.into_iter().for_each(|text| report(StackEvent::Notice(text)));

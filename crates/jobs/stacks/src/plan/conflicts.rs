@@ -8,6 +8,7 @@ use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_controllers::gateway_routes;
+use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::{PublishedPort, published_ports};
@@ -21,6 +22,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::settings::INGRESS;
 use pontoon_model::stack::{OriginalContainer, StackName};
 use pontoon_model::stack_plan::Harm;
+use pontoon_services::mounted::constraints;
 use pontoon_services::{host_ports, named};
 
 use super::{LINES_MAX, Specs, Transition, site_name, sites};
@@ -79,6 +81,7 @@ pub(super) fn find(
     let bound =
         after.values().flat_map(|spec| spec.bound_ports()).filter(|port| !old_bound.contains(port));
     harms.extend(neighbours.taken_addresses(&Vec::from_iter(bound)));
+    harms.extend(after.values().filter_map(|spec| too_many_replicas(spec, cache)));
     harms.sort_by_key(|harm| !harm.is_conflict);
     harms.truncate(LINES_MAX);
     harms
@@ -107,6 +110,27 @@ pub(super) fn bound_name(port: &BoundPort) -> String {
         SocketAddr::new(port.address, port.port),
         if port.protocol == "UDP" { "/udp" } else { "" }
     )
+}
+
+/// Each number, and whether it is for UDP.
+fn loopback_ports(pod: &Pod) -> impl Iterator<Item = (i32, bool)> {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let ports = containers.flat_map(|container| container.ports.iter().flatten());
+    let local = ports.filter(|port| port.host_ip.iter().any(|it| it.starts_with("127.")));
+    local.filter_map(|port| Some((port.host_port?, port.protocol.as_deref() == Some("UDP"))))
+}
+
+/// Only one replica on each node can have a port on one address.
+fn too_many_replicas(spec: &AppService, cache: &Cache) -> Option<Harm> {
+    let port = bound_name(spec.bound_ports().next()?);
+    let replicas = spec.mode.tasks_at_once()?;
+    let nodes = nodes_meeting(cache, constraints(spec)).len().max(1);
+    let message = format!(
+        "the {replicas} replicas of {} need a node each for {port}; remove the address, or use \
+         fewer replicas",
+        spec.name
+    );
+    (replicas > nodes as u64).then(|| Harm::new(format!("port={port}"), message))
 }
 
 fn port_names(specs: &Specs<'_>) -> BTreeSet<String> {
@@ -256,6 +280,7 @@ impl Neighbours<'_> {
         {
             let Some(node) = pod.node_name() else { continue };
             for name in host_ports(pod)
+                .chain(loopback_ports(pod))
                 .filter(|_| self.is_foreign(pod))
                 .filter_map(|port| wanted.remove(&port))
             {

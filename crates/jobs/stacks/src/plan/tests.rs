@@ -3,7 +3,7 @@
 use pontoon_compose::DeploymentInputs;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
-use pontoon_model::stack::{ProjectOrigin, StackName};
+use pontoon_model::stack::{ProjectOrigin, Semantics, StackName};
 use serde_json::json;
 
 use super::*;
@@ -171,4 +171,25 @@ fn a_long_plan_counts_what_it_leaves_out() {
     let services = String::from_iter((0..100).map(|number| format!("s{number}: {{image: a}},")));
     let plan = plan_in(&cache_with(&[]), None, &version(&services));
     assert_eq!((plan.changes.len(), plan.changes[LINES_MAX].name.as_str()), (31, "70 more"));
+}
+
+#[test]
+fn a_loopback_port_has_one_user_on_each_node() {
+    let mut cache = cache_with(&[]);
+    let port = json!({"containerPort": 80, "hostPort": 81, "hostIP": "127.0.0.1"});
+    let spec = json!({"nodeName": "a", "containers": [{"name": "a", "ports": [port]}]});
+    insert(
+        &mut cache,
+        PODS,
+        json!({"metadata": {"namespace": "default", "name": "a"}, "spec": spec}),
+    );
+
+    for (port, scale, expected) in
+        [(81, 1, "port=127.0.0.1:81"), (82, 1, ""), (82, 2, "port=127.0.0.1:82")]
+    {
+        let mut new =
+            version(&format!("web: {{image: a, scale: {scale}, ports: ['127.0.0.1:{port}:80']}}"));
+        new.semantics = Semantics::Compose;
+        assert_eq!(harms(&plan_in(&cache, None, &new)), expected);
+    }
 }
