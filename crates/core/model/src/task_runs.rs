@@ -42,6 +42,9 @@ pub fn present(pod: &Pod) -> u32 {
     last.map_or(restarts, |last| restarts.max(last.number.saturating_add(1)))
 }
 
+/// How the message of a run begins that was stopped for its Compose hook.
+pub const HOOK_FAILED: &str = "post_start failed";
+
 /// How a run has ended by itself, and Docker's words if it has failed.
 #[must_use]
 pub fn outcome(end: &ContainerStateTerminated) -> (TaskEnd, Option<String>) {
@@ -49,6 +52,9 @@ pub fn outcome(end: &ContainerStateTerminated) -> (TaskEnd, Option<String>) {
         let text = format!("task: non-zero exit ({}){why}", end.exit_code);
         (TaskEnd::Failed, Some(text))
     };
+    if let Some(why) = end.message.as_ref().filter(|why| why.starts_with(HOOK_FAILED)) {
+        return failure(&format!(": {why}"));
+    }
     match end.reason.as_deref() {
         Some(REASON_REJECTED) => (TaskEnd::Rejected, end.message.clone()),
         Some(REASON_UNHEALTHY) => failure(UNHEALTHY_SUFFIX),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_agent_state::pod_spec::{all_containers, grace_seconds};
 use pontoon_container::ProgramExit;
-use pontoon_model::task_runs::REASON_UNHEALTHY;
+use pontoon_model::task_runs::{HOOK_FAILED, REASON_UNHEALTHY};
 use pontoon_tokens::PodToken;
 use tokio::sync::oneshot;
 use tracing::{debug, warn};
@@ -128,7 +128,7 @@ impl PodWorker {
     pub(super) fn handle_exit(&mut self, id: &str, exit: &ProgramExit) {
         let Some(name) = self.running_container(id) else { return };
         self.tasks.remove(&name);
-        let TrackedContainer { run, restarts, .. } = self.state.container(&name);
+        let TrackedContainer { run, restarts, kill_reason, .. } = self.state.container(&name);
         let started_at = match run {
             ContainerRun::Running { started_at, .. } => Some(started_at),
             _ => None,
@@ -139,12 +139,15 @@ impl PodWorker {
             0 => "Completed",
             _ => "Error",
         };
+        let message = kill_reason
+            .filter(|why| why.starts_with(HOOK_FAILED))
+            .or_else(|| self.files.termination_message(&self.pod, &name, restarts, exit.code != 0));
         let exit = ContainerExit {
             container_id: self.full_container_id(&name, restarts),
             code: exit.code,
             signal: exit.signal,
             reason: reason.to_owned(),
-            message: self.files.termination_message(&self.pod, &name, restarts, exit.code != 0),
+            message,
             started_at,
             finished_at: Timestamp::try_from(exit.at).unwrap_or_else(|_| self.shared.now()),
         };
@@ -284,9 +287,11 @@ impl PodWorker {
             Some(problem) => {
                 let message = format!("PostStartHook failed: {problem}");
                 self.recorder.warn(&self.pod, Some(&name), "FailedPostStartHook", message);
-                let container_state = self.state.container_mut(&name);
-                container_state.kill_reason =
-                    Some(format!("FailedPostStartHook of container {name}"));
+                let why = match crate::pod::compose::settings(&self.pod, &name) {
+                    Some(_) => format!("{HOOK_FAILED}: {problem:.500}"),
+                    None => format!("FailedPostStartHook of container {name}"),
+                };
+                self.state.container_mut(&name).kill_reason = Some(why);
             }
         }
     }

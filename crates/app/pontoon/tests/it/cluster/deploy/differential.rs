@@ -17,6 +17,7 @@ scenario!(one_node: set_up => [
     a_failed_takeover_restores_the_containers,
     semantics::a_swarm_stack_keeps_its_semantics_until_it_opts_in,
     semantics::a_nested_path_keeps_its_data_when_the_stack_is_recreated,
+    semantics::a_failed_hook_is_named,
 ]);
 
 fn set_up() -> Option<Cluster> {

@@ -130,3 +130,10 @@ pub(super) fn a_nested_path_keeps_its_data_when_the_stack_is_recreated(cluster: 
         assert_eq!(run("ls /all/db"), "row\n");
     }
 }
+
+pub(super) fn a_failed_hook_is_named(cluster: &Cluster) {
+    let fields = format!("restart: 'no', post_start: [{{command: ls /absent}}], {QUICK}");
+    let directory = cluster.write("hooked", &[("compose.yaml", &NOTES.replace("QUICK", &fields))]);
+    let result = cluster.world.pontoon("a", &["deploy", directory.to_str().unwrap()]);
+    assert_refused(result, &["post_start failed", "/absent"]);
+}
