@@ -3,7 +3,8 @@
 use pontoon_compose::DeploymentInputs;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
-use pontoon_model::stack::{ProjectOrigin, Semantics, StackName};
+use pontoon_model::stack::{ProjectOrigin, ProjectVolume, Semantics, StackName};
+use pontoon_model::stack_previews::Preview;
 use serde_json::json;
 
 use super::*;
@@ -192,4 +193,36 @@ fn a_loopback_port_has_one_user_on_each_node() {
         new.semantics = Semantics::Compose;
         assert_eq!(harms(&plan_in(&cache, None, &new)), expected);
     }
+}
+
+fn with_upload(services: &str) -> StackVersion {
+    let record = ProjectVolume { upload: "1".to_owned(), bytes: 9, ..ProjectVolume::default() };
+    let project_volumes = [("db".to_owned(), record)].into();
+    StackVersion { semantics: Semantics::Compose, project_volumes, ..version(services) }
+}
+
+#[test]
+fn an_open_preview_gets_local_data_only_with_consent() {
+    let mut new = with_upload("web: {image: a, volumes: ['./db:/db']}");
+    let desired = objects(&new);
+    for (is_of_branch, password, expected) in [(false, "", 1), (false, "a", 0), (true, "", 0)] {
+        new.preview =
+            Some(Preview { is_of_branch, password: password.to_owned(), ..Preview::default() });
+        assert_eq!(uploads::plan(&desired, None, &new, &[]).1.len(), expected);
+    }
+}
+
+#[test]
+fn a_conflict_stops_only_the_first_deployment_of_the_same_files() {
+    let clean = with_upload("web: {image: a, volumes: ['./db:/db']}");
+    let conflicting = |digest: &str| {
+        let mut version = clean.clone();
+        let record = version.project_volumes.get_mut("db").unwrap();
+        record.conflicts.push("rows".to_owned());
+        record.declined = digest.to_owned();
+        version
+    };
+    assert!(harms(&plan(&clean, &conflicting("a"))).starts_with("upload="));
+    assert_eq!(harms(&plan(&conflicting("a"), &conflicting("a"))), "");
+    assert!(harms(&plan(&conflicting("a"), &conflicting("b"))).starts_with("upload="));
 }
