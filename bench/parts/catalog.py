@@ -4,7 +4,7 @@
 GROUPS: dict[str, tuple[str, ...]] = {
     "Containers and nodes": ("start", "replicas", "failover", "memory", "sampler", "scheduling"),
     "Large clusters": ("growth", "scale"),
-    "Docker's API": ("docker", "build", "overlay"),
+    "Docker's API": ("docker", "build", "seed", "overlay"),
     "Services": ("proxy", "services", "connect", "policies", "tunnel", "takeover"),
     "Kubernetes' API, 1 node": ("api", "operators"),
     "Backups": ("backup",),
@@ -22,6 +22,7 @@ LABELS = {
     "memory": "memory: dockerd",
     "docker": "Docker's API: dockerd",
     "build": "builds: BuildKit",
+    "seed": "seeding a volume: cp -a",
     "overlay": "networks between nodes: Swarm",
     "tunnel": "encryption: WireGuard by hand",
     "proxy": "the proxy: nginx, haproxy",
@@ -38,6 +39,6 @@ LABELS = {
     "dns": "DNS: Consul",
 }
 # Only run if they are named or with --slow.
-SLOW = {"growth", "scale", "replication", "etcd", "consul"}
+SLOW = {"growth", "scale", "replication", "etcd", "consul", "seed"}
 # What the measured programs are made of.
 SOURCES = ("crates", ".cargo", "Cargo.toml", "Cargo.lock")
