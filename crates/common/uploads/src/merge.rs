@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::manifest::{Content, Entry, Manifest, is_within, parent};
 
 /// A larger writable directory is data, so deleting its files in the project doesn't delete them
-/// in the volume.
+/// in the volume. For a read-only directory, only the size of the deleted files counts.
 const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// The search for conflicts ends after this many.
 const CONFLICTS_MAX: usize = 5;
@@ -89,7 +89,9 @@ pub fn keep_data(
 ) -> io::Result<(Manifest, usize)> {
     let mut target = project.clone();
     let mut kept_files = 0;
-    let may_be_config = project.has_data() && (!is_written || baseline.bytes() <= CONFIG_BYTES_MAX);
+    let removed: u64 = project.removed_since(baseline).map(|(_, entry)| entry.size()).sum();
+    let at_stake = if is_written { baseline.bytes() } else { removed };
+    let may_be_config = project.has_data() && at_stake <= CONFIG_BYTES_MAX;
     let has_removals = project.removed_since(baseline).next().is_some();
     if has_removals && !(may_be_config && is_untouched(baseline, live)?) {
         for (path, entry) in project.removed_since(baseline) {

@@ -1,7 +1,7 @@
 //! Admits what comes with Compose semantics: the semantics themselves, pins and takeovers.
 
 use pontoon_model::names::ANNOTATION_PINS;
-use pontoon_model::stack::{Semantics, Stack, StackSpec};
+use pontoon_model::stack::{Semantics, Stack, StackSpec, StackVersion};
 use pontoon_stacks::NeedsSwarm;
 
 use super::plan::is_deployment;
@@ -29,6 +29,18 @@ fn has_git_option(spec: &StackSpec) -> bool {
     spec.git.iter().any(|git| git.compose_semantics)
 }
 
+fn inherit(old: &StackVersion, new: &mut StackVersion) {
+    new.semantics = old.semantics;
+    if new.project_volumes.is_empty() {
+        new.project_volumes.clone_from(&old.project_volumes);
+    }
+    if new.copied_files.is_empty() {
+        new.copied_files.clone_from(&old.copied_files);
+        new.copied_files
+            .retain(|path, _| new.files.contains_key(path) || new.binary_files.contains_key(path));
+    }
+}
+
 /// Decides the semantics of a write. `check` says whether a new stack could have those of Compose.
 pub(super) fn settle(
     old: Option<&StackSpec>,
@@ -39,8 +51,7 @@ pub(super) fn settle(
     if let Some(old) = deployed.filter(|old| old.semantics == Semantics::Compose) {
         // A client that doesn't know these fields leaves them out.
         if new.version.semantics == Semantics::Swarm && new.rollback_to.is_none() {
-            new.version.semantics = Semantics::Compose;
-            new.version.project_volumes.clone_from(&old.project_volumes);
+            inherit(old, &mut new.version);
         }
         return Ok(());
     }
@@ -52,6 +63,7 @@ pub(super) fn settle(
     let version = &mut new.version;
     let depends_on_them = adds_git_option
         || deployed.is_some()
+        || version.preview.is_some()
         || version.takeover.is_some()
         || !version.project_volumes.is_empty()
         || !version.copied_files.is_empty();

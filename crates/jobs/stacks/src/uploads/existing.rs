@@ -6,9 +6,12 @@ use std::path::{Component, Path};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_compose::ProjectPath;
+use pontoon_docker_types::app::AppService;
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_PROJECT_PATH};
 use pontoon_model::stack::StackName;
+
+use crate::needs::workloads_of;
 
 /// The keys of the stack's volumes that are at, above or below one of these paths.
 pub(crate) fn overlapping(stack: &StackName, paths: &[ProjectPath], cache: &Cache) -> Vec<String> {
@@ -24,6 +27,12 @@ pub(crate) fn overlapping(stack: &StackName, paths: &[ProjectPath], cache: &Cach
     });
 
     let mut keys = Vec::from_iter(of_nodes.chain(of_claims));
+    // What a running service sees stays, even if an old volume for a part of it is undeleted.
+    let mounted = mounted_paths(stack, cache);
+    keys.retain(|key| {
+        mounted.iter().any(|(own, _)| own == key)
+            || !mounted.iter().any(|(_, path)| contains(path, key))
+    });
     keys.retain(|key| {
         // Other users can label volumes, which must not make a client upload from outside its
         // project.
@@ -33,6 +42,19 @@ pub(crate) fn overlapping(stack: &StackName, paths: &[ProjectPath], cache: &Cach
         paths.iter().any(overlaps)
     });
     keys
+}
+
+/// The project paths that the stack's services have now, each after the key of its volume.
+fn mounted_paths(stack: &StackName, cache: &Cache) -> Vec<(String, String)> {
+    let services = workloads_of(stack, cache).filter_map(|it| AppService::read(it, None, cache));
+    let services = Vec::from_iter(services);
+    let paths = services.iter().flat_map(AppService::mounts).filter_map(|mount| {
+        let options = &mount.volume_options;
+        let rest = options.subpath.split_once('/').map_or("", |(_, rest)| rest);
+        let key = options.labels.get(LABEL_PROJECT_PATH)?;
+        Some((key.clone(), format!("{key}/{rest}")))
+    });
+    paths.collect()
 }
 
 fn contains(outer: &str, inner: &str) -> bool {

@@ -60,7 +60,9 @@ impl Uploader<'_> {
     ) -> Result<ProjectVolume, String> {
         let claim = claim_of(self.host, &self.source.stack.namespace, self.path);
         let volume = Mounted { container: 0, mount: self.path.mount.clone() };
-        let starts_empty = self.source.earlier.preview.is_some() && has_opted_out(&volume);
+        let starts_empty = self.source.earlier.preview.iter().any(|it| !it.is_of_branch)
+            && self.path.is_written
+            && has_opted_out(&volume);
         if starts_empty || (self.is_copied && claim == Ok(None)) {
             return Ok(ProjectVolume::default());
         }

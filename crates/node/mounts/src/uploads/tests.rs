@@ -219,12 +219,16 @@ fn a_preview_gets_its_own_code_and_its_parents_data_but_no_env_file() {
 }
 
 #[test]
-fn deletions_reach_a_large_directory_only_if_it_is_read_only() {
+fn small_deletions_reach_a_large_directory_only_if_it_is_read_only() {
     let setup = Setup::seeded(&format!("page=1 video={}", "x".repeat(2 << 20)));
     edit(setup.project.path(), "-page");
     let project = scan(setup.project.path(), &|_| false).unwrap();
     let kept = |is_written| setup.open().compare(&project, &[], is_written).unwrap().1.kept_files;
     assert_eq!((kept(true), kept(false)), (1, 0));
+
+    edit(setup.project.path(), "page=1 -video");
+    let partial = scan(setup.project.path(), &|_| false).unwrap();
+    assert_eq!(setup.open().compare(&partial, &[], false).unwrap().1.kept_files, 1);
 }
 
 #[test]
