@@ -3,6 +3,7 @@
 
 mod candidates;
 mod databases;
+mod project;
 mod rebuild;
 mod trial;
 mod verdict;

@@ -75,6 +75,14 @@ pub struct UploadStatus {
     pub skipped: Option<(String, String)>,
 }
 
+/// What a volume that is rebuilt from a dump keeps of its uploads. Backups store it.
+#[derive(Serialize, Deserialize)]
+pub struct UploadRecord {
+    id: String,
+    serial: u32,
+    baseline: Manifest,
+}
+
 /// A volume that stands for a path of a project. All methods block.
 pub struct ProjectDirectory {
     files: VolumeFiles,
@@ -118,6 +126,26 @@ impl ProjectDirectory {
     /// If the volume cannot be written.
     pub fn set_baseline(&mut self, manifest: &Manifest) -> io::Result<()> {
         self.ledger.add_manifest(&self.files, "", manifest)?;
+        self.ledger.save(&self.files)
+    }
+
+    /// The upload that the volume has now.
+    ///
+    /// # Errors
+    /// If the volume cannot be read.
+    pub fn record(&self) -> io::Result<UploadRecord> {
+        let Ledger { id, serial, .. } = &self.ledger;
+        Ok(UploadRecord { id: id.clone(), serial: *serial, baseline: self.baseline()? })
+    }
+
+    /// Gives a rebuilt volume its record, so that an unchanged project causes no conflict.
+    ///
+    /// # Errors
+    /// If the volume cannot be written.
+    pub fn restore_record(&mut self, record: UploadRecord) -> io::Result<()> {
+        self.ledger.add_manifest(&self.files, &record.id, &record.baseline)?;
+        self.ledger.id = record.id;
+        self.ledger.serial = record.serial;
         self.ledger.save(&self.files)
     }
 

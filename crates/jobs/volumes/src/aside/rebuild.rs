@@ -11,13 +11,13 @@ use std::time::Duration;
 use pontoon_agent::ContainerKey;
 use pontoon_agent::aside::{AsideDirectory, Recipe, Twin, TwinOptions};
 use pontoon_mounts::disk_usage::disk_usage;
-use pontoon_mounts::uploads::LEDGER_DIRECTORY;
 use pontoon_restic::{Client, Restore};
 use serde::{Deserialize, Serialize};
 use tokio::io::sink;
 use tokio::time::timeout;
 
 use super::databases::{Contents, TableQuery};
+use super::project::ProjectTop;
 use super::trial::Trial;
 use crate::backup_layout::{dump_path, recipe_path};
 use crate::backup_sets::VolumeFiles;
@@ -46,9 +46,9 @@ struct DumpRecipe {
     uid: u32,
     gid: u32,
     mode: u32,
-    /// In a project volume, the directory that the container mounts. It counts as the root.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    top: String,
+    /// In a project volume, what the container mounts. It counts as the root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    top: Option<ProjectTop>,
 }
 
 /// A volume to rebuild.
@@ -88,14 +88,15 @@ impl LocalVolumes {
             return Err(unmounted());
         }
 
-        let file = directory.join(RECIPE_FILE);
+        let directory = directory.to_owned();
         blocking(move || {
-            let top = project_top(&volume)?;
-            let root = fs::metadata(volume.join(&top))?;
+            let subpath = container.shortest_subpath();
+            let top = ProjectTop::save(&volume, subpath, &directory)?;
+            let root = fs::metadata(volume.join(subpath))?;
             let bytes = disk_usage(&volume);
             let (uid, gid, mode) = (root.uid(), root.gid(), root.mode() & 0o7777);
             let recipe = DumpRecipe { container, load, bytes, uid, gid, mode, top };
-            fs::write(file, serde_json::to_vec_pretty(&recipe)?)
+            fs::write(directory.join(RECIPE_FILE), serde_json::to_vec_pretty(&recipe)?)
         })
         .await
     }
@@ -116,8 +117,7 @@ impl LocalVolumes {
         client.restore(&restore).await.map_err(io::Error::other)?;
         // The kernel reports later errors of the disk to this descriptor.
         let disk = File::open(tree)?;
-        let root = &tree.join(Path::new(&recipe.top).file_name().unwrap_or_default());
-        fs::create_dir_all(root)?;
+        let root = &recipe.top.as_ref().map_or(Ok(tree.to_owned()), |top| top.create(tree))?;
         chown(root, Some(recipe.uid), Some(recipe.gid))?;
         fs::set_permissions(root, Permissions::from_mode(recipe.mode))?;
 
@@ -131,6 +131,10 @@ impl LocalVolumes {
         }
         // The server must not depend on what it has written elsewhere, which is gone.
         self.run_server(&recipe, &options, None).await?;
+        if let Some(top) = recipe.top {
+            let volume = tree.to_owned();
+            blocking(move || top.restore_record(&volume, &options.files)).await?;
+        }
 
         directory.remove().await;
         blocking(move || if is_test { Ok(()) } else { Ok(rustix::fs::syncfs(disk)?) }).await
@@ -189,19 +193,6 @@ impl LocalVolumes {
         };
         result.and(twin.remove().await)
     }
-}
-
-/// The directory beside the record of uploads; empty for other volumes.
-fn project_top(volume: &Path) -> io::Result<String> {
-    if volume.join(LEDGER_DIRECTORY).exists() {
-        for entry in fs::read_dir(volume)? {
-            let entry = entry?;
-            if entry.file_name() != LEDGER_DIRECTORY && entry.file_type()?.is_dir() {
-                return Ok(entry.file_name().to_string_lossy().into_owned());
-            }
-        }
-    }
-    Ok(String::new())
 }
 
 async fn load(twin: &Twin, recipe: &DumpRecipe, job: &Rebuild<'_>) -> Result<(), String> {

@@ -195,6 +195,16 @@ impl Recipe {
         };
         self.mounts.iter().filter_map(index).collect()
     }
+
+    /// The largest part of the caller's volumes that the container mounts; empty for a whole one.
+    #[must_use]
+    pub fn shortest_subpath(&self) -> &str {
+        let paths = self.mounts.iter().filter_map(|mount| match &mount.content {
+            Content::Volume { path, .. } => Some(path.as_str()),
+            Content::Copy | Content::Empty => None,
+        });
+        paths.min_by_key(|path| path.len()).unwrap_or_default()
+    }
 }
 
 impl std::fmt::Debug for Recipe {

@@ -239,10 +239,22 @@ fn the_files_of_a_plain_archive_become_those_of_the_service() {
         ("db=1 data/a=1", "data/a=1 db=1"),
         (&interrupted, "data/a=1 db=1"),
         ("data/a=1", "a=1"),
+        ("data/a=1 ._data=1", "a=1"),
     ] {
         let setup = Setup::seeded("old=1");
         edit(setup.volume.path(), &format!("-data -{LEDGER_DIRECTORY} {restored}"));
         setup.start(1, 1, b"").unwrap();
         assert_eq!(setup.files(), expected);
     }
+}
+
+#[test]
+fn a_volume_that_is_rebuilt_with_its_record_needs_no_upload() {
+    let setup = Setup::seeded("db=1");
+    let record = setup.open().record().unwrap();
+    edit(setup.volume.path(), &format!("-{LEDGER_DIRECTORY} data/db=loaded"));
+    setup.open().restore_record(record).unwrap();
+
+    assert!(matches!(setup.start(1, 1, b""), Ok(UploadOutcome::Unchanged)));
+    assert!(setup.upload("", &[]).1.is_empty());
 }
