@@ -3,14 +3,12 @@ by what a user does most, not by their ratio."""
 
 # The rows of the project's README, with their names there.
 README_ROWS = {
-    "follower powered off → its pods run elsewhere": (
-        "A node loses power, until its pods run elsewhere"
-    ),
+    "follower powered off → its pods run elsewhere": "Failover after a node loses power",
     "50 replicas created → running, 1 node": "Start 50 replicas on one node",
     "worker, idle, no pods: RSS": "Memory of an idle worker (RSS)",
     "create a pod; 16 clients": "Pods created through the API, 16 clients",
-    "proxy on one core: a browser's headers": "A browser's requests through the proxy, one core",
-    "TCP between two nodes, pod network": "TCP between pods of two nodes on one link",
+    "proxy on one core: a browser's headers": "Proxy throughput with browser headers, one core",
+    "TCP between two nodes, pod network": "TCP between two nodes, pod network on one link",
     "TCP between two nodes, overlay network": "TCP between two nodes, overlay network",
 }
 # The benchmarks whose rows are all shown.

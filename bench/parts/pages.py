@@ -73,15 +73,15 @@ def readme(rows: list[Row], results: Results) -> list[str]:
     behind = sum(row.is_behind() for row in compared)
     lines += [
         "",
-        f"The rows are from one build on one machine ({results.origin()['machine']}).",
-        f"A ratio below 1 means that the peer is ahead, as in {behind} of all {len(compared)}"
-        " comparisons.",
-        f"[Benchmarks]({PAGE}) lists each of those, and says how to reproduce the results.",
+        f"All rows were measured with one build on one machine ({results.origin()['machine']}).",
+        f"A ratio below 1 means that the peer wins, which happens in {behind} of all"
+        f" {len(compared)} comparisons.",
+        f"See [Benchmarks]({PAGE}) for those results and how to reproduce them.",
     ]
     if any(map(versions.newer_release, results.peer_versions())):
-        lines.append("It also names the peers that are older than their makers' newest release.")
+        lines.append("That page also lists the peers that weren't tested at their latest release.")
     if any(row.mark() for row in compared if row.what in README_ROWS):
-        lines.append("† marks a row that was measured beside other work.")
+        lines.append("† Measured while the machine was running other work.")
     return lines
 
 
