@@ -1,4 +1,4 @@
-//! Decides which cluster a command is for. docs/guides/laptop.md lists the order.
+//! Decides which cluster a command is for. docs/reference/client.md lists the order.
 
 use std::path::{Path, PathBuf};
 
