@@ -1,4 +1,4 @@
-//! Reads the examples of docs/guides/sites.md as the cluster does.
+//! Reads the examples of docs/reference/site-options.md as the cluster does.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::site::Sites;
 use super::{Labels, label, options, traefik};
 
-const GUIDE: &str = include_str!("../../../../../docs/guides/sites.md");
+const GUIDE: &str = include_str!("../../../../../docs/reference/site-options.md");
 
 /// The labels or annotations of each example, or of each service in it.
 fn examples() -> Vec<Labels> {

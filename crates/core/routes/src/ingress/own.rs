@@ -120,7 +120,8 @@ impl<'v> Reader<'v> {
         let values = self.values;
         for name in values.keys().filter(|name| name.starts_with(names::PREFIX)) {
             if !names::ALL.contains(&name.as_str()) {
-                let text = format!("{} is unknown; see docs/guides/sites.md", quoted(name));
+                let text =
+                    format!("{} is unknown; see docs/reference/site-options.md", quoted(name));
                 self.faults.push(Fault { text, closes: true });
             } else if !self.read.contains(name.as_str()) {
                 let main = names::ALL.iter().find(|main| name.starts_with(**main));

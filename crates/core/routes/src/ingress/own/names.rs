@@ -1,4 +1,4 @@
-//! The names of the options, which docs/guides/sites.md describes.
+//! The names of the options, which docs/reference/site-options.md describes.
 
 /// What all names begin with.
 pub const PREFIX: &str = "ingress.pontoon.io/";
