@@ -2,6 +2,7 @@
 //! those may give them, change the stack, or enter its tasks. The [rules](rules) are pure.
 //! A write that deploys must also pass its [plan].
 
+mod controls;
 mod entry;
 mod older;
 mod plan;
@@ -70,6 +71,7 @@ impl StackGuard {
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         self.check_protocol(&name, &new)?;
         semantics::keep_pins(old.as_ref(), &mut new);
+        controls::keep(old.as_ref(), &mut new);
         if !request.user.is_master() {
             semantics::refuse_takeover(old.as_ref(), &mut new)
                 .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
@@ -101,6 +103,8 @@ impl StackGuard {
         let check = || self.reader.check_compose(&name, &self.objects);
         semantics::settle(old.as_ref().map(|old| &old.spec), &mut new.spec, check)
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
+
+        controls::settle(old.as_ref(), &mut new, &history, self.objects.store().protocol()).await?;
 
         let needs = self.needs(&name, old.as_ref(), &new).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };

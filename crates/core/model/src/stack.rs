@@ -1,6 +1,7 @@
 //! The Rust types of the kinds `Stack` and `StackDeployment`: a Compose project that the cluster
 //! keeps, and each attempt to run a version of it.
 
+mod controls;
 mod deployment;
 mod project;
 
@@ -15,6 +16,7 @@ use crate::names::NAMESPACE_DEFAULT;
 use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 use crate::stack_plan::Harm;
 use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
+pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use deployment::{DataCopy, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord};
 pub use project::{
     ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
@@ -90,6 +92,14 @@ impl Stack {
         let created = self.metadata.creation_timestamp.as_ref().map(|time| time.0);
         let built = self.status.git.as_ref().and_then(|git| git.since);
         created.max(built).max(self.status.since).unwrap_or_default()
+    }
+}
+
+impl StackDeployment {
+    /// Whether it only scales, restarts or switches maintenance mode.
+    #[must_use]
+    pub fn is_adjustment(&self) -> bool {
+        self.spec.version.controls.adjustment.is_some()
     }
 }
 
@@ -287,6 +297,8 @@ pub struct StackVersion {
     /// Whether no task is to run.
     #[serde(skip_serializing_if = "is_default")]
     pub stopped: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub controls: StackControls,
     /// Set if the stack is a preview. Later versions inherit it.
     #[serde(skip_serializing_if = "is_default")]
     pub preview: Option<Preview>,
@@ -322,11 +334,17 @@ impl StackVersion {
             || self.app.as_ref().is_some_and(AppSettings::has_new_features)
     }
 
-    /// This version with the variables and domains of the one that it replaces.
+    /// This version with the variables, domains and controls of the one that it replaces.
     #[must_use]
     pub fn inheriting(&self, earlier: &Self) -> Self {
         let (variables, domains) = (earlier.variables.clone(), earlier.domains.clone());
-        Self { variables, domains, preview: earlier.preview.clone(), ..self.clone() }
+        Self {
+            variables,
+            domains,
+            preview: earlier.preview.clone(),
+            controls: earlier.controls.clone(),
+            ..self.clone()
+        }
     }
 
     /// See [`VERSION_BYTES_MAX`].

@@ -34,6 +34,21 @@ pub fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
     history.iter().rfind(|deployment| deployment.status.phase == DeploymentPhase::Succeeded)
 }
 
+/// The deployment that brought the running version, before any adjustments.
+#[must_use]
+pub fn current_release(history: &[StackDeployment]) -> Option<&StackDeployment> {
+    history
+        .iter()
+        .rfind(|one| one.status.phase == DeploymentPhase::Succeeded && !one.is_adjustment())
+}
+
+/// The history without its last adjustments. They aren't versions that a rollback would undo.
+#[must_use]
+pub fn before_adjustments(history: &[StackDeployment]) -> &[StackDeployment] {
+    let last = history.iter().rposition(|deployment| !deployment.is_adjustment());
+    last.map_or(history, |position| &history[..=position])
+}
+
 /// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
 /// is the last good one with another version before it, so that each rollback goes further back.
 /// Unless the rollback is exact, what it would leave to the stack makes no other version.
@@ -51,6 +66,11 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
         return Some(current);
     }
 
+    let current = current_release(history).unwrap_or(current);
+    let differs_exactly = |version: &StackVersion| {
+        let controls = current.spec.version.controls.clone();
+        current.spec.version != StackVersion { controls, ..version.clone() }
+    };
     let follow = |origin, deployment: &StackDeployment| {
         deployment.spec.rollback_to.filter(|_| deployment.spec.number == origin).unwrap_or(origin)
     };
@@ -62,8 +82,9 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
     history.iter().rfind(|deployment| {
         deployment.spec.number < origin
             && has_run(deployment)
+            && !deployment.is_adjustment()
             && (!has_same_source(&deployment.spec.version, &current.spec.version)
-                || (is_exact && deployment.spec.version != current.spec.version)
+                || (is_exact && differs_exactly(&deployment.spec.version))
                 || has_other_variables(&deployment.spec.version)
                 || deployment.status.images != current.status.images)
     })
@@ -73,7 +94,7 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
 /// is then likely meant to undo them, which it would not.
 #[must_use]
 pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
-    let Some((last, earlier)) = history.split_last() else { return false };
+    let Some((last, earlier)) = before_adjustments(history).split_last() else { return false };
     let Some(before) = current(earlier) else { return false };
     let (old, new) = (&before.spec.version, &last.spec.version);
 

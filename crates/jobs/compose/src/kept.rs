@@ -1,6 +1,7 @@
 //! Projects that the cluster keeps. A [`StackVersion`] has the files and variables that a project
 //! has read, so that any manager can load it again.
 
+mod controls;
 mod defaults;
 mod desired;
 mod directories;
@@ -22,6 +23,7 @@ use k8s_openapi::ByteString;
 use pontoon_model::stack::{AppSettings, StackName, StackVersion, VERSION_BYTES_MAX};
 use serde_json::json;
 
+pub use self::controls::AdjustmentError;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::{hidden_from_preview, preview_filter};

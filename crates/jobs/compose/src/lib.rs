@@ -52,9 +52,9 @@ pub use error::{ComposeError, plain_message};
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
-    APP_SERVICE, DeploymentInputs, DesiredObject, DesiredService, DesiredStack, has_compose_file,
-    hidden_from_preview, kept_name, load_kept, pinned_context, preview_filter, private_files, scan,
-    snapshot,
+    APP_SERVICE, AdjustmentError, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
+    has_compose_file, hidden_from_preview, kept_name, load_kept, pinned_context, preview_filter,
+    private_files, scan, snapshot,
 };
 pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, FileListing};

@@ -359,7 +359,12 @@ impl Run<'_> {
     async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
         let (host, desired) = (&self.keeper.host, self.desired(report).await?);
         let account = self.account_for(&desired);
-        self.rollout(&account, &desired, report).replace_services().await?;
+        let controls = &self.deployment.spec.version.controls;
+        let rollout = self.rollout(&account, &desired, report);
+        match &controls.adjustment {
+            Some(adjustment) => rollout.adjust(adjustment).await?,
+            None => rollout.replace_services().await?,
+        }
         let old = history::current(self.earlier).map(|good| &good.spec.version);
         match uploads::verify(host, &desired, old).await {
             // The files that a service has changed since then are its data.
@@ -368,7 +373,7 @@ impl Run<'_> {
             }
             result => result?,
         }
-        let services = site::running(&desired, &host.view.read());
+        let services = site::running(&desired, controls, &host.view.read());
         site::check(host, &services, report).await?;
         hosts::settle_pins(host, &desired).await?;
         rollout::remove_others(&account, &desired, report).await;

@@ -8,7 +8,7 @@ use pontoon_model::stack::{
     StackVersion, deployment_name,
 };
 pub(crate) use pontoon_model::stack_rollback::current;
-use pontoon_model::stack_rollback::{has_same_source, rollback_target};
+use pontoon_model::stack_rollback::{current_release, has_same_source, rollback_target};
 use serde_json::{Value, json};
 
 /// How many deployments are kept, besides those that a rollback needs.
@@ -120,14 +120,18 @@ pub(crate) fn partition(
     let good = history.iter().rposition(|one| one.status.phase == DeploymentPhase::Succeeded);
     let before = good.and_then(|position| rollback_target(&history[..=position], false));
     let recent = history.iter().rev().take(KEPT);
-    let kept: BTreeSet<u32> =
-        recent.chain(current(history)).chain(before).map(|one| one.spec.number).collect();
+    let kept: BTreeSet<u32> = recent
+        .chain(current(history))
+        .chain(current_release(history))
+        .chain(before)
+        .map(|one| one.spec.number)
+        .collect();
     history.iter().partition(|one| kept.contains(&one.spec.number))
 }
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::ServiceImage;
+    use pontoon_model::stack::{Adjustment, ServiceImage};
 
     use super::*;
 
@@ -155,6 +159,20 @@ mod tests {
         let mut stack = Stack::default();
         (stack.metadata.name, stack.spec.version) = (Some("shop".to_owned()), version(image));
         stack
+    }
+
+    #[test]
+    fn a_rollback_looks_past_adjustments_however_many_there_are() {
+        let mut all = history(&format!("aab{}", "b".repeat(KEPT + 1)));
+        for one in all.iter_mut().filter(|one| ![1, 3].contains(&one.spec.number)) {
+            one.spec.rollback_to = Some(one.spec.number - 1);
+            one.spec.version.controls.adjustment = Some(Adjustment::Maintenance(true));
+        }
+        let kept = Vec::from_iter(partition(&all).0.into_iter().cloned());
+
+        for is_exact in [false, true] {
+            assert_eq!(rollback_target(&kept, is_exact).unwrap().spec.number, 1);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod account;
 mod checkout;
+mod controls;
 mod deployment;
 mod drift;
 mod follow;
@@ -44,6 +45,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use account::{StackWrite, account_of};
 pub use checkout::{Checkout, build_checkout};
+pub use controls::{NotAdjustable, adjust, inherit_controls};
 pub use follow::{build_commit, git_request};
 pub use keeper::{patch_status, read_history};
 pub use leader::run;

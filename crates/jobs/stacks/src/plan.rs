@@ -4,6 +4,7 @@
 //! after a failure, a change by hand, or `docker stack deploy`.
 
 mod conflicts;
+mod controls;
 mod services;
 mod source;
 #[cfg(test)]
@@ -58,6 +59,7 @@ impl Transition<'_> {
             uploads::plan(desired, self.old, self.new, &volumes::present_specs(desired, cache));
         let mut harms = conflicts::find(self, &before, &after, cache);
         harms.extend(source::takeover(self, &domains));
+        harms.extend(controls::second_writers(self, &before));
         harms.extend([left_behind, hosts::left_behind(desired, cache), declined].concat());
         if let Some(takeover) = self.new.takeover.as_ref().filter(|_| self.old.is_none()) {
             let (lines, own) = takeover::describe(desired, takeover, cache);
@@ -71,6 +73,7 @@ impl Transition<'_> {
         let mut changes = Vec::from_iter(source::change(self));
         changes.extend(source::semantics(self));
         changes.extend(services::changes(desired, &before, cache));
+        controls::explain(self, &mut changes);
         changes.extend(variables::changes(self, &before, &after, cache));
         changes.extend(domains);
         changes.extend(compare(PlannedKind::Port, &ports(&before), &ports(&after)));

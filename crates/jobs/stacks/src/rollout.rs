@@ -20,6 +20,7 @@ use pontoon_docker_types::app::{AppService, LABEL_DEPLOYMENT};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::names::shown_labels;
 use pontoon_model::names::LABEL_DOCKER_STACK;
+use pontoon_model::stack::Adjustment;
 use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exists, named};
 
 pub(crate) use self::cleanup::{
@@ -70,6 +71,19 @@ impl Rollout<'_> {
     pub(crate) async fn replace_services(&self) -> Result<(), String> {
         let services = Vec::from_iter(&self.desired.services);
         self.deploy(&services, if services.len() == 1 { Duration::ZERO } else { CRASH_PATIENCE })
+            .await
+    }
+
+    /// Updates all services, but waits only for those that an adjustment affects. Maintenance mode
+    /// and scaling are needed most when another service is broken.
+    pub(crate) async fn adjust(&self, adjustment: &Adjustment) -> Result<(), String> {
+        let (affected, others): (Vec<_>, Vec<_>) =
+            self.desired.services.iter().partition(|service| adjustment.affects(&service.name));
+        objects::write(self.account, self.desired, self.report).await?;
+        for service in others {
+            self.write_service(service).await?;
+        }
+        self.deploy(&affected, if affected.len() == 1 { Duration::ZERO } else { CRASH_PATIENCE })
             .await
     }
 

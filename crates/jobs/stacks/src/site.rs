@@ -17,6 +17,7 @@ use pontoon_model::ingress_label::{LabelRoute, Scheme};
 use pontoon_model::ingress_problem::{self, ProblemKind};
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::{Adjustment, StackControls};
 use pontoon_services::named;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -42,9 +43,35 @@ pub(crate) struct RunningService {
     /// The TCP ports that are open on all nodes.
     pub ports: Vec<u16>,
     has_health_check: bool,
+    expected: Expected,
 }
 
-pub(crate) fn running(desired: &DesiredStack, cache: &Cache) -> Vec<RunningService> {
+/// What a deployment waits for at a site.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    WorkingApp,
+    /// The proxy has turned maintenance mode on or off. The app may be broken.
+    Maintenance(bool),
+    /// The same code runs as before, so an error is no reason to roll back.
+    Nothing,
+}
+
+impl Expected {
+    fn of(controls: &StackControls) -> Self {
+        match controls.adjustment {
+            Some(Adjustment::Maintenance(is_on)) => Self::Maintenance(is_on),
+            Some(_) => Self::Nothing,
+            None if controls.maintenance => Self::Maintenance(true),
+            None => Self::WorkingApp,
+        }
+    }
+}
+
+pub(crate) fn running(
+    desired: &DesiredStack,
+    controls: &StackControls,
+    cache: &Cache,
+) -> Vec<RunningService> {
     let running = |service: &DesiredService| {
         let (found, spec) =
             (named(cache, &desired.name.namespace, &service.spec.name)?, &service.spec);
@@ -59,6 +86,7 @@ pub(crate) fn running(desired: &DesiredStack, cache: &Cache) -> Vec<RunningServi
                 .map(|port| port.published_port)
                 .collect(),
             has_health_check: spec.has_health_check(),
+            expected: Expected::of(controls),
         })
     };
     desired.services.iter().filter_map(running).collect()
@@ -97,7 +125,7 @@ pub(crate) async fn check(
     services: &[RunningService],
     report: &StackReporter<'_>,
 ) -> Result<(), String> {
-    for service in services {
+    for service in services.iter().filter(|service| service.expected != Expected::Nothing) {
         for route in service.routes.iter().filter(|route| !route.host.starts_with('*')) {
             let began = Instant::now();
             let mut first_error = None;
@@ -150,7 +178,9 @@ async fn probe(
     let stream = stream.map_err(|why| Obstacle::Unknown(format!("reach {address}: {why}")))?;
     let status = match tokio::time::timeout(PATIENCE, get(stream, route)).await {
         Ok(status) => status.map_err(|why| Obstacle::Unknown(format!("ask {address}: {why}")))?,
-        Err(_) if service.has_health_check => return Ok(()),
+        Err(_) if service.has_health_check || service.expected != Expected::WorkingApp => {
+            return Ok(());
+        }
         Err(_) => {
             return Err(Obstacle::Fault(format!(
                 "does not answer within {} s",
@@ -159,6 +189,14 @@ async fn probe(
         }
     };
 
+    if let Expected::Maintenance(is_on) = service.expected {
+        let has_switched = is_on == (status == StatusCode::SERVICE_UNAVAILABLE);
+        return if has_switched {
+            Ok(())
+        } else {
+            Err(Obstacle::Unknown(format!("it returns {status}")))
+        };
+    }
     let why = format!("answers {status}");
     match status.as_u16() {
         502 => Err(Obstacle::Fault(why)),

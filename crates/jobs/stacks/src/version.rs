@@ -2,7 +2,7 @@
 
 use pontoon_compose::DesiredStack;
 use pontoon_model::stack::{StackDeployment, StackSpec, StackVersion};
-use pontoon_model::stack_rollback::{copy_build_options, has_same_source};
+use pontoon_model::stack_rollback::{copy_build_options, current_release, has_same_source};
 
 use crate::history;
 
@@ -19,7 +19,11 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
     let Some((origin, current)) = origin.zip(history::current(history)) else { return };
     let (version, served) = (&mut new.version, &current.spec.version);
 
-    let undoes_variables = old.rollback_to.is_none()
+    let last_rollback = match old.version.controls.adjustment {
+        Some(_) => current_release(history).and_then(|release| release.spec.rollback_to),
+        None => old.rollback_to,
+    };
+    let undoes_variables = last_rollback.is_none()
         && has_same_source(&old.version, version)
         && origin.status.images == current.status.images;
     if !undoes_variables {

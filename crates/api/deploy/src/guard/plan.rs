@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::StackGuard;
 
-fn take_annotation(stack: &mut Stack, name: &str) -> Option<String> {
+pub(super) fn take_annotation(stack: &mut Stack, name: &str) -> Option<String> {
     stack.metadata.annotations.as_mut()?.remove(name)
 }
 

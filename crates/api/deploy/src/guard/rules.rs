@@ -6,7 +6,7 @@
 use pontoon_model::grant::{self, ANY, Grant, GrantKind, Grants};
 use pontoon_model::stack::{
     ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, ANNOTATION_LIMITED_WRITER,
-    ANNOTATION_VARIABLES_SET_BY, GitSource, Stack, StackName, StackVersion,
+    ANNOTATION_VARIABLES_SET_BY, GitSource, Stack, StackControls, StackName, StackVersion,
 };
 
 /// In place of the name of who has set variables.
@@ -154,6 +154,7 @@ impl Change<'_> {
             variables: [].into(),
             domains: [].into(),
             stopped: false,
+            controls: StackControls::default(),
             ..version.clone()
         };
         let is_same =

@@ -13,7 +13,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  * What `kubectl explain stack.spec.version` describes. With `app`, there is no Compose file.
  * @typedef {{files?: Record<string, string>, binaryFiles?: object, directory?: string, composeFiles?: string[],
  *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
- *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, stopped?: boolean,
+ *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, controls?: {adjustment?: object}, stopped?: boolean,
  *   preview?: object, semantics?: 'swarm' | 'compose', projectVolumes?: object}} Version
  */
 /** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */

@@ -91,7 +91,7 @@ export function stackDeployments(open) {
     const { number, user, rollbackTo, version } = deployment.spec;
     const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
     const remarks = [
-      version.stopped ? 'stopped' : rollbackTo && `back to ${rollbackTo}`, version.commit && `${version.commit.slice(0, 7)} ${version.message ?? ''}`,
+      version.stopped ? 'stopped' : Object.keys(version.controls?.adjustment ?? {})[0] ?? (rollbackTo && `back to ${rollbackTo}`), version.commit && `${version.commit.slice(0, 7)} ${version.message ?? ''}`,
       deployment.status?.plan && summaryOf(deployment.status.plan)].filter(Boolean);
     return [
       html`<a class="number" href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>

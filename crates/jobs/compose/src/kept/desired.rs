@@ -118,6 +118,7 @@ impl DesiredStack {
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
         stack.complete(version, inputs.hides_variables)?;
+        stack.apply_controls(&version.controls);
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
         stack.name_by_content(&inputs.salt);

@@ -11,6 +11,7 @@ use pontoon_model::status::Status;
 use tokio::sync::watch;
 
 use super::approval;
+use crate::controls::inherit_controls;
 use crate::keeper::{Keeper, read_history};
 use crate::needs::advice;
 use crate::plan::obstacles;
@@ -58,6 +59,7 @@ impl Publication<'_> {
 
         // A tag may name a new image, although the files are the same.
         let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
+        inherit_controls(&keeper.name, &mut stack.spec.version, history).await;
         let planner =
             Planner { objects: &host.objects, reader: &host.reader, stack: &stack, history };
         let plan = planner.plan(may_skip.then_some(host)).await;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail, ensure};
 use pontoon_model::stack::{DataCopy, DeploymentPhase, Stack, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_model::stack_rollback::before_adjustments;
 use pontoon_units::format_size;
 use serde_json::{Value, json};
 
@@ -56,7 +57,7 @@ pub(super) fn implied_target(
     }
 
     // Going further back by default would undo more writes than the last rollback has offered to.
-    if let Some(origin) = history.last().and_then(|last| last.spec.rollback_to)
+    if let Some(origin) = before_adjustments(history).last().and_then(|last| last.spec.rollback_to)
         && first_migration(history, origin).is_some()
     {
         bail!(

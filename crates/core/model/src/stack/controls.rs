@@ -1,0 +1,77 @@
+//! What `scale`, `restart` and `maintenance` change in a stack, on top of its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+
+/// Asks for an [`Adjustment`], as JSON, in a write of a stack. It is never stored.
+pub const ANNOTATION_ADJUST: &str = "pontoon.io/adjust";
+
+/// A change to the running version that needs no build, pre-deploy command or job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Adjustment {
+    /// The replicas by service. An empty name means the stack's only service.
+    Scale(BTreeMap<String, u32>),
+    /// An empty set means all services.
+    Restart(BTreeSet<String>),
+    Maintenance(bool),
+}
+
+impl Adjustment {
+    /// Whether it starts or stops replicas of a service.
+    #[must_use]
+    pub fn affects(&self, service: &str) -> bool {
+        match self {
+            Self::Scale(counts) => counts.contains_key(service),
+            Self::Restart(services) => services.contains(service),
+            Self::Maintenance(_) => false,
+        }
+    }
+}
+
+/// Shows the command that asks for it.
+impl fmt::Display for Adjustment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Scale(counts) => {
+                f.write_str("scale")?;
+                counts.iter().try_for_each(|(service, count)| write!(f, " {service}={count}"))
+            }
+            Self::Restart(services) => {
+                f.write_str("restart")?;
+                services.iter().try_for_each(|service| write!(f, " {service}"))
+            }
+            Self::Maintenance(true) => f.write_str("maintenance on"),
+            Self::Maintenance(false) => f.write_str("maintenance off"),
+        }
+    }
+}
+
+/// The result of a stack's adjustments so far. Only managers set it, so it survives deploys and
+/// rollbacks from any client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StackControls {
+    #[serde(skip_serializing_if = "is_default")]
+    pub scale: BTreeMap<String, ServiceScale>,
+    /// How often each service was restarted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restarts: BTreeMap<String, u32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub maintenance: bool,
+    /// Set if this is the only difference from the previous version. It names all its services.
+    #[serde(skip_serializing_if = "is_default")]
+    pub adjustment: Option<Adjustment>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceScale {
+    pub replicas: u32,
+    /// The count in the stack's files. When that changes, the scale ends.
+    pub declared: u64,
+}

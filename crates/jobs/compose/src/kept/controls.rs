@@ -1,0 +1,238 @@
+//! Checks adjustments against an app, and applies the resulting controls to its services. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pontoon_model::stack::{Adjustment, ServiceScale, StackControls};
+
+use crate::app::App;
+use crate::lifetime::Lifetime;
+use crate::service::StackService;
+
+/// A container label. A new value replaces the replicas, and a failed restart can be rolled back.
+const LABEL_RESTARTS: &str = "io.pontoon.restarts";
+const LABEL_MAINTENANCE: &str = "ingress.pontoon.io/maintenance";
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdjustmentError {
+    #[error("the stack has no service {name:?}; its services are {services}")]
+    UnknownService { name: String, services: String },
+    #[error("the stack has several services ({0}); choose one with SERVICE=COUNT")]
+    SeveralServices(String),
+    #[error("{name} is a sidecar of {host}; name {host} instead")]
+    Sidecar { name: String, host: String },
+    #[error("{service} can't be scaled, because {reason}")]
+    NotScalable { service: String, reason: &'static str },
+    #[error("{0} is a job, so there is nothing to restart; `pontoon deploy` runs jobs")]
+    Job(String),
+    #[error("the stack has no domain, and maintenance mode doesn't affect published ports")]
+    NoSite,
+}
+
+fn is_job(service: &StackService) -> bool {
+    service.spec.is_job() || service.spec.is_scheduled() || service.lifetime == Lifetime::Ends
+}
+
+fn has_site(service: &StackService) -> bool {
+    let spec = &service.spec;
+    let mut labels = spec.labels.keys().chain(spec.container.config.labels.keys());
+    !spec.routes.is_empty() || labels.any(|label| label.starts_with("traefik.http.routers."))
+}
+
+/// Returns the count in the files, or the reason why a service can't have this many replicas.
+fn check_scale(service: &StackService, replicas: u32) -> Result<u64, &'static str> {
+    if is_job(service) {
+        return Err("it is a job");
+    }
+    if service.spec.options.autoscale.is_some() {
+        return Err("it is autoscaled; change the limits in the Compose file");
+    }
+    let mut scaled = service.spec.clone();
+    let mode = scaled.mode.replicated.as_mut().ok_or("it runs on every node")?;
+    let declared = mode.replicas.replace(replicas.into()).unwrap_or(1);
+
+    if replicas > 1 && scaled.container.compose.iter().any(|compose| !compose.addresses.is_empty())
+    {
+        return Err("it has a fixed IP address");
+    }
+    let has_data = scaled.mounts().any(|mount| !mount.read_only && !mount.source.is_empty());
+    if has_data && service.spec.fits_one_node() && !scaled.fits_one_node() {
+        return Err("its replicas would run on several nodes, and its data is on only one");
+    }
+    Ok(declared)
+}
+
+impl App {
+    /// Adds an adjustment to the controls. The app must be loaded without controls.
+    ///
+    /// # Errors
+    /// If the adjustment doesn't fit the app's services.
+    pub fn adjust(
+        &self,
+        controls: &mut StackControls,
+        adjustment: &Adjustment,
+    ) -> Result<(), AdjustmentError> {
+        let resolved = match adjustment {
+            Adjustment::Scale(counts) => self.scale(controls, counts)?,
+            Adjustment::Restart(names) => self.restart(controls, names)?,
+            Adjustment::Maintenance(true) if !self.services.iter().any(has_site) => {
+                return Err(AdjustmentError::NoSite);
+            }
+            Adjustment::Maintenance(is_on) => {
+                controls.maintenance = *is_on;
+                adjustment.clone()
+            }
+        };
+        controls.adjustment = Some(resolved);
+        Ok(())
+    }
+
+    fn scale(
+        &self,
+        controls: &mut StackControls,
+        counts: &BTreeMap<String, u32>,
+    ) -> Result<Adjustment, AdjustmentError> {
+        let mut resolved = BTreeMap::new();
+        for (name, &replicas) in counts {
+            let service = self.adjusted_service(name)?;
+            let declared = check_scale(service, replicas).map_err(|reason| {
+                AdjustmentError::NotScalable { service: service.name.clone(), reason }
+            })?;
+            if declared == u64::from(replicas) {
+                controls.scale.remove(&service.name);
+            } else {
+                controls.scale.insert(service.name.clone(), ServiceScale { replicas, declared });
+            }
+            resolved.insert(service.name.clone(), replicas);
+        }
+        Ok(Adjustment::Scale(resolved))
+    }
+
+    fn restart(
+        &self,
+        controls: &mut StackControls,
+        names: &BTreeSet<String>,
+    ) -> Result<Adjustment, AdjustmentError> {
+        let mut resolved = BTreeSet::new();
+        for name in names {
+            let service = self.adjusted_service(name)?;
+            if is_job(service) {
+                return Err(AdjustmentError::Job(service.name.clone()));
+            }
+            resolved.insert(service.name.clone());
+        }
+        if names.is_empty() {
+            let servers = self.services.iter().filter(|service| !is_job(service));
+            resolved.extend(servers.map(|service| service.name.clone()));
+        }
+
+        for name in &resolved {
+            let count = controls.restarts.entry(name.clone()).or_default();
+            *count = count.wrapping_add(1);
+        }
+        Ok(Adjustment::Restart(resolved))
+    }
+
+    /// Finds a service by its name, with or without the stack's.
+    fn adjusted_service(&self, name: &str) -> Result<&StackService, AdjustmentError> {
+        let names = Vec::from_iter(self.services.iter().map(|service| &*service.name)).join(", ");
+        if name.is_empty() {
+            let [only] = &self.services[..] else {
+                return Err(AdjustmentError::SeveralServices(names));
+            };
+            return Ok(only);
+        }
+
+        let found = self
+            .containers()
+            .find(|service| service.name == name)
+            .or_else(|| self.containers().find(|service| service.spec.name == name))
+            .ok_or_else(|| AdjustmentError::UnknownService {
+                name: name.to_owned(),
+                services: names,
+            })?;
+        match &found.host {
+            Some(host) => {
+                Err(AdjustmentError::Sidecar { name: name.to_owned(), host: host.service.clone() })
+            }
+            None => Ok(found),
+        }
+    }
+
+    /// Drops the controls of removed services, and each scale whose count the files have changed.
+    pub fn expire_controls(&self, controls: &mut StackControls) {
+        controls.restarts.retain(|name, _| self.declared.contains(name));
+        controls.scale.retain(|name, scale| {
+            match self.services.iter().find(|service| service.name == *name) {
+                Some(service) => check_scale(service, scale.replicas) == Ok(scale.declared),
+                // A service whose profile is off keeps running.
+                None => self.declared.contains(name),
+            }
+        });
+    }
+
+    pub(super) fn apply_controls(&mut self, controls: &StackControls) {
+        for service in &mut self.services {
+            if controls.maintenance && has_site(service) {
+                service.spec.labels.insert(LABEL_MAINTENANCE.to_owned(), "true".to_owned());
+            }
+            if let Some(count) = controls.restarts.get(&service.name) {
+                let labels = &mut service.spec.container.config.labels;
+                labels.insert(LABEL_RESTARTS.to_owned(), count.to_string());
+            }
+            if let Some(scale) = controls.scale.get(&service.name)
+                && let Some(mode) = &mut service.spec.mode.replicated
+            {
+                mode.replicas = Some(scale.replicas.into());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::StackVersion;
+
+    use super::*;
+    use crate::kept::tests::{project, shop};
+
+    fn app(services: &str) -> App {
+        let version = project(&format!("services: {{{services}}}"), &[], &StackVersion::default());
+        crate::load_kept(&shop(), &version.unwrap()).unwrap()
+    }
+
+    fn scale(service: &str, replicas: u32) -> Adjustment {
+        Adjustment::Scale([(service.to_owned(), replicas)].into())
+    }
+
+    #[test]
+    fn a_scale_lasts_until_the_count_in_the_file_changes() {
+        for name in ["", "web", "shop_web"] {
+            let mut controls = StackControls::default();
+            app("web: {image: a}").adjust(&mut controls, &scale(name, 5)).unwrap();
+
+            for (declared, expected) in [(1, 5), (2, 2), (1, 1)] {
+                let mut next = app(&format!("web: {{image: b, scale: {declared}}}"));
+                next.expire_controls(&mut controls);
+                next.apply_controls(&controls);
+                assert_eq!(next.services[0].spec.mode.tasks_at_once(), Some(expected));
+            }
+        }
+    }
+
+    #[test]
+    fn an_adjustment_that_would_have_no_effect_is_an_error() {
+        let app = app("agent: {image: a, deploy: {mode: global}}, \
+                       seed: {image: a, deploy: {mode: replicated-job}}");
+        for (adjustment, expected) in [
+            (scale("agent", 2), "every node"),
+            (scale("seed", 2), "is a job"),
+            (scale("", 2), "several services"),
+            (scale("web", 2), "its services are agent, seed"),
+            (Adjustment::Restart(["seed".to_owned()].into()), "nothing to restart"),
+            (Adjustment::Maintenance(true), "no domain"),
+        ] {
+            let error = app.adjust(&mut StackControls::default(), &adjustment).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Gives each new version its controls. They come from the stack's history and never from a client,
+//! so a failed adjustment leaves nothing behind.
+
+use pontoon_compose::load_kept;
+use pontoon_model::stack::{
+    Adjustment, DeploymentPhase, Stack, StackDeployment, StackName, StackVersion,
+};
+
+use crate::history;
+use crate::reader::off_runtime;
+
+/// Why a stack can't be adjusted.
+#[derive(Debug, thiserror::Error)]
+pub enum NotAdjustable {
+    #[error(
+        "a deploy is in progress; try again when it has finished, or cancel it with `pontoon rollback`"
+    )]
+    Deploying,
+    #[error("no deploy has succeeded yet; run `pontoon deploy` first")]
+    NeverDeployed,
+    #[error("the stack is stopped; start it with `pontoon stack start {0}`")]
+    Stopped(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// Sets the controls of a version that is about to be deployed.
+pub async fn inherit_controls(
+    name: &StackName,
+    version: &mut StackVersion,
+    history: &[StackDeployment],
+) {
+    use DeploymentPhase::{Preparing, RollingOut, Succeeded};
+    let last =
+        history.iter().rfind(|one| matches!(one.status.phase, Preparing | RollingOut | Succeeded));
+    version.controls = last.map(|one| one.spec.version.controls.clone()).unwrap_or_default();
+    version.controls.adjustment = None;
+    if version.controls.scale.is_empty() && version.controls.restarts.is_empty() {
+        return;
+    }
+
+    let name = name.clone();
+    let files = version.clone();
+    // The deployment reports files that are invalid.
+    if let Ok(Ok(app)) = off_runtime(move || Ok(load_kept(&name, &files))).await {
+        app.expire_controls(&mut version.controls);
+    }
+}
+
+/// Makes `new` ask for the running version with an adjustment. Like a rollback, that reuses the
+/// images, and runs no pre-deploy command or job.
+///
+/// # Errors
+/// If no version is running, or the adjustment doesn't fit it.
+pub async fn adjust(
+    old: &Stack,
+    new: &mut Stack,
+    history: &[StackDeployment],
+    adjustment: Adjustment,
+) -> Result<(), NotAdjustable> {
+    let name = StackName::of(old);
+    // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
+    let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())
+        && history::next(old, history).is_none();
+    let corrects_scale = matches!(adjustment, Adjustment::Scale(_))
+        && matches!(old.spec.version.controls.adjustment, Some(Adjustment::Scale(_)));
+    if !is_idle && !corrects_scale {
+        return Err(NotAdjustable::Deploying);
+    }
+    let current = &history::current(history).ok_or(NotAdjustable::NeverDeployed)?.spec;
+    if current.version.stopped && matches!(adjustment, Adjustment::Restart(_)) {
+        return Err(NotAdjustable::Stopped(name.argument()));
+    }
+
+    let mut version = current.version.clone();
+    version.preview.clone_from(&old.spec.version.preview);
+    if !is_idle {
+        version.controls.clone_from(&old.spec.version.controls);
+    }
+    let adjusted = off_runtime(move || {
+        let app = load_kept(&name, &version).map_err(|why| why.to_string())?;
+        app.adjust(&mut version.controls, &adjustment).map_err(|why| why.to_string())?;
+        Ok(version)
+    });
+    new.spec.version = adjusted.await.map_err(NotAdjustable::Invalid)?;
+    new.spec.rollback_to = Some(current.number);
+    Ok(())
+}

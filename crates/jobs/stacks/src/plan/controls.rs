@@ -1,0 +1,54 @@
+//! What a plan says about `scale`, `restart` and `maintenance`.
+
+use pontoon_compose::DesiredService;
+use pontoon_model::stack::Adjustment;
+use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+
+use super::{Specs, Transition};
+
+/// Names the cause of each change, and the replica counts that differ from the files.
+pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChange>) {
+    let controls = &transition.new.controls;
+    for service in &transition.desired.services {
+        let name = &service.spec.name;
+        let cause = match &controls.adjustment {
+            Some(Adjustment::Restart(services)) if services.contains(&service.name) => {
+                "restart".to_owned()
+            }
+            Some(adjustment @ Adjustment::Maintenance(_)) => adjustment.to_string(),
+            Some(_) => continue,
+            None => {
+                changes.extend(controls.scale.get(&service.name).map(|scale| {
+                    let detail = format!("scaled to {} by `pontoon scale`", scale.replicas);
+                    PlannedChange::new(PlannedAction::Keep, PlannedKind::Service, name, &detail)
+                }));
+                continue;
+            }
+        };
+        let line =
+            changes.iter_mut().find(|line| line.kind == PlannedKind::Service && line.name == *name);
+        if let Some(line) = line.filter(|line| line.detail.starts_with("settings")) {
+            line.detail = cause;
+        }
+    }
+}
+
+/// A typo such as `scale db=2` must not start a second database on the same files.
+pub(super) fn second_writers(transition: &Transition<'_>, before: &Specs<'_>) -> Vec<Harm> {
+    let Some(Adjustment::Scale(counts)) = &transition.new.controls.adjustment else {
+        return Vec::new();
+    };
+    let harm = |service: &DesiredService| {
+        let name = &service.spec.name;
+        let count = *counts.get(&service.name)?;
+        let running = before.get(name.as_str())?;
+        let mount = running.mounts().find(|mount| !mount.read_only && !mount.source.is_empty())?;
+        let message = format!(
+            "{count} replicas of {name} would write to {}; a database can corrupt its files that way",
+            mount.source
+        );
+        (count > 1 && running.mode.tasks_at_once()? <= 1)
+            .then(|| Harm::new(format!("scale={name}"), message))
+    };
+    transition.desired.services.iter().filter_map(harm).collect()
+}
