@@ -2,6 +2,7 @@
 //! the leader for a commit.
 
 mod generated;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,6 +20,7 @@ use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;
+use self::shared::{FinishedBuilds, retag};
 use crate::reader::StackReader;
 pub(crate) use crate::source_tree::SourceTree;
 use crate::takeover;
@@ -114,6 +116,22 @@ fn patterns_by_context(wanted: &ImageBuild, files: &[PathBuf]) -> BTreeMap<Strin
     all
 }
 
+/// Names the image of a build, and lets its Dockerfile use the images that were `built` before.
+fn with_names(
+    mut build: LocalBuild,
+    repository: String,
+    built: &BTreeMap<String, String>,
+) -> LocalBuild {
+    build.order.repository = Some(repository);
+    let mut aliases = built.clone();
+    for (name, image) in std::mem::take(&mut build.order.aliases) {
+        aliases.insert(name, built.get(&image).cloned().unwrap_or(image));
+    }
+    aliases.retain(|name, _| !build.directories.contains_key(name));
+    build.order.aliases = aliases;
+    build
+}
+
 /// Has the images of a source built.
 pub trait SourceBuilder {
     fn note(&mut self, text: &str);
@@ -151,9 +169,29 @@ impl Source<'_> {
     ) -> Result<StackVersion, String> {
         let (builds, paths, mut version) = self.read_with_volumes(builder).await?;
         self.commit.clone_into(&mut version.commit);
+        version.builds = self.build_images(builds, builder).await?;
+
+        let desired =
+            StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
+        let data = builder.data_options();
+        version.takeover = takeover::find(&data, &desired, &paths).await?;
+        let namespace = &self.stack.namespace;
+        if paths.iter().any(|path| uploads::offline_node(&data.host, namespace, path).is_some()) {
+            builder.allow_retry();
+        }
+        uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
+        Ok(version)
+    }
+
+    async fn build_images(
+        &self,
+        builds: Vec<ImageBuild>,
+        builder: &mut (dyn SourceBuilder + Send),
+    ) -> Result<BTreeMap<String, ServiceImage>, String> {
+        let mut images = BTreeMap::new();
+        let mut finished = FinishedBuilds::default();
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
-
         for mut wanted in builds {
             let service = &wanted.service.clone();
             builder.note(&format!("building {service}"));
@@ -172,41 +210,36 @@ impl Source<'_> {
             let failed = |why: String| format!("build {service}: {why}");
             let alias = wanted.image.clone();
             let mut build = self.prepare(wanted).await.map_err(failed)?;
-            build.order.repository = Some(repository(self.stack, service));
             self.add_arguments(&mut build.order);
-            let mut aliases = built.clone();
-            for (name, image) in std::mem::take(&mut build.order.aliases) {
-                aliases.insert(name, built.get(&image).cloned().unwrap_or(image));
-            }
-            aliases.retain(|name, _| !build.directories.contains_key(name));
-            build.order.aliases = aliases;
-
             let port = build.order.arguments.get(ARGUMENT_PORT).and_then(|port| port.parse().ok());
-            let BuildSummary { names, architecture, ports, .. } =
-                builder.build(build).await.map_err(failed)?;
+
+            let repository = repository(self.stack, service);
+            let name_of = |summary: &BuildSummary| {
+                summary.names.last().map(ToString::to_string).unwrap_or_default()
+            };
+            let (image, summary) = if let Some(summary) = finished.find(&build) {
+                let host = builder.data_options().host;
+                (retag(&host, &name_of(&summary), &repository).await.map_err(failed)?, summary)
+            } else {
+                let named = with_names(build.clone(), repository, &built);
+                let summary = builder.build(named).await.map_err(failed)?;
+                finished.add(build, summary.clone());
+                (name_of(&summary), summary)
+            };
+            built.insert(alias, image.clone());
+
+            let BuildSummary { architecture, ports, .. } = summary;
             // The base image of a generated Dockerfile may expose another port.
             let ports = port.filter(|port| ports.contains(port)).map_or(ports, |port| vec![port]);
-            let image = names.last().map(ToString::to_string).unwrap_or_default();
-            built.insert(alias, image.clone());
             // The commit alone must not replace the tasks of a service that it has not changed.
             let same = self.earlier.builds.get(service).filter(|earlier| earlier.image == image);
             let commit = same.map_or(self.commit, |same| &same.commit).to_owned();
-            version.builds.insert(
+            images.insert(
                 service.clone(),
                 ServiceImage { image, architecture, ports, commit, recipe },
             );
         }
-
-        let desired =
-            StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
-        let data = builder.data_options();
-        version.takeover = takeover::find(&data, &desired, &paths).await?;
-        let namespace = &self.stack.namespace;
-        if paths.iter().any(|path| uploads::offline_node(&data.host, namespace, path).is_some()) {
-            builder.allow_retry();
-        }
-        uploads::receive(self, &data, &paths, &mut version, &mut |text| builder.note(text)).await?;
-        Ok(version)
+        Ok(images)
     }
 
     /// Reads the project so that each path stays in the volume that has its data.
