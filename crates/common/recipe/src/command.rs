@@ -43,26 +43,45 @@ const DEVELOPMENT_SERVERS: [&str; 31] = [
 /// Programs that are development servers unless they are told to build or start.
 const DEVELOPMENT_BY_DEFAULT: [&str; 3] = ["next", "parcel", "vite"];
 
-/// The command of the process `web`, and warnings about the other processes.
-pub(crate) fn read_procfile(project: &Project<'_>) -> RecipeResult<(Option<String>, Vec<String>)> {
+/// A line of a Procfile that the image doesn't start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OtherProcess {
+    pub name: String,
+    pub command: String,
+}
+
+impl OtherProcess {
+    /// The warning for a stack that doesn't run this process in another way.
+    #[must_use]
+    pub fn warning(&self) -> String {
+        match self.name.as_str() {
+            "release" => "the Procfile's `release` is not used; --pre-deploy does that".to_owned(),
+            name => {
+                format!("the Procfile's `{name}` is not used; it needs a service in a Compose file")
+            }
+        }
+    }
+}
+
+/// The command of the process `web`, and the other processes.
+pub(crate) fn read_procfile(
+    project: &Project<'_>,
+) -> RecipeResult<(Option<String>, Vec<OtherProcess>)> {
     let text = project.text("Procfile")?;
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
 
-    let (mut web, mut warnings) = (None, Vec::new());
+    let mut web = None;
+    let mut others = Vec::new();
     for (name, command) in lines.filter_map(|line| line.split_once(':')) {
         match (name.trim(), command.trim()) {
             (_, "") => {}
             ("web", command) => web = Some(command.to_owned()),
-            ("release", _) => {
-                warnings
-                    .push("the Procfile's `release` is not used; --pre-deploy does that".into());
+            (name, command) => {
+                others.push(OtherProcess { name: name.to_owned(), command: command.to_owned() })
             }
-            (name, _) => warnings.push(format!(
-                "the Procfile's `{name}` is not used; it needs a service in a Compose file"
-            )),
         }
     }
-    Ok((web, warnings))
+    Ok((web, others))
 }
 
 fn words(command: &str) -> Vec<&str> {

@@ -63,6 +63,7 @@ pub struct Recipe {
     pub warnings: Vec<String>,
     /// The files with variables that the program will not find in its image.
     pub env_files: Vec<String>,
+    pub other_processes: Vec<command::OtherProcess>,
 }
 
 /// Whether a directory with these names has a project, even one that [`generate`] refuses.
@@ -87,7 +88,8 @@ pub fn generate(
     let kind = kind_of(project, earlier_kind)?;
     let remembered = if kind.name() == earlier_kind { earlier_version } else { "" };
 
-    let (web, mut warnings) = command::read_procfile(project)?;
+    let (web, other_processes) = command::read_procfile(project)?;
+    let mut warnings = Vec::new();
     let draft = match kind {
         Kind::Go => go::draft(project, remembered, web.as_deref())?,
         Kind::Python => python::draft(project, remembered, web, volumes)?,
@@ -123,6 +125,7 @@ pub fn generate(
         dockerfile: draft.dockerfile(),
         ignored: ignore::without_private_files(&ignore::with(&own, &draft.ignored), &[]),
         summary: draft.summary,
+        other_processes,
         warnings: [warnings, draft.warnings].concat(),
         env_files: env_files.map(str::to_owned).collect(),
     })

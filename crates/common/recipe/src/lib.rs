@@ -18,6 +18,7 @@ mod site;
 mod tests;
 mod version;
 
+pub use command::OtherProcess;
 pub use detect::{Recipe, generate, is_project};
 pub use ignore::{default_ignore_list, private_patterns, without_private_files};
 pub use inputs::{

@@ -30,6 +30,8 @@ pub struct ImageBuild {
     pub inputs: BuildInputs,
     /// The paths in the context that have variables or secrets of any service.
     pub private_files: Vec<String>,
+    /// The names and commands of the Procfile lines that the stack runs by itself.
+    pub processes: BTreeSet<String>,
 }
 
 fn inputs_of(service: &StackService) -> BuildInputs {
@@ -152,6 +154,15 @@ impl App {
         }
     }
 
+    fn processes(&self) -> BTreeSet<String> {
+        let mut processes = self.declared.clone();
+        for service in self.containers() {
+            processes.insert(service.spec.container.config.args.join(" "));
+            processes.extend(service.pre_deploy.is_some().then(|| "release".to_owned()));
+        }
+        processes
+    }
+
     fn add_build(
         &self,
         service: &StackService,
@@ -185,6 +196,7 @@ impl App {
             image: service.image().to_owned(),
             build,
             inputs: inputs_of(service),
+            processes: self.processes(),
             private_files,
         });
         Ok(())

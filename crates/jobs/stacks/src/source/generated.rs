@@ -162,6 +162,13 @@ impl Source<'_> {
             Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, KEPT.to_owned()),
             Origin::Generated(recipe) => {
                 note(&format!("no Dockerfile: found {}", recipe.summary));
+                for process in &recipe.other_processes {
+                    if !wanted.processes.contains(&process.name)
+                        && !wanted.processes.contains(&process.command)
+                    {
+                        wanted.build.notices.push(process.warning());
+                    }
+                }
                 wanted.build.notices.extend(recipe.warnings);
                 for file in recipe.env_files.iter().filter(|file| !private.contains(file)) {
                     note(&format!(
