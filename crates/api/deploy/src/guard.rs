@@ -78,9 +78,8 @@ impl StackGuard {
         }
         new.metadata.namespace = Some(name.namespace.clone());
         new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
-        if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
-            drop_descriptions(&mut new.spec.version);
-        }
+        let protocol = self.objects.store().protocol();
+        drop_descriptions(&mut new.spec.version, protocol);
 
         if let Some(old) = old.as_mut().filter(|old| old.spec.grants.is_none()) {
             let inherited = self.reader.inherited_grants(&name, &[&old.spec.version]).await;
@@ -104,7 +103,7 @@ impl StackGuard {
         semantics::settle(old.as_ref().map(|old| &old.spec), &mut new.spec, check)
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
 
-        controls::settle(old.as_ref(), &mut new, &history, self.objects.store().protocol()).await?;
+        controls::settle(old.as_ref(), &mut new, &history, protocol).await?;
 
         let needs = self.needs(&name, old.as_ref(), &new).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };

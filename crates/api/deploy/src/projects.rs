@@ -4,6 +4,7 @@
 mod caller;
 mod lists;
 mod session;
+mod stored;
 mod templates;
 mod versions;
 
@@ -19,8 +20,9 @@ use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
 use pontoon_model::stack::LABEL_STACK;
 use pontoon_model::stack_order::{
-    CommitOrder, DockerfileOrder, NameOrder, PROJECTS_PATH, ProjectOrder, ScanOrder, TemplateOrder,
-    TemplateSourceOrder, UnusedVariablesOrder, VersionOrder,
+    CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
+    ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, TemplateSourceOrder,
+    UnusedVariablesOrder, VersionOrder,
 };
 use pontoon_rbac::Identity;
 use pontoon_stacks::StackHost;
@@ -96,6 +98,9 @@ impl Projects {
             UnusedVariablesOrder::KIND => {
                 self.accept(caller.with_stack()?, request, versions::unused_variables)
             }
+            PromoteOrder::KIND => self.accept(caller.with_stack()?, request, stored::promote),
+            OutlineOrder::KIND => self.accept(caller.with_stack()?, request, stored::outline),
+            EnvFileOrder::KIND => self.accept(caller.with_stack()?, request, stored::env_file),
             TemplateOrder::KIND => self.accept(caller.with_stack()?, request, templates::version),
             TemplateSourceOrder::KIND => {
                 self.accept(caller.with_templates()?, request, templates::read_source)

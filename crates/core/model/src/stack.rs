@@ -347,6 +347,11 @@ impl StackVersion {
         }
     }
 
+    /// Removes the records that managers before [`STACK_APPS_PROTOCOL`] would drop.
+    pub fn forget_embedded_values(&mut self) {
+        self.builds.values_mut().for_each(|build| build.embedded = None);
+    }
+
     /// See [`VERSION_BYTES_MAX`].
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -424,6 +429,9 @@ pub struct ServiceImage {
     /// What its Dockerfile was generated for, such as `node 24`. Later builds keep to that.
     #[serde(skip_serializing_if = "is_default")]
     pub recipe: String,
+    /// The build arguments and other values that are fixed in the image. Older builds have `None`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub embedded: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

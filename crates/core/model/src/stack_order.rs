@@ -4,7 +4,7 @@
 //! Versions are JSON here, so that a client passes on the fields that it does not know. A manager
 //! refuses an unknown field of an order, so a new field must be left out while it has its default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
 use serde::de::DeserializeOwned;
@@ -148,6 +148,60 @@ pub struct UnusedVariablesOrder {
 impl ProjectOrder for UnusedVariablesOrder {
     const KIND: &'static str = "unused-variables";
     type Result = Vec<String>;
+}
+
+/// Asks for the stack's version with the images that another stack of its namespace runs.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct PromoteOrder {
+    pub source: String,
+}
+
+impl ProjectOrder for PromoteOrder {
+    const KIND: &'static str = "promote";
+    type Result = Value;
+}
+
+/// Asks for the variables in an env file.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct EnvFileOrder {
+    pub content: ByteString,
+}
+
+impl ProjectOrder for EnvFileOrder {
+    const KIND: &'static str = "env-file";
+    type Result = BTreeMap<String, String>;
+}
+
+/// Asks for the services that the stack runs.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct OutlineOrder {}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceOutline {
+    pub name: String,
+    pub full_name: String,
+    pub image: String,
+    /// The count in the files. Jobs and global services have none.
+    pub replicas: Option<u64>,
+    /// The container ports that are published or have a site.
+    pub ports: BTreeSet<u16>,
+    pub sites: Vec<SiteOutline>,
+    pub volumes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SiteOutline {
+    pub host: String,
+    pub port: u16,
+}
+
+impl ProjectOrder for OutlineOrder {
+    const KIND: &'static str = "outline";
+    type Result = Vec<ServiceOutline>;
 }
 
 /// Asks the manager to fill in a template. The result is a version.

@@ -282,7 +282,7 @@ impl<'l> FileLoader<'l> {
 
 /// Decodes a text: as UTF-16 if it begins with the byte-order mark of that, else as UTF-8. Docker's
 /// YAML parser does the same, so that such Compose files, which PowerShell writes, work there.
-fn decoded(content: &[u8]) -> String {
+pub(crate) fn decoded(content: &[u8]) -> String {
     let utf_16 = |content: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, rest) = content.as_chunks::<2>();
         let characters = char::decode_utf16(units.iter().copied().map(unit));

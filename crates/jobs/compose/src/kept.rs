@@ -25,6 +25,7 @@ use serde_json::json;
 
 pub use self::controls::AdjustmentError;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
+pub use self::env_files::read_env_file;
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::{hidden_from_preview, preview_filter};
 pub use self::settings::APP_SERVICE;
@@ -314,6 +315,18 @@ pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<App, Compos
     let mut app = App::resolve(name, version, false)?;
     app.complete(version, false)?;
     Ok(app)
+}
+
+/// The builds that a deploy of this version's files would run.
+///
+/// # Errors
+/// If its files are invalid.
+pub fn kept_builds(
+    name: &StackName,
+    version: &StackVersion,
+) -> Result<Vec<ImageBuild>, ComposeError> {
+    let unbuilt = StackVersion { builds: BTreeMap::new(), ..version.clone() };
+    load_files(name, &unbuilt, false)?.all_builds()
 }
 
 /// The files from which a version has variables or secrets, from its first Compose file.

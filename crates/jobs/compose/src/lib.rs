@@ -53,8 +53,8 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, AdjustmentError, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    has_compose_file, hidden_from_preview, kept_name, load_kept, pinned_context, preview_filter,
-    private_files, scan, snapshot,
+    has_compose_file, hidden_from_preview, kept_builds, kept_name, load_kept, pinned_context,
+    preview_filter, private_files, read_env_file, scan, snapshot,
 };
 pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, FileListing};

@@ -1,6 +1,7 @@
 //! Makes a version of a stack from its source. A manager does that for a client's directory, and
 //! the leader for a commit.
 
+mod embedded;
 mod generated;
 mod shared;
 
@@ -18,9 +19,11 @@ use pontoon_model::stack::{
 };
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
+pub(crate) use self::embedded::embedded_values;
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;
-use self::shared::{FinishedBuilds, retag};
+use self::shared::FinishedBuilds;
+pub(crate) use self::shared::retag;
 use crate::reader::StackReader;
 pub(crate) use crate::source_tree::SourceTree;
 use crate::takeover;
@@ -29,7 +32,7 @@ use crate::uploads::{self, DataOptions};
 /// The name of the context among a build's directories.
 const CONTEXT: &str = "";
 
-fn repository(stack: &StackName, service: &str) -> String {
+pub(crate) fn repository(stack: &StackName, service: &str) -> String {
     let words = service.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let name = Vec::from_iter(words).join("-").to_lowercase();
     build_prefix(&stack.namespace, &stack.name) + if name.is_empty() { "service" } else { &name }
@@ -195,7 +198,10 @@ impl Source<'_> {
         for mut wanted in builds {
             let service = &wanted.service.clone();
             builder.note(&format!("building {service}"));
+            let declared = wanted.clone();
             let recipe = self.complete(&mut wanted, &mut |text| builder.note(text)).await?;
+            let embedded =
+                Some(embedded_values(&declared, &self.earlier.build_args, !recipe.is_empty()));
             wanted
                 .build
                 .notices
@@ -236,7 +242,7 @@ impl Source<'_> {
             let commit = same.map_or(self.commit, |same| &same.commit).to_owned();
             images.insert(
                 service.clone(),
-                ServiceImage { image, architecture, ports, commit, recipe },
+                ServiceImage { image, architecture, ports, commit, recipe, embedded },
             );
         }
         Ok(images)

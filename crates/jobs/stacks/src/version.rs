@@ -1,15 +1,22 @@
 //! The rules by which one version follows another. Pure.
 
 use pontoon_compose::DesiredStack;
-use pontoon_model::stack::{StackDeployment, StackSpec, StackVersion};
+use pontoon_model::stack::{
+    STACK_APPS_PROTOCOL, STACK_SECRETS_PROTOCOL, StackDeployment, StackSpec, StackVersion,
+};
 use pontoon_model::stack_rollback::{copy_build_options, current_release, has_same_source};
 
 use crate::history;
 
 /// Whether two versions differ at most in their commits.
 pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {
-    let (commit, message) = (old.commit.clone(), old.message.clone());
-    *old == StackVersion { commit, message, ..new.clone() }
+    let content = |version: &StackVersion| {
+        let mut content =
+            StackVersion { commit: String::new(), message: String::new(), ..version.clone() };
+        content.forget_embedded_values();
+        content
+    };
+    content(old) == content(new)
 }
 
 /// Leaves the domains, the newer variables and the options of builds to a stack that goes back. Only
@@ -41,9 +48,14 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
 
 /// Removes what only describes a version. An older manager would drop that from the deployment, and
 /// a newer one would then take the stack for changed.
-pub fn drop_descriptions(version: &mut StackVersion) {
-    (version.message, version.origin) = (String::new(), None);
-    version.builds.values_mut().for_each(|build| build.commit.clear());
+pub fn drop_descriptions(version: &mut StackVersion, protocol: u32) {
+    if protocol < STACK_APPS_PROTOCOL {
+        version.forget_embedded_values();
+    }
+    if protocol < STACK_SECRETS_PROTOCOL {
+        (version.message, version.origin) = (String::new(), None);
+        version.builds.values_mut().for_each(|build| build.commit.clear());
+    }
 }
 
 /// Leaves a stack without tasks. Its replicated services keep their names, ports and sites. The

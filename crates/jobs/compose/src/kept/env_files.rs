@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use pontoon_model::stack::StackVersion;
 
 use crate::app::App;
+use crate::budget::Budget;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
-use crate::files::{ENV_FILE, FileLoader, KeptProject, normal, relative};
+use crate::files::{ENV_FILE, FileLoader, KeptProject, decoded, normal, relative};
 use crate::variables::ComposeVariables;
 
 pub(super) const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
@@ -21,6 +22,24 @@ fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> 
     let mut file = VariableFile::default();
     loader.variable_file(path, VariableFormat::Usual, &BTreeMap::new(), &mut file)?;
     Ok(file.variables.into_keys().collect())
+}
+
+/// The variables of an env file by itself, for `pontoon env import`.
+///
+/// # Errors
+/// If a line is malformed, or refers to a variable that the file doesn't set.
+pub fn read_env_file(content: &[u8]) -> Result<BTreeMap<String, String>, ComposeError> {
+    let text = decoded(content).replace("\r\n", "\n").replace('\r', "\n");
+    let mut file = VariableFile::default();
+    file.parse(&text, VariableFormat::Usual, &|_| None, &Budget::default())
+        .map_err(|(line, why)| ComposeError::new(format!("line {line}: {why}")))?;
+    // Compose would silently shorten a password such as pa$sword. The name may be a part of it.
+    if !file.unset.is_empty() {
+        return Err(ComposeError::new(
+            "a value has a $ that refers to no variable in the file; put that value in single quotes",
+        ));
+    }
+    Ok(file.variables)
 }
 
 impl KeptProject {

@@ -1,8 +1,6 @@
-//! What a stack runs, in short, for forms.
+//! What a stack runs, in short, for forms and commands.
 
-use std::collections::BTreeSet;
-
-use serde_json::{Value, json};
+use pontoon_model::stack_order::{ServiceOutline, SiteOutline};
 
 use crate::app::App;
 use crate::service::StackService;
@@ -10,20 +8,24 @@ use crate::service::StackService;
 impl App {
     /// Each service with its image, the ports of its containers, its sites and its named volumes.
     #[must_use]
-    pub fn outline(&self) -> Vec<Value> {
+    pub fn outline(&self) -> Vec<ServiceOutline> {
         let describe = |service: &StackService| {
             let routes = &service.spec.routes;
             let published = service.spec.endpoint.ports.iter().map(|port| port.target_port);
             let volumes =
                 service.spec.mounts().filter(|mount| mount.is_volume() && !mount.source.is_empty());
-            json!({
-                "name": service.name,
-                "fullName": self.full_name(&service.name),
-                "image": service.spec.container.config.image,
-                "ports": BTreeSet::from_iter(published.chain(routes.iter().map(|route| route.port))),
-                "sites": Vec::from_iter(routes.iter().map(|it| json!({"host": it.host, "port": it.port}))),
-                "volumes": Vec::from_iter(volumes.map(|mount| &mount.source)),
-            })
+            ServiceOutline {
+                name: service.name.clone(),
+                full_name: self.full_name(&service.name),
+                image: service.spec.container.config.image.clone(),
+                replicas: service.spec.mode.tasks_at_once().filter(|_| !service.spec.is_job()),
+                ports: published.chain(routes.iter().map(|route| route.port)).collect(),
+                sites: routes
+                    .iter()
+                    .map(|route| SiteOutline { host: route.host.clone(), port: route.port })
+                    .collect(),
+                volumes: volumes.map(|mount| mount.source.clone()).collect(),
+            }
         };
         self.services.iter().map(describe).collect()
     }

@@ -238,3 +238,13 @@ pub(super) fn load_ready(
     app.complete(version, hides_variables)?;
     Ok(app)
 }
+
+#[test]
+fn an_imported_env_file_loses_nothing() {
+    let variables =
+        read_env_file(b"\xef\xbb\xbfexport A='pa$sword'\r\n# x\r\nB=\"1\r\n2\"\r\n").unwrap();
+    assert_eq!(json!(variables), json!({"A": "pa$sword", "B": "1\n2"}));
+
+    assert!(read_env_file(b"A=pa$sword").unwrap_err().to_string().contains("single quotes"));
+    assert!(read_env_file(b"A=1\nB='2").unwrap_err().to_string().starts_with("line 2"));
+}

@@ -77,12 +77,11 @@ impl Publication<'_> {
     fn version_after(&self, present: &StackVersion) -> Result<StackVersion, String> {
         let mut version =
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
-        if self.keeper.objects().store().protocol() < STACK_SECRETS_PROTOCOL {
-            if version.has_new_features() {
-                return Err("it needs all managers to have run this version for an hour".to_owned());
-            }
-            drop_descriptions(&mut version);
+        let protocol = self.keeper.objects().store().protocol();
+        if protocol < STACK_SECRETS_PROTOCOL && version.has_new_features() {
+            return Err("it needs all managers to have run this version for an hour".to_owned());
         }
+        drop_descriptions(&mut version, protocol);
         Ok(version)
     }
 
