@@ -5,6 +5,7 @@ mod build;
 mod cluster;
 mod deploy;
 pub mod environment;
+mod everyday;
 mod exec;
 mod notify;
 mod previews;
@@ -26,6 +27,10 @@ pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
     RegistryCommand, RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand,
     TemplateOptions,
+};
+pub use everyday::{
+    DomainCommand, EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions,
+    ScaleOptions, StackAction, StackChoice,
 };
 pub use exec::{Exec, PortForward};
 pub use notify::{
@@ -120,6 +125,37 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7\n  pontoon rollback shop --restore-data   also the data from before the migration"
     )]
     Rollback(RollbackOptions),
+    /// List and change environment variables and secrets
+    #[command(
+        after_help = "Examples:\n  pontoon env list\n  pontoon env set LOG_LEVEL=debug\n  pontoon env import .env.production --stack shop"
+    )]
+    Env(StackAction<EnvCommand>),
+    /// Show or change the number of replicas
+    #[command(
+        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n\nThe count lasts through deploys and rollbacks, until you change it in the Compose file or with --replicas."
+    )]
+    Scale(ScaleOptions),
+    /// Restart services, without a build or a migration
+    #[command(after_help = "Examples:\n  pontoon restart\n  pontoon restart worker --stack shop")]
+    Restart(RestartOptions),
+    /// List, add and remove custom domains
+    #[command(
+        after_help = "Examples:\n  pontoon domain list\n  pontoon domain add www.example.com"
+    )]
+    Domain(StackAction<DomainCommand>),
+    /// Manage preview environments for branches
+    #[command(
+        after_help = "Examples:\n  pontoon preview enable --domain preview.example.com\n  pontoon deploy --preview new-checkout\n  pontoon preview list"
+    )]
+    Preview(StackAction<PreviewCommand>),
+    /// Turn maintenance mode on or off
+    #[command(after_help = "Examples:\n  pontoon maintenance on\n  pontoon maintenance off")]
+    Maintenance(StackAction<MaintenanceCommand>),
+    /// Deploy the images of staging to production, without a build
+    #[command(
+        after_help = "Examples:\n  pontoon promote shop-staging --to shop\n\nProduction keeps its own files, environment variables, domains and data."
+    )]
+    Promote(PromoteOptions),
     /// Show and change the stacks that `deploy` has made
     #[command(
         after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack set shop MODE=live"

@@ -426,7 +426,7 @@ pub enum StackCommand {
     },
 }
 
-fn domain_target(text: &str) -> Result<DomainTarget, String> {
+pub(super) fn domain_target(text: &str) -> Result<DomainTarget, String> {
     let parts = text.rsplit_once(':').filter(|(service, _)| !service.is_empty());
     let target = parts.and_then(|(service, port)| {
         Some(DomainTarget { service: service.to_owned(), port: port_number(port)? })

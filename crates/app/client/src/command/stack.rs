@@ -1,10 +1,15 @@
 //! `pontoon stack` and `pontoon rollback`.
 
+pub(super) mod adjust;
+mod chosen;
 pub(super) mod client;
 mod data;
+pub(super) mod domain;
+pub(super) mod env;
 pub(super) mod grants;
 pub(super) mod plan;
 pub(super) mod previews;
+pub(super) mod promote;
 mod show;
 pub(crate) mod sleep;
 pub(super) mod wait;
@@ -15,7 +20,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec, StackVersion};
-use pontoon_model::stack_order::UnusedVariablesOrder;
 use pontoon_model::stack_plan::ANNOTATION_EXACT;
 use pontoon_model::stack_rollback::{has_only_lasting_changes, rollback_target};
 use serde_json::json;
@@ -23,7 +27,7 @@ use serde_json::json;
 use self::client::{StackClient, new_request};
 use self::plan::{Deployer, accept};
 use super::deploy::git::NextCommit;
-use super::project::{self, ManagerTooOld, SharedFiles};
+use super::project;
 use crate::cli::{Global, OutputFormat, PlanOptions, RollbackOptions, StackCommand, StackOptions};
 use crate::client::{DaemonClient, explain_not_found};
 use crate::output;
@@ -44,39 +48,13 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         StackCommand::History { stack } => show::history(of(stack), output).await,
         StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
         StackCommand::Set { stack, variables, plan } => {
-            note_unused(of(stack), variables.iter().map(|(name, _)| name)).await?;
-            let set = |Stack { spec, .. }: &mut Stack| {
-                spec.version.variables.extend(variables.clone());
-                Ok(())
-            };
-            deploy_variables(deployer(stack, plan), set).await
+            env::set(deployer(stack, plan), variables).await
         }
         StackCommand::Unset { stack, names, plan } => {
-            let unset = |Stack { spec, .. }: &mut Stack| {
-                names.iter().try_for_each(|name| {
-                    let removed = spec.version.variables.remove(name).map(drop);
-                    removed.with_context(|| {
-                        format!(
-                            "variable {name} not found; see `pontoon stack show {}`",
-                            of(stack).id().argument()
-                        )
-                    })
-                })
-            };
-            deploy_variables(deployer(stack, plan), unset).await
+            env::unset(deployer(stack, plan), names).await
         }
         StackCommand::Domain { stack, host, target, plan, .. } => {
-            let set = |Stack { spec, .. }: &mut Stack| {
-                let before = spec.version.domains.remove(host);
-                ensure!(
-                    before.is_some() || target.is_some(),
-                    "{host} was not added to {stack} as a domain; if the stack's file has this host, \
-                     remove it there"
-                );
-                spec.version.domains.extend(target.clone().map(|target| (host.clone(), target)));
-                Ok(())
-            };
-            deploy_change(deployer(stack, plan), set).await
+            domain::set(deployer(stack, plan), host, target.as_ref()).await
         }
         StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
         StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
@@ -167,42 +145,6 @@ async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result
         Ok(())
     };
     deploy_change(deployer, set).await
-}
-
-/// Deploys other variables with the same images, and says if a build has read the old values.
-async fn deploy_variables(
-    deployer: Deployer<'_>,
-    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let builds = deployer.client.get().await?.spec.version.builds;
-    if builds.values().any(|built| !built.recipe.is_empty()) {
-        output::note(
-            "note: values that are built in, such as VITE_* and NEXT_PUBLIC_*, change only with \
-             the next `pontoon deploy` or commit",
-        );
-    }
-    deploy_change(deployer, edit).await
-}
-
-/// Warns of variables that the stack's files do not use.
-async fn note_unused(
-    client: StackClient<'_>,
-    names: impl Iterator<Item = &String>,
-) -> anyhow::Result<()> {
-    let stack = client.find_whole().await?.with_context(|| client.not_found())?;
-    let order =
-        UnusedVariablesOrder { version: stack.version().json(), names: names.cloned().collect() };
-    let unused = match SharedFiles::none(client.cluster).order(&client.id(), &order).await {
-        Err(error) if error.is::<ManagerTooOld>() => Vec::new(),
-        unused => unused?,
-    };
-
-    for name in order.names.iter().filter(|name| unused.contains(name)) {
-        output::note(&format!(
-            "warning: {name} has no effect on a service until the Compose file uses ${{{name}}}"
-        ));
-    }
-    Ok(())
 }
 
 /// Changes a stack that exists.

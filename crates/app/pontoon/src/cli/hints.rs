@@ -58,7 +58,6 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("run", "-d", RUN),
     ("run", "--name", RUN),
     ("run", "-v", RUN),
-    ("", "scale", SCALE),
     ("", "swarm", "`pontoon init`, `join`, `leave` and `join-token` do this"),
     ("", "images", "`pontoon image ls` lists the images"),
     ("", "rmi", "`pontoon image rm NAME` removes an image"),
@@ -72,7 +71,7 @@ const HINTS: &[(&str, &str, &str)] = &[
 ];
 
 /// The hint for `docker service scale`.
-const SCALE: &str = "`pontoon deploy --replicas 3`, or `deploy.replicas` in its Compose file, scales a stack; `kubectl scale` scales other applications";
+const SCALE: &str = "`pontoon scale web=3` scales a service of a stack";
 
 /// The hint for options of `docker run`.
 const RUN: &str =

@@ -6,7 +6,9 @@ use anyhow::{Context, anyhow, ensure};
 use http::Method;
 use pontoon_http::percent::encode;
 use pontoon_model::grant::{self, Grants};
-use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName, StackVersion};
+use pontoon_model::stack::{
+    ANNOTATION_ADJUST, LABEL_STACK, Stack, StackDeployment, StackName, StackVersion,
+};
 use pontoon_model::stack_plan::{ANNOTATION_PLAN, DeploymentPlan};
 
 use super::whole::Whole;
@@ -136,6 +138,11 @@ impl StackClient<'_> {
             change(stack).map(|()| needs_plans.set(stack.spec.version.has_new_features()))
         };
         let (stack, _) = self.write("?dryRun=All", version, change).await?;
+
+        // An older manager stores this request, and would deploy without acting on it.
+        let is_ignored =
+            stack.metadata.annotations.iter().any(|all| all.contains_key(ANNOTATION_ADJUST));
+        ensure!(!is_ignored, "the manager is too old for this command; see `pontoon upgrade`");
 
         let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
         // Such a manager would drop the fields that it does not know.

@@ -1,4 +1,4 @@
-//! `pontoon stack previews`, and the stack that `pontoon deploy --preview` deploys to.
+//! `pontoon preview`, `stack previews`, and the stack that `pontoon deploy --preview` deploys to.
 
 use std::time::Duration;
 
@@ -10,9 +10,12 @@ use pontoon_model::stack_previews::{Preview, PreviewSettings, SITE_USER};
 use pontoon_units::format_span;
 use serde_json::{Value, json};
 
+use super::chosen::ChosenStack;
 use super::client::{API, StackClient};
 use super::show;
-use crate::cli::{OutputFormat, PreviewChanges, PreviewsOptions};
+use crate::cli::{
+    Global, OutputFormat, PreviewChanges, PreviewCommand, PreviewsOptions, StackAction,
+};
 use crate::client::{DaemonClient, already_exists};
 use crate::output::{self, TextTable, text};
 
@@ -71,6 +74,44 @@ fn are_off(client: StackClient<'_>) -> String {
 
 fn collection(client: StackClient<'_>) -> String {
     format!("{API}/namespaces/{}/stacks", client.namespace)
+}
+
+pub(in crate::command) async fn run_action(
+    global: &Global,
+    options: StackAction<PreviewCommand>,
+) -> anyhow::Result<()> {
+    let chosen = ChosenStack::find(global, options.choice).await?;
+    let client = chosen.client();
+    let changes = match options.command.unwrap_or(PreviewCommand::List) {
+        PreviewCommand::Disable => return turn_off(client, global.output).await,
+        PreviewCommand::Rm { name } => return remove(client, &name, global.output).await,
+        PreviewCommand::List => PreviewChanges::default(),
+        PreviewCommand::Enable(changes) => {
+            ensure!(
+                chosen.stack.spec.previews.is_some() || changes.domain.is_some(),
+                are_off(client)
+            );
+            changes
+        }
+    };
+    run(client, &PreviewsOptions { stack: chosen.name.clone(), changes, off: false }, global.output)
+        .await
+}
+
+async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> anyhow::Result<()> {
+    let mut found = children(parent).await?;
+    found.retain(|stack| {
+        StackName::of(stack).name == name
+            || stack.preview().is_some_and(|preview| preview.name == name)
+    });
+    ensure!(
+        found.len() < 2,
+        "several previews are named {name}; use the name of the preview's stack"
+    );
+    let stack = found.first().with_context(|| {
+        format!("{} has no preview {name:?}; see `pontoon preview list`", parent.name)
+    })?;
+    super::remove(StackClient { name: &StackName::of(stack).name, ..parent }, output).await
 }
 
 pub(super) async fn run(

@@ -42,6 +42,11 @@ pub(super) fn summary(stack: &Stack, problems: &Value) -> Value {
         _ if stack.spec.version.stopped && status.phase == Some(DeploymentPhase::Succeeded) => {
             json!("Stopped")
         }
+        _ if stack.spec.version.controls.maintenance
+            && status.phase == Some(DeploymentPhase::Succeeded) =>
+        {
+            json!("Maintenance")
+        }
         _ if status.asleep_since.is_some() => json!("Asleep"),
         _ => status.phase.map_or(json!("Pending"), |phase| json!(phase)),
     };
@@ -165,6 +170,7 @@ fn entry(deployment: &StackDeployment, current: u32) -> Value {
         "user": spec.user, "created": deployment.metadata.creation_timestamp, "finished": status.finished_at,
         "commit": spec.version.commit, "rollbackTo": spec.rollback_to, "images": status.images, "cause": status.cause,
         "message": spec.version.message, "isStopped": spec.version.stopped, "plan": status.plan,
+        "adjustment": spec.version.controls.adjustment.as_ref().map(ToString::to_string),
     })
 }
 
@@ -177,11 +183,15 @@ pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> an
         for one in list["deployments"].as_array().into_iter().flatten() {
             let cause = one["cause"].as_str().and_then(|cause| cause.lines().next());
             let cause = cause.map(|line| line.trim_end_matches(", after printing:").to_owned());
+            let adjustment = one["adjustment"].as_str().map(str::to_owned);
             let back = one["rollbackTo"].as_u64().map(|number| format!("back to {number}"));
             let message = one["message"].as_str().filter(|message| !message.is_empty());
             let message = message.map(|message| format!("{message:.50}"));
-            let what =
-                (one["isStopped"] == true).then(|| "stopped".to_owned()).or(back).or(message);
+            let what = (one["isStopped"] == true)
+                .then(|| "stopped".to_owned())
+                .or(adjustment)
+                .or(back)
+                .or(message);
             let plan = serde_json::from_value(one["plan"].clone()).unwrap_or_default();
             let runs = (one["isCurrent"] == true).then(|| "current".to_owned());
             let images =

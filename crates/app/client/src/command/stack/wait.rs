@@ -280,6 +280,9 @@ async fn report(
     if status.phase == DeploymentPhase::Succeeded {
         let state = match status.urls.as_slice() {
             _ if deployment.spec.version.stopped => "is stopped".to_owned(),
+            _ if deployment.spec.version.controls.maintenance => {
+                "is in maintenance mode".to_owned()
+            }
             [] => "runs".to_owned(),
             urls => format!("runs at {}", urls.join(" and ")),
         };

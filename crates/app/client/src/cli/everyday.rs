@@ -1,0 +1,192 @@
+//! Options of the everyday commands, which default to the stack of the current directory.
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use pontoon_model::stack::DomainTarget;
+
+use super::cluster::ClusterChoice;
+use super::deploy::{NamespaceChoice, PlanOptions, domain_target};
+use super::previews::PreviewChanges;
+use super::values::{host_name, replicas, variable};
+
+/// Which stack a command is for.
+#[derive(Args)]
+pub struct StackChoice {
+    /// Stack name [default: the stack of the current directory]
+    #[arg(long, short, global = true, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub stack: Option<String>,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+/// A command with subcommands. Without one, it shows the current state.
+#[derive(Args)]
+pub struct StackAction<C: Subcommand> {
+    #[command(subcommand)]
+    pub command: Option<C>,
+    #[command(flatten)]
+    pub choice: StackChoice,
+}
+
+#[derive(Subcommand)]
+pub enum EnvCommand {
+    /// List the stack's environment variables
+    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon env list --show-values")]
+    List {
+        /// Also print the values, which may be secret
+        #[arg(long)]
+        show_values: bool,
+    },
+    /// Set environment variables, and redeploy without a build
+    #[command(
+        after_help = "Examples:\n  pontoon env set LOG_LEVEL=debug\n  pontoon env set API_TOKEN          takes the value from your shell"
+    )]
+    Set {
+        /// Variables to set. Leave out a value to take it from your shell
+        #[arg(required = true, value_name = "NAME[=VALUE]", value_parser = variable)]
+        variables: Vec<(String, String)>,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+    /// Remove environment variables, and redeploy without a build
+    #[command(visible_alias = "rm", after_help = "Examples:\n  pontoon env unset LOG_LEVEL")]
+    Unset {
+        /// Variables to remove
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+    /// Set all the variables in an env file, and redeploy without a build
+    #[command(
+        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --shell | pontoon env import -"
+    )]
+    Import {
+        /// File with NAME=VALUE lines, or - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+}
+
+#[derive(Args)]
+pub struct ScaleOptions {
+    /// Replica counts to set. Leave out SERVICE= if the stack has only one service
+    #[arg(value_name = "SERVICE=COUNT", value_parser = service_count)]
+    pub counts: Vec<(String, u32)>,
+    #[command(flatten)]
+    pub plan: PlanOptions,
+    #[command(flatten)]
+    pub choice: StackChoice,
+}
+
+fn service_count(text: &str) -> Result<(String, u32), String> {
+    match text.split_once('=') {
+        Some((service, count)) => Ok((service.to_owned(), replicas(count)?)),
+        None => {
+            let count = replicas(text).map_err(|_| "write SERVICE=COUNT, such as web=3")?;
+            Ok((String::new(), count))
+        }
+    }
+}
+
+#[derive(Args)]
+pub struct RestartOptions {
+    /// Services to restart [default: all]
+    #[arg(value_name = "SERVICE", value_parser = NonEmptyStringValueParser::new())]
+    pub services: Vec<String>,
+    #[command(flatten)]
+    pub plan: PlanOptions,
+    #[command(flatten)]
+    pub choice: StackChoice,
+}
+
+#[derive(Subcommand)]
+pub enum DomainCommand {
+    /// List the stack's domains
+    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon domain list")]
+    List,
+    /// Add a custom domain, with HTTPS
+    #[command(
+        after_help = "Examples:\n  pontoon domain add www.example.com\n  pontoon domain add api.example.com api:8000"
+    )]
+    Add {
+        /// Domain name
+        #[arg(value_parser = host_name)]
+        host: String,
+        /// Service and container port to send requests to [default: the stack's web service]
+        #[arg(value_name = "SERVICE:PORT", value_parser = domain_target)]
+        target: Option<DomainTarget>,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+    /// Remove a custom domain
+    #[command(
+        visible_alias = "remove",
+        after_help = "Examples:\n  pontoon domain rm www.example.com"
+    )]
+    Rm {
+        /// Domain name
+        #[arg(value_parser = host_name)]
+        host: String,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+}
+
+#[derive(Subcommand)]
+pub enum PreviewCommand {
+    /// List the stack's previews
+    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon preview list")]
+    List,
+    /// Turn previews on, or change their settings
+    #[command(
+        after_help = "Examples:\n  pontoon preview enable --domain preview.example.com --branches 'feat/*'"
+    )]
+    Enable(PreviewChanges),
+    /// Turn previews off, and delete all of them with their volumes
+    #[command(after_help = "Examples:\n  pontoon preview disable")]
+    Disable,
+    /// Delete a preview with its volumes
+    #[command(
+        visible_alias = "remove",
+        after_help = "Examples:\n  pontoon preview rm new-checkout"
+    )]
+    Rm {
+        /// Name of the preview or its branch
+        name: String,
+    },
+}
+
+#[derive(Subcommand)]
+pub enum MaintenanceCommand {
+    /// Show a maintenance page to visitors; your services keep running
+    #[command(after_help = "Examples:\n  pontoon maintenance on")]
+    On(PlanOptions),
+    /// Send visitors to your app again
+    #[command(after_help = "Examples:\n  pontoon maintenance off")]
+    Off(PlanOptions),
+    /// Show whether maintenance mode is on
+    #[command(after_help = "Examples:\n  pontoon maintenance status")]
+    Status,
+}
+
+#[derive(Args)]
+pub struct PromoteOptions {
+    /// Stack whose images to deploy, such as your staging stack
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub source: String,
+    /// Stack to deploy them to [default: the stack of the current directory]
+    #[arg(long, alias = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    pub to: Option<String>,
+    #[command(flatten)]
+    pub plan: PlanOptions,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}

@@ -1,0 +1,106 @@
+//! `pontoon scale`, `restart` and `maintenance`. The manager applies them to the running version.
+
+use pontoon_model::stack::{ANNOTATION_ADJUST, Adjustment, DeploymentPhase, Stack};
+use serde::Serialize;
+use serde_json::json;
+
+use super::chosen::ChosenStack;
+use super::deploy_change;
+use crate::cli::{
+    Global, MaintenanceCommand, PlanOptions, RestartOptions, ScaleOptions, StackAction,
+};
+use crate::output::{self, TextTable};
+
+#[derive(Serialize)]
+struct ServiceCount {
+    name: String,
+    replicas: u64,
+    /// The count in the Compose file, or of `--replicas`.
+    configured: u64,
+}
+
+pub(in crate::command) async fn scale(
+    global: &Global,
+    options: ScaleOptions,
+) -> anyhow::Result<()> {
+    let chosen = ChosenStack::find(global, options.choice).await?;
+    if options.counts.is_empty() {
+        return list_counts(&chosen).await;
+    }
+    submit(&chosen, options.plan, Adjustment::Scale(options.counts.into_iter().collect())).await
+}
+
+async fn list_counts(chosen: &ChosenStack) -> anyhow::Result<()> {
+    let scales = chosen.running().await?.controls.scale;
+    let mut counts = Vec::new();
+    for service in chosen.services().await? {
+        let Some(configured) = service.replicas else { continue };
+        let replicas = scales.get(&service.name).map_or(configured, |scale| scale.replicas.into());
+        counts.push(ServiceCount { name: service.full_name, replicas, configured });
+    }
+
+    output::print(chosen.output, &json!({ "services": counts }), |_| {
+        let mut table = TextTable::new(&["SERVICE", "REPLICAS", "CONFIGURED"]);
+        for count in counts {
+            table.row(vec![count.name, count.replicas.to_string(), count.configured.to_string()]);
+        }
+        table
+    })
+}
+
+pub(in crate::command) async fn restart(
+    global: &Global,
+    options: RestartOptions,
+) -> anyhow::Result<()> {
+    let chosen = ChosenStack::find(global, options.choice).await?;
+    submit(&chosen, options.plan, Adjustment::Restart(options.services.into_iter().collect())).await
+}
+
+pub(in crate::command) async fn maintenance(
+    global: &Global,
+    options: StackAction<MaintenanceCommand>,
+) -> anyhow::Result<()> {
+    let chosen = ChosenStack::find(global, options.choice).await?;
+    match options.command.unwrap_or(MaintenanceCommand::Status) {
+        MaintenanceCommand::On(plan) => submit(&chosen, plan, Adjustment::Maintenance(true)).await,
+        MaintenanceCommand::Off(plan) => {
+            submit(&chosen, plan, Adjustment::Maintenance(false)).await
+        }
+        MaintenanceCommand::Status => {
+            let is_on = chosen.running().await?.controls.maintenance;
+            let state = if is_on { "on" } else { "off" };
+            let result = json!({"stack": chosen.name, "maintenance": is_on});
+            output::print_result(
+                chosen.output,
+                &result,
+                &format!("maintenance mode is {state} for {}", chosen.name),
+            )
+        }
+    }
+}
+
+async fn submit(
+    chosen: &ChosenStack,
+    plan: PlanOptions,
+    adjustment: Adjustment,
+) -> anyhow::Result<()> {
+    let request = |stack: &mut Stack| {
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        annotations.insert(ANNOTATION_ADJUST.to_owned(), json!(adjustment).to_string());
+        Ok(())
+    };
+    deploy_change(chosen.deployer(plan), request).await?;
+
+    let Stack { spec, status, .. } = &chosen.stack;
+    if matches!(status.phase, Some(DeploymentPhase::RolledBack | DeploymentPhase::Failed)) {
+        let running = chosen.running().await?;
+        if running.variables != spec.version.variables || running.domains != spec.version.domains {
+            output::note(&format!(
+                "warning: this discards the variables and domains that the failed deployment {} \
+                 changed; set them again before your next deploy",
+                status.latest
+            ));
+        }
+    }
+    Ok(())
+}

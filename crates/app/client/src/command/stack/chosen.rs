@@ -1,0 +1,59 @@
+//! Finds the stack that an everyday command is for.
+
+use anyhow::Context;
+use pontoon_model::stack::{Stack, StackVersion};
+use pontoon_model::stack_order::{OutlineOrder, ServiceOutline};
+use pontoon_model::stack_rollback::current;
+
+use super::client::StackClient;
+use super::plan::Deployer;
+use crate::cli::{Global, OutputFormat, PlanOptions, StackChoice};
+use crate::client::DaemonClient;
+use crate::command::project::{self, SharedFiles};
+
+/// A stack that exists, and the connection to its cluster.
+pub(super) struct ChosenStack {
+    cluster: DaemonClient,
+    namespace: String,
+    pub name: String,
+    pub stack: Stack,
+    pub output: OutputFormat,
+}
+
+impl ChosenStack {
+    pub(super) async fn find(global: &Global, choice: StackChoice) -> anyhow::Result<Self> {
+        const ADVICE: &str = "run this in your project's directory, or add --stack NAME";
+        let cluster = DaemonClient::choose(global, &choice.cluster).await?;
+        let namespace = choice.namespace.namespace;
+        let name = match &choice.stack {
+            Some(name) => name.clone(),
+            None => project::current_stack(&cluster, &namespace).await.context(ADVICE)?,
+        };
+
+        let client = StackClient { cluster: &cluster, namespace: &namespace, name: &name };
+        let stack = client.find().await?.with_context(|| match choice.stack {
+            Some(_) => client.not_found(),
+            None => format!("there is no stack {name:?} in the namespace {namespace}; {ADVICE}"),
+        })?;
+        Ok(Self { cluster, namespace, name, stack, output: global.output })
+    }
+
+    pub(super) fn client(&self) -> StackClient<'_> {
+        StackClient { cluster: &self.cluster, namespace: &self.namespace, name: &self.name }
+    }
+
+    pub(super) fn deployer(&self, options: PlanOptions) -> Deployer<'_> {
+        self.cluster.announce();
+        Deployer { client: self.client(), options, output: self.output }
+    }
+
+    /// The version of the last successful deployment, or an empty one.
+    pub(super) async fn running(&self) -> anyhow::Result<StackVersion> {
+        let history = self.client().history().await?;
+        Ok(current(&history).map(|current| current.spec.version.clone()).unwrap_or_default())
+    }
+
+    pub(super) async fn services(&self) -> anyhow::Result<Vec<ServiceOutline>> {
+        SharedFiles::none(&self.cluster).order(&self.client().id(), &OutlineOrder {}).await
+    }
+}

@@ -1,0 +1,110 @@
+//! `pontoon domain` and `pontoon stack domain`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, ensure};
+use pontoon_model::stack::{DomainTarget, Stack};
+use pontoon_model::stack_order::ServiceOutline;
+use serde::Serialize;
+use serde_json::json;
+
+use super::chosen::ChosenStack;
+use super::deploy_change;
+use super::plan::Deployer;
+use crate::cli::{DomainCommand, Global, StackAction};
+use crate::output::{self, TextTable};
+
+#[derive(Serialize)]
+struct Domain {
+    host: String,
+    service: String,
+    port: u16,
+    source: &'static str,
+}
+
+pub(in crate::command) async fn run(
+    global: &Global,
+    options: StackAction<DomainCommand>,
+) -> anyhow::Result<()> {
+    let chosen = ChosenStack::find(global, options.choice).await?;
+    match options.command.unwrap_or(DomainCommand::List) {
+        DomainCommand::List => list(&chosen).await,
+        DomainCommand::Add { host, target, plan } => {
+            let target = match target {
+                Some(target) => target,
+                None => default_target(&chosen.services().await?).with_context(|| {
+                    format!(
+                        "name the service and its port, as in `pontoon domain add {host} web:8000`"
+                    )
+                })?,
+            };
+            set(chosen.deployer(plan), &host, Some(&target)).await
+        }
+        DomainCommand::Rm { host, plan } => set(chosen.deployer(plan), &host, None).await,
+    }
+}
+
+/// Where all the stack's domains lead. Without domains, the only port of its only service.
+fn default_target(services: &[ServiceOutline]) -> Option<DomainTarget> {
+    let mut targets = BTreeSet::new();
+    for service in services {
+        targets.extend(service.sites.iter().map(|site| (&service.name, site.port)));
+    }
+    if let ([only], true) = (services, targets.is_empty()) {
+        targets.extend(only.ports.iter().map(|port| (&only.name, *port)));
+    }
+    let (service, port) = targets.pop_first().filter(|_| targets.is_empty())?;
+    Some(DomainTarget { service: service.clone(), port })
+}
+
+async fn list(chosen: &ChosenStack) -> anyhow::Result<()> {
+    let version = chosen.running().await?;
+    let mut domains = Vec::new();
+    for service in chosen.services().await? {
+        for site in service.sites {
+            let source = match &version.app {
+                _ if version.domains.contains_key(&site.host) => "domain add",
+                Some(_) => "--host",
+                None => "Compose file",
+            };
+            domains.push(Domain {
+                host: site.host,
+                service: service.full_name.clone(),
+                port: site.port,
+                source,
+            });
+        }
+    }
+
+    output::print(chosen.output, &json!({ "domains": domains }), |_| {
+        let mut table = TextTable::new(&["DOMAIN", "SERVICE", "PORT", "SOURCE"]);
+        for Domain { host, service, port, source } in domains {
+            table.row(vec![host, service, port.to_string(), source.to_owned()]);
+        }
+        table
+    })
+}
+
+/// Adds a domain, or removes it if there is no target.
+pub(super) async fn set(
+    deployer: Deployer<'_>,
+    host: &str,
+    target: Option<&DomainTarget>,
+) -> anyhow::Result<()> {
+    let set = |stack: &mut Stack| {
+        let version = &mut stack.spec.version;
+        let before = version.domains.remove(host);
+        let advice = match version.app {
+            Some(_) => "if it came from --host, deploy again with another --host",
+            None => "if it is in the Compose file, remove it there",
+        };
+        ensure!(
+            before.is_some() || target.is_some(),
+            "{host} was not added to {} as a domain; {advice}",
+            deployer.client.name
+        );
+        version.domains.extend(target.map(|target| (host.to_owned(), target.clone())));
+        Ok(())
+    };
+    deploy_change(deployer, set).await
+}

@@ -1,0 +1,160 @@
+//! `pontoon env`, and `pontoon stack set` and `unset`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use k8s_openapi::ByteString;
+use pontoon_model::stack::{Stack, VERSION_BYTES_MAX};
+use pontoon_model::stack_order::{EnvFileOrder, UnusedVariablesOrder};
+use serde::Serialize;
+use serde_json::json;
+
+use super::chosen::ChosenStack;
+use super::client::StackClient;
+use super::deploy_change;
+use super::plan::Deployer;
+use crate::cli::{EnvCommand, Global, StackAction};
+use crate::command::project::{ManagerTooOld, SharedFiles};
+use crate::output::{self, TextTable};
+
+#[derive(Serialize)]
+struct Variable<'v> {
+    name: &'v str,
+    source: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'v str>,
+}
+
+pub(in crate::command) async fn run(
+    global: &Global,
+    options: StackAction<EnvCommand>,
+) -> anyhow::Result<()> {
+    let chosen = ChosenStack::find(global, options.choice).await?;
+    match options.command.unwrap_or(EnvCommand::List { show_values: false }) {
+        EnvCommand::List { show_values } => list(&chosen, show_values),
+        EnvCommand::Set { variables, plan } => set(chosen.deployer(plan), &variables).await,
+        EnvCommand::Unset { names, plan } => unset(chosen.deployer(plan), &names).await,
+        EnvCommand::Import { file, plan } => {
+            let variables = read_file(chosen.client(), &file)
+                .await
+                .with_context(|| format!("can't import {}", file.display()))?;
+            set(chosen.deployer(plan), &variables).await
+        }
+    }
+}
+
+fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
+    let version = &chosen.stack.spec.version;
+    let mut by_name = BTreeMap::new();
+    for (source, variables) in [("shell", &version.environment), ("stack", &version.variables)] {
+        for (name, value) in variables {
+            by_name.insert(
+                name,
+                Variable { name, source, value: shows_values.then_some(value.as_str()) },
+            );
+        }
+    }
+
+    let variables = Vec::from_iter(by_name.into_values());
+    output::print(chosen.output, &json!({ "variables": variables }), |_| {
+        let mut table = TextTable::new(&["NAME", "SOURCE", "VALUE"]);
+        for Variable { name, source, value } in &variables {
+            table.row([*name, *source, value.unwrap_or("(hidden)")].map(str::to_owned).into());
+        }
+        table
+    })?;
+    if !version.files.is_empty() {
+        output::note("Variables that are only in your Compose or env files aren't listed.");
+    }
+    Ok(())
+}
+
+async fn read_file(client: StackClient<'_>, path: &Path) -> anyhow::Result<Vec<(String, String)>> {
+    let limit = VERSION_BYTES_MAX as u64 + 1;
+    let mut content = Vec::new();
+    if path == Path::new("-") {
+        io::stdin().take(limit).read_to_end(&mut content)?;
+    } else {
+        std::fs::File::open(path)?.take(limit).read_to_end(&mut content)?;
+    }
+    ensure!(
+        content.len() <= VERSION_BYTES_MAX,
+        "it is larger than {} KiB",
+        VERSION_BYTES_MAX >> 10
+    );
+
+    let order = EnvFileOrder { content: ByteString(content) };
+    let variables = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
+    ensure!(!variables.is_empty(), "it has no NAME=VALUE lines");
+    Ok(Vec::from_iter(variables))
+}
+
+pub(super) async fn set(
+    deployer: Deployer<'_>,
+    variables: &[(String, String)],
+) -> anyhow::Result<()> {
+    note_unused(deployer.client, variables.iter().map(|(name, _)| name)).await?;
+    let set = |stack: &mut Stack| {
+        stack.spec.version.variables.extend(variables.iter().cloned());
+        Ok(())
+    };
+    deploy_variables(deployer, set).await
+}
+
+pub(super) async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
+    let argument = deployer.client.id().argument();
+    let unset = |stack: &mut Stack| {
+        let version = &mut stack.spec.version;
+        for name in names {
+            let was_set = version.variables.remove(name).is_some();
+            ensure!(
+                was_set || !version.environment.contains_key(name),
+                "{name} came from a shell; `pontoon deploy --reset shell` removes it"
+            );
+            ensure!(
+                was_set,
+                "variable {name} not found; see `pontoon env list --stack {argument}`"
+            );
+        }
+        Ok(())
+    };
+    deploy_variables(deployer, unset).await
+}
+
+/// Deploys other variables with the same images, and says if a build has read the old values.
+async fn deploy_variables(
+    deployer: Deployer<'_>,
+    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let builds = deployer.client.get().await?.spec.version.builds;
+    if builds.values().any(|built| !built.recipe.is_empty()) {
+        output::note(
+            "note: values that are built in, such as VITE_* and NEXT_PUBLIC_*, change only with \
+             the next `pontoon deploy` or commit",
+        );
+    }
+    deploy_change(deployer, edit).await
+}
+
+/// Warns of variables that the stack's files do not use.
+async fn note_unused(
+    client: StackClient<'_>,
+    names: impl Iterator<Item = &String>,
+) -> anyhow::Result<()> {
+    let stack = client.find_whole().await?.with_context(|| client.not_found())?;
+    let order =
+        UnusedVariablesOrder { version: stack.version().json(), names: names.cloned().collect() };
+    let unused = match SharedFiles::none(client.cluster).order(&client.id(), &order).await {
+        Err(error) if error.is::<ManagerTooOld>() => Vec::new(),
+        unused => unused?,
+    };
+
+    for name in order.names.iter().filter(|name| unused.contains(name)) {
+        output::note(&format!(
+            "warning: {name} has no effect on a service until the Compose file uses ${{{name}}}"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,56 @@
+//! `pontoon promote`.
+
+use anyhow::{Context, ensure};
+use pontoon_model::stack::{Stack, StackVersion};
+use pontoon_model::stack_order::PromoteOrder;
+
+use super::chosen::ChosenStack;
+use super::client::{StackClient, new_request};
+use super::wait;
+use super::whole::Whole;
+use crate::cli::{Global, PromoteOptions, StackChoice};
+use crate::command::project::SharedFiles;
+use crate::output;
+
+pub(in crate::command) async fn run(
+    global: &Global,
+    options: PromoteOptions,
+) -> anyhow::Result<()> {
+    let PromoteOptions { source, to, plan, namespace, cluster } = options;
+    let target = ChosenStack::find(global, StackChoice { stack: to, namespace, cluster }).await?;
+    let deployer = target.deployer(plan);
+    let client = deployer.client;
+    ensure!(source != target.name, "can't promote {source} to itself; choose the target with --to");
+    StackClient { name: &source, ..client }.get().await?;
+
+    let order = PromoteOrder { source };
+    let version = SharedFiles::none(client.cluster)
+        .order(&client.id(), &order)
+        .await
+        .with_context(|| format!("can't promote {} to {}", order.source, target.name))?;
+    let version = Whole::<StackVersion>::new(version)?;
+    if let Some(git) = &target.stack.spec.git {
+        output::note(&format!(
+            "warning: {} deploys from {}, so the next commit replaces these images",
+            target.name, git.url
+        ));
+    }
+
+    let request = new_request();
+    let replace = |stack: &mut Stack| {
+        // The images were checked against the settings that the stack had then.
+        ensure!(
+            stack.spec.version == target.stack.spec.version,
+            "{} was changed meanwhile; try again",
+            target.name
+        );
+        stack.spec.version.clone_from(&version.known);
+        stack.spec.request.clone_from(&request);
+        stack.spec.rollback_to = None;
+        Ok(())
+    };
+    match deployer.submit_version(&version, replace).await? {
+        Some(stack) => wait::for_version(client, &stack, global.output).await,
+        None => Ok(()),
+    }
+}
