@@ -191,7 +191,7 @@ fn a_number_must_fit_its_format() {
 
 #[test]
 fn the_example_of_the_guide_works() {
-    let guide = include_str!("../../../../docs/guides/custom-resources.md");
+    let guide = include_str!("../../../../docs/reference/custom-resources.md");
     let mut examples = guide
         .split("```yaml\n")
         .skip(1)
