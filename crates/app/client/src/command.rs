@@ -33,13 +33,19 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::{ClientCommand, Global};
-use crate::output::Stdout;
+use crate::output::{Stdout, summary};
 
 /// Runs a command.
 ///
 /// # Errors
 /// An error with a message for the user.
 pub async fn run(global: &Global, command: ClientCommand) -> anyhow::Result<ExitCode> {
+    let result = dispatch(global, command).await;
+    summary::print_warnings();
+    result
+}
+
+async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClientCommand::Login(options) => login::run(global.output, &options).await?,
         ClientCommand::Context(command) => context::run(global.output, &command)?,

@@ -2,6 +2,7 @@
 //! passes [`escape`]; only data, such as logs, values and archives, goes to [`Stdout`] as it is.
 
 mod escape;
+pub mod summary;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -235,6 +236,12 @@ pub fn print_warning(response: &Value) {
 
 /// Prints a message on standard error.
 pub fn note(message: &str) {
+    if !summary::hold(message) {
+        write_note(message);
+    }
+}
+
+fn write_note(message: &str) {
     // Ignore a closed standard error.
     drop(writeln!(io::stderr().lock(), "{}", escape(message, Layout::Message)));
 }
@@ -277,6 +284,15 @@ impl Spinner {
     /// Prints a message on standard error, above the spinner.
     pub fn note(&self, message: &str) {
         self.bar.suspend(|| note(message));
+    }
+
+    /// Prints a line of a log. In a [summary], it only replaces the spinner's message.
+    pub fn detail(&self, line: &str) {
+        if summary::is_active() && !summary::is_warning(line) {
+            self.set_message(format!("{line:.76}"));
+        } else {
+            self.note(line);
+        }
     }
 
     /// Hides the spinner while `write` writes to standard error.

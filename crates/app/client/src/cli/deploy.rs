@@ -34,6 +34,9 @@ pub struct PlanOptions {
     /// Go on if the plan finds harm to this stack, such as data that would be left behind
     #[arg(long, short)]
     pub yes: bool,
+    /// Show the full build and deploy logs, as when the output is piped
+    #[arg(long)]
+    pub verbose: bool,
 }
 
 /// What a deployment takes from the last one, unless it is given.

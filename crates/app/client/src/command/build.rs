@@ -1,6 +1,8 @@
 //! `pontoon build`, and the builds of `pontoon deploy` and `pontoon compose up`.
 
-use std::io::{self, ErrorKind, Read, Write};
+mod progress;
+
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use anyhow::{Context, bail};
@@ -9,19 +11,19 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use pontoon_build_wire::{
-    BUILDS_PATH, BuildEvent, BuildLines, BuildOrder, BuildSummary, DockerLogins, LocalBuild,
-    LocalProject, Mentions, ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
+    BUILDS_PATH, BuildOrder, BuildSummary, DockerLogins, LocalBuild, LocalProject, Mentions,
+    ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
 };
 use pontoon_dockerfile::{DOCKERFILE_BYTES_MAX, MAIN_CONTEXT};
 use pontoon_http::{Body, BoxedStream, full};
 use pontoon_image_name::ImageReference;
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_units::format_progress;
 use serde_json::{Value, json};
 
+use self::progress::BuildProgress;
 use crate::cli::{BuildOptions, Global, SecretSource};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
-use crate::output::{self, Spinner};
+use crate::output;
 
 const CANNOT_BUILD: &str = "the daemon cannot build for this version of the command; upgrade the \
     daemon, or use its own binary";
@@ -142,8 +144,8 @@ fn read_secret((id, source): (String, SecretSource)) -> anyhow::Result<(String, 
 /// Why the build has failed.
 pub async fn order(stream: BoxedStream, build: LocalBuild) -> anyhow::Result<BuildSummary> {
     let build = LocalBuild { logins: DockerLogins::of_user(), ..build };
-    let (spinner, mut lines) = (output::spinner(""), BuildLines::default());
-    let built = order_build(stream, &build, &mut |event| show(&spinner, &mut lines, &event)).await;
+    let mut progress = BuildProgress::start();
+    let built = order_build(stream, &build, &mut |event| progress.show(&event)).await;
     built.map_err(anyhow::Error::msg)
 }
 
@@ -153,10 +155,10 @@ pub(super) async fn order_project(
     order: &Value,
     project: &mut LocalProject,
 ) -> anyhow::Result<Value> {
-    let (spinner, mut lines) = (output::spinner(""), BuildLines::default());
+    let mut progress = BuildProgress::start();
     let mut report = |event| match event {
-        ProjectEvent::Note(text) => spinner.note(&text),
-        ProjectEvent::Build(event) => show(&spinner, &mut lines, &event),
+        ProjectEvent::Note(text) => progress.spinner.note(&text),
+        ProjectEvent::Build(event) => progress.show(&event),
     };
     let result = pontoon_build_wire::order_project(stream, order, project, &mut report).await;
     result.map_err(anyhow::Error::msg)
@@ -221,24 +223,4 @@ async fn upgraded(response: Response<Incoming>) -> anyhow::Result<BoxedStream> {
         bail!(CANNOT_BUILD);
     }
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
-}
-
-/// Shows an event of a build on standard error.
-fn show(spinner: &Spinner, lines: &mut BuildLines, event: &BuildEvent) {
-    let text = lines.text(event);
-    if !text.is_empty() {
-        spinner.suspend(|| drop(io::stderr().write_all(&text)));
-    }
-
-    let (step, amount) = match event {
-        BuildEvent::Begin { step, .. } => (step, String::new()),
-        BuildEvent::Transfer { step, current, total, .. } => {
-            (step, format!(": {}", format_progress(*current, *total)))
-        }
-        BuildEvent::Output { .. } | BuildEvent::End { .. } => return,
-    };
-    lines
-        .title(*step)
-        .into_iter()
-        .for_each(|title| spinner.set_message(format!("{title}{amount}")));
 }

@@ -67,7 +67,7 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
         create_namespace(client, options.plan.dry_run).await?;
     }
 
-    let deployer = Deployer { client, options: options.plan, output: global.output };
+    let deployer = Deployer::new(client, options.plan, global.output);
     let written = match (&options.repository.git, &options.template) {
         (Some(url), _) => git::follow(deployer, &options, url).await?,
         (None, Some(template)) => super::template::deploy(deployer, &options, template).await?,

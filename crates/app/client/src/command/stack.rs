@@ -39,7 +39,7 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
     let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
     let namespace = &options.namespace.namespace;
     let of = |name| StackClient { cluster, namespace, name };
-    let deployer = |name, plan: &PlanOptions| Deployer { client: of(name), options: *plan, output };
+    let deployer = |name, plan: &PlanOptions| Deployer::new(of(name), *plan, output);
     match &options.command {
         StackCommand::Ls { all_namespaces } => {
             show::list(cluster, (!all_namespaces).then_some(namespace), output).await
@@ -257,7 +257,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     output::note(&format!("going back to deployment {number}{until}"));
     note_reverted(&stack.spec.version, &target.spec.version);
 
-    let deployer = Deployer { client, options: options.plan, output: global.output };
+    let deployer = Deployer::new(client, options.plan, global.output);
     if let Some(migration) = migration {
         data::note_mismatch(&history, number, migration.spec.number);
         return data::roll_back(deployer, target, migration, options.exact).await;

@@ -44,7 +44,7 @@ impl ChosenStack {
 
     pub(super) fn deployer(&self, options: PlanOptions) -> Deployer<'_> {
         self.cluster.announce();
-        Deployer { client: self.client(), options, output: self.output }
+        Deployer::new(self.client(), options, self.output)
     }
 
     /// The version of the last successful deployment, or an empty one.

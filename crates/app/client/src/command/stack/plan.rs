@@ -27,7 +27,19 @@ pub(in crate::command) struct Deployer<'d> {
     pub output: OutputFormat,
 }
 
-impl Deployer<'_> {
+impl<'d> Deployer<'d> {
+    /// Also shortens the command's output from here on, unless the user wants all of it.
+    pub(in crate::command) fn new(
+        client: StackClient<'d>,
+        options: PlanOptions,
+        output: OutputFormat,
+    ) -> Self {
+        if !options.verbose {
+            output::summary::start();
+        }
+        Self { client, options, output }
+    }
+
     /// Changes the stack if its plan allows that. `None` after a dry run.
     pub(in crate::command) async fn submit(
         &self,
@@ -74,7 +86,7 @@ impl Deployer<'_> {
     pub(in crate::command) fn show(&self, plan: Option<&DeploymentPlan>) -> anyhow::Result<()> {
         let StackClient { namespace, name, .. } = self.client;
         if !self.options.dry_run {
-            let text = plan.map(|plan| describe(name, plan)).unwrap_or_default();
+            let text = plan.map(|plan| describe_progress(name, plan)).unwrap_or_default();
             text.lines().for_each(output::note);
             return Ok(());
         }
@@ -88,7 +100,7 @@ impl Deployer<'_> {
 
     /// Fails unless the user accepts the harms. Returns their IDs.
     pub(in crate::command) fn consent(&self, plan: &DeploymentPlan) -> anyhow::Result<String> {
-        let (harms, PlanOptions { dry_run, yes }) = (&plan.harms, self.options);
+        let (harms, PlanOptions { dry_run, yes, .. }) = (&plan.harms, self.options);
         if harms.is_empty() {
             return Ok(String::new());
         }
@@ -107,6 +119,7 @@ impl Deployer<'_> {
 }
 
 fn confirm() -> io::Result<bool> {
+    output::summary::print_warnings();
     write!(io::stderr(), "Deploy anyway? [y/N] ")?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
@@ -120,6 +133,17 @@ pub(in crate::command) fn accept(stack: &mut Stack, ids: &str) {
         "" => annotations.remove(ANNOTATION_ACCEPT),
         _ => annotations.insert(ANNOTATION_ACCEPT.to_owned(), ids.to_owned()),
     };
+}
+
+/// The plan as a deploy shows it. A summary leaves out the volumes that don't change.
+pub(super) fn describe_progress(stack: &str, plan: &DeploymentPlan) -> String {
+    let mut plan = plan.clone();
+    if output::summary::is_active() {
+        plan.changes.retain(|change| {
+            change.action != PlannedAction::Keep || change.kind != PlannedKind::Volume
+        });
+    }
+    describe(stack, &plan)
 }
 
 pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {

@@ -19,7 +19,7 @@ use super::plan;
 use crate::cli::OutputFormat;
 use crate::command::pod_problem;
 use crate::command::resolver::Application;
-use crate::output::{self, Spinner};
+use crate::output::{self, Spinner, summary};
 
 /// The pause between two reads grows with the wait, from the first to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(150));
@@ -143,7 +143,7 @@ impl<'w> Waiter<'w> {
     fn show(&mut self, log: &LogTail) {
         let text = log.read(&mut self.position);
         let (whole, rest) = text.rsplit_once('\n').unwrap_or(("", text));
-        whole.lines().for_each(|line| self.spinner.note(&output::one_line(line)));
+        whole.lines().for_each(|line| self.spinner.detail(&output::one_line(line)));
         self.position -= rest.len();
     }
 
@@ -190,7 +190,15 @@ impl<'w> Waiter<'w> {
             }
 
             self.show(&git.log);
-            self.spinner.set_message("building");
+            if !summary::is_active() {
+                self.spinner.set_message("building");
+            } else if !git.is_building
+                && !git.build_error.is_empty()
+                && git.needs.is_empty()
+                && git.harms.is_empty()
+            {
+                git.log.text.lines().for_each(|line| self.spinner.note(line));
+            }
             match (git.is_building, git.build_error.as_str()) {
                 (true, _) => {}
                 (false, "") => return Ok((git.commit, stack)),
@@ -214,7 +222,7 @@ impl<'w> Waiter<'w> {
                 Ok(Some(next)) if next.spec.request != request => after += 1,
                 Ok(Some(own)) => {
                     if let Some(plan) = own.status.plan.as_ref().filter(|_| self.lacks_plan) {
-                        let text = plan::describe(self.client.name, plan);
+                        let text = plan::describe_progress(self.client.name, plan);
                         text.lines().for_each(|line| self.spinner.note(line));
                         self.lacks_plan = false;
                     }

@@ -1,0 +1,62 @@
+//! Shows the events of builds on standard error.
+
+use std::collections::HashMap;
+use std::io::{self, Write};
+
+use pontoon_build_wire::{BuildEvent, BuildLines, StepOutcome};
+use pontoon_units::format_progress;
+
+use crate::output::summary::{self, HiddenLog};
+use crate::output::{self, Spinner};
+
+pub(super) struct BuildProgress {
+    pub spinner: Spinner,
+    lines: BuildLines,
+    /// In a summary, the output of each running step. Stages run at the same time.
+    logs: HashMap<u32, HiddenLog>,
+}
+
+impl BuildProgress {
+    pub(super) fn start() -> Self {
+        Self { spinner: output::spinner(""), lines: BuildLines::default(), logs: HashMap::new() }
+    }
+
+    pub(super) fn show(&mut self, event: &BuildEvent) {
+        let text = self.lines.text(event);
+        if summary::is_active() {
+            self.summarize(event, &text);
+        } else {
+            self.write(&text);
+        }
+
+        let (step, amount) = match event {
+            BuildEvent::Begin { step, .. } => (step, String::new()),
+            BuildEvent::Transfer { step, current, total, .. } => {
+                (step, format!(": {}", format_progress(*current, *total)))
+            }
+            BuildEvent::Output { .. } | BuildEvent::End { .. } => return,
+        };
+        if let Some(title) = self.lines.title(*step) {
+            self.spinner.set_message(format!("{title}{amount}"));
+        }
+    }
+
+    /// Prints only the log of a step that fails.
+    fn summarize(&mut self, event: &BuildEvent, text: &[u8]) {
+        match event {
+            BuildEvent::Output { step, .. } => self.logs.entry(*step).or_default().push(text),
+            BuildEvent::End { step, outcome } => {
+                if let (Some(log), StepOutcome::Failed(_)) = (self.logs.remove(step), outcome) {
+                    self.write((log.into_text() + "\n").as_bytes());
+                }
+            }
+            BuildEvent::Begin { .. } | BuildEvent::Transfer { .. } => {}
+        }
+    }
+
+    fn write(&self, text: &[u8]) {
+        if !text.is_empty() {
+            self.spinner.suspend(|| drop(io::stderr().write_all(text)));
+        }
+    }
+}
