@@ -8,6 +8,7 @@ use pontoon_http::percent::encode;
 use serde_json::Value;
 
 use super::namespaces::{self, Listing};
+use super::resolver::display_name::display_name;
 use super::{pod_problem, resolver};
 use crate::cli::{Global, NamespaceOptions, OutputFormat, Ps};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
@@ -87,9 +88,17 @@ fn print_table(table: &Value, output: OutputFormat, with_namespace: bool) -> any
         .map(|column| output::text(&columns[*column]["name"]).to_uppercase())
         .collect();
     let mut rows: Vec<Vec<String>> = Vec::new();
+    let service_of = |row: &Value| display_name(&row["object"]["metadata"]);
+    let has_services = resolver::items(&table["rows"]).any(|row| service_of(row).is_some());
+    if has_services {
+        headings.insert(0, "SERVICE".to_owned());
+    }
     for row in table["rows"].as_array().into_iter().flatten() {
         let mut cells: Vec<String> =
             columns_shown.iter().map(|column| output::text(&row["cells"][*column])).collect();
+        if has_services {
+            cells.insert(0, service_of(row).unwrap_or_else(|| "-".to_owned()));
+        }
         if with_namespace {
             cells.insert(0, output::text(&row["object"]["metadata"]["namespace"]));
         }

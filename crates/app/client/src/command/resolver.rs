@@ -1,6 +1,7 @@
 //! Finds what a name on the command line stands for: a workload, a service such as `shop_web` or
 //! just `web`, or a stack such as `shop`.
 
+pub(super) mod display_name;
 mod short_name;
 mod workload;
 

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::cli::Logs;
 use crate::client::DaemonClient;
+use crate::command::resolver::display_name::display_name;
 use crate::command::resolver::{Application, items};
 
 /// The log of a container.
@@ -58,6 +59,9 @@ fn sources_of_pod(pod: &Value, collection: &str, options: &Logs) -> Vec<LogSourc
     let statuses =
         items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
     let statuses: Vec<&Value> = statuses.collect();
+    // Replicas without a number can only be told apart by their pods.
+    let shown = display_name(&pod["metadata"]).filter(|shown| shown.contains('.'));
+    let shown = shown.as_deref().unwrap_or(name);
     let source = |status: &&Value| {
         let (container, state) = (text(&status["name"]), &status["state"]);
         let has_run_before = status["lastState"]["terminated"].is_object();
@@ -69,7 +73,7 @@ fn sources_of_pod(pod: &Value, collection: &str, options: &Logs) -> Vec<LogSourc
             id: format!("{}/{container}", text(&pod["metadata"]["uid"])),
             pod: name.to_owned(),
             container: container.to_owned(),
-            prefix: if is_alone { name.to_owned() } else { format!("{name}/{container}") },
+            prefix: if is_alone { shown.to_owned() } else { format!("{shown}/{container}") },
             path: format!("{collection}/{}/log?container={}", encode(name), encode(container)),
             run: status["restartCount"].as_u64().unwrap_or(0),
             is_running: state["running"].is_object(),
