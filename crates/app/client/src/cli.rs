@@ -7,6 +7,7 @@ mod deploy;
 pub mod environment;
 mod everyday;
 mod exec;
+pub mod help;
 mod notify;
 mod previews;
 mod restore;

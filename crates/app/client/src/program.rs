@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::cli::{ClientCommand, ClusterChoice, Global};
+use crate::cli::{ClientCommand, ClusterChoice, Global, help};
 use crate::{client, command, output};
 
 /// The commands of the server's binary that the client lacks.
@@ -96,7 +96,8 @@ pub fn main() -> ExitCode {
 }
 
 fn parse_and_run() -> anyhow::Result<ExitCode> {
-    let program = match ClientProgram::try_parse() {
+    let arguments = Vec::from_iter(std::env::args_os());
+    let program = match help::parse(&arguments) {
         Ok(program) => program,
         Err(_) if is_server_command() => return Err(client::ssh_advice(&ClusterChoice::default())),
         Err(error) => error.exit(),

@@ -55,7 +55,7 @@ pub(crate) use machine::{
 };
 pub(crate) use page::UiOptions;
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
-use pontoon_client::cli::ClientCommand;
+use pontoon_client::cli::{ClientCommand, help};
 pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
 pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
@@ -95,8 +95,7 @@ impl Cli {
     pub(crate) fn read() -> Self {
         let arguments: Vec<OsString> = std::env::args_os().collect();
         Self::parse_hello(&arguments).unwrap_or_else(|| {
-            Self::try_parse_from(&arguments)
-                .unwrap_or_else(|error| hints::explain(error, &arguments).exit())
+            help::parse(&arguments).unwrap_or_else(|error| hints::explain(error, &arguments).exit())
         })
     }
 
@@ -444,6 +443,24 @@ mod tests {
         assert!(of_client.is_subset(&of_server));
         assert_eq!(Vec::from_iter(&of_server - &of_client), SERVER_COMMANDS);
         client.debug_assert();
+    }
+
+    #[test]
+    fn help_lists_the_everyday_commands_and_the_rest_on_request() {
+        let parser = Cli::command();
+        let visible = parser.get_subcommands().filter(|command| !command.is_hide_set());
+        let all = Vec::from_iter(visible.map(clap::Command::get_name));
+        let listed = |line: &str| {
+            let arguments = Vec::from_iter(line.split(' ').map(OsString::from));
+            let text = help::parse::<Cli>(&arguments).err().unwrap().to_string();
+            Vec::from_iter(
+                all.iter().copied().filter(|name| text.contains(&format!("\n  {name} "))),
+            )
+        };
+
+        assert_eq!(listed("pontoon help --all"), all);
+        let everyday = listed("pontoon --help");
+        assert!(everyday.contains(&"deploy") && everyday.len() < 20, "{everyday:?}");
     }
 
     #[test]
