@@ -77,6 +77,10 @@ pub(crate) async fn serve_volumes(
         _ if caller.is_administrator() => {}
         (&Method::GET, []) => return Ok(json(&list(caller, namespace).await?)),
         (&Method::GET, ["deleted"]) => return Ok(json(&list_deleted(caller, namespace).await?)),
+        (&Method::POST, [namespace, name, "remove"]) => {
+            require_data(caller, namespace, name)?;
+            require_claim(caller, "delete", namespace, name)?;
+        }
         (&Method::POST, [namespace, name, "restore" | "check-copy"]) => {
             require_restore(caller, namespace, name, query).await?;
         }

@@ -42,6 +42,9 @@ pub(crate) async fn serve(
         (_, ["deleted"] | ["deleted", _]) => {
             return serve_deleted(volumes, parts, path, query).await;
         }
+        (&Method::POST, [namespace, name, "remove"]) => {
+            return remove(volumes, namespace, name, query).await;
+        }
         (&Method::POST, [namespace, name, request]) => (*namespace, *name, *request),
         (method, _) => return Err(no_such_request(method, path)),
     };
@@ -94,6 +97,23 @@ pub(crate) async fn serve(
         "check-copy" => Ok(check_copy(volumes, claim, required("copy")?)),
         _ => serve_replication(volumes, claim, request, node),
     }
+}
+
+async fn remove(
+    volumes: VolumeCoordinator,
+    namespace: &str,
+    name: &str,
+    query: &UrlQuery,
+) -> Result<Response<Body>, RpcError> {
+    if name.starts_with('/') {
+        return Err(RpcError::bad_request(format!("{name} is a host path, not a volume")));
+    }
+    let claim = volumes.resolve(namespace, name).await?;
+    let is_forced = query.first("force").is_some_and(|value| value == "true");
+    Ok(stream_progress(|_| async move {
+        volumes.remove(&claim, is_forced).await?;
+        Ok(json!({"namespace": claim.namespace, "claim": claim.name}))
+    }))
 }
 
 fn no_such_request(method: &Method, path: &[&str]) -> RpcError {

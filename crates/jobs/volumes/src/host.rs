@@ -60,6 +60,8 @@ pub enum HostChange {
     CreateDirectory(String),
     /// Removes a bridge network of Pontoon's engine that has no containers.
     RemoveNetwork(String),
+    /// Removes a named volume of Pontoon's engine that no container uses.
+    RemoveVolume(String),
     /// Turns off a container's restart policy, and stops it.
     Stop(OriginalContainer),
     /// Undoes [`Self::Stop`].
@@ -119,6 +121,7 @@ impl LocalVolumes {
         match change {
             HostChange::CreateDirectory(path) => self.block(move |_| paths::create(&path)).await,
             HostChange::RemoveNetwork(id) => engines.remove_network(&id).await.map_err(explain),
+            HostChange::RemoveVolume(name) => engines.remove_volume(&name).await.map_err(explain),
             HostChange::Stop(container) => engines.stop(&container).await.map_err(explain),
             HostChange::Revive(container) => engines.revive(&container).await.map_err(explain),
             HostChange::Import(import) => self.block(move |node| import.run(node)).await,

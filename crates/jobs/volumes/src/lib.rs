@@ -31,6 +31,7 @@ mod named;
 mod operations;
 mod remaining;
 mod remote;
+mod removal;
 mod replication;
 mod requests;
 mod restore;

@@ -87,7 +87,7 @@ impl VolumeCoordinator {
                 volume.node
             )
         } else if record_on(&cache, target, name).is_some() {
-            format!("{target} has a volume of this name; remove that with `docker volume rm` there")
+            format!("{target} has a volume of this name; run `pontoon volume rm {name}@{target}`")
         } else if !records_volumes(&cache, target) {
             format!("{target} has not reported its volumes; if its version is older, upgrade it")
         } else {

@@ -36,6 +36,18 @@ pub enum VolumeCommand {
         #[arg(long, conflicts_with = "copies")]
         deleted: bool,
     },
+    /// Delete a volume that no service uses; you can undelete it for 7 days
+    #[command(visible_alias = "remove", after_help = "Examples:\n  pontoon volume rm shop_cache")]
+    Rm {
+        /// Volume name; NAME@NODE if several nodes have a volume with that name
+        volume: String,
+        /// Delete it even if a stopped service mounts it, or it can't be undeleted
+        #[arg(long, short)]
+        force: bool,
+        /// Namespace
+        #[arg(long, short, default_value = "default")]
+        namespace: String,
+    },
     /// Bring back a volume that was deleted in the last 7 days
     #[command(
         after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     a new volume has the name by now\n  pontoon volume undelete db-data --as db-old\n\nA node erases deleted volumes earlier if its disk is short, the oldest first.\n`pontoon volume restore --backup` brings those back from a backup."

@@ -33,6 +33,9 @@ pub(super) async fn run(global: &Global, options: VolumeOptions) -> anyhow::Resu
             deleted::list(client, output, &scope).await
         }
         VolumeCommand::Ls { scope, copies, .. } => list(client, output, &scope, copies).await,
+        VolumeCommand::Rm { volume, force, namespace } => {
+            deleted::remove(&VolumeClaim { client, namespace, name: volume }, force, output).await
+        }
         VolumeCommand::Undelete(options) => deleted::undelete(client, output, options).await,
         VolumeCommand::Erase(options) => deleted::erase(client, output, options).await,
         VolumeCommand::Export { claim, namespace, file, pause, rate } => {

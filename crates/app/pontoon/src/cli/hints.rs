@@ -43,12 +43,6 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("node", "ps", "`pontoon ps -A -o wide` lists all pods with their nodes"),
     ("volume", "create", "a PersistentVolumeClaim in a manifest creates a volume"),
     ("volume", "inspect", "`kubectl describe pvc NAME` shows a claim"),
-    (
-        "volume",
-        "rm",
-        "`docker volume rm NAME` on its node removes a volume of Docker or Compose; `kubectl \
-         delete pvc NAME` removes a claim and, by default, its data",
-    ),
     ("machine", "status", "`pontoon machine ls` shows the states of machines"),
     ("machine", "url", "`pontoon machine env NAME` prints the address as DOCKER_HOST"),
     ("machine", "restart", "`pontoon machine stop NAME` and `pontoon machine start NAME` do this"),

@@ -261,6 +261,11 @@ impl Engines {
         .map(drop)
     }
 
+    pub(super) async fn remove_volume(&self, name: &str) -> io::Result<()> {
+        let path = format!("/volumes/{}", encode(name));
+        self.send(ContainerEngine::Pontoon, Method::DELETE, &path, None).await.map(drop)
+    }
+
     /// A container that is gone may have a successor, so that is an error.
     pub(super) async fn stop(&self, container: &OriginalContainer) -> io::Result<()> {
         self.post(container, "update", Some(json!({"RestartPolicy": {"Name": "no"}}))).await?;

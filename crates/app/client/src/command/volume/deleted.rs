@@ -3,7 +3,7 @@
 use pontoon_units::format_size;
 use serde_json::Value;
 
-use super::{expiry, get_list, table_of, work};
+use super::{VolumeClaim, expiry, get_list, table_of, work};
 use crate::cli::{EraseOptions, NamespaceOptions, OutputFormat, UndeleteOptions};
 use crate::client::DaemonClient;
 use crate::command::namespaces::Listing;
@@ -50,6 +50,19 @@ pub(super) async fn list(
         output::note("no deleted volumes found; -A lists those of all namespaces");
     }
     Ok(())
+}
+
+pub(super) async fn remove(
+    claim: &VolumeClaim<'_>,
+    is_forced: bool,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let result = claim.work("remove", &[("force", is_forced.then(|| "true".to_owned()))]).await?;
+    let message = format!(
+        "deleted {}; `pontoon volume ls --deleted` lists the volumes that you can undelete",
+        claim.name
+    );
+    output::print_result(output, &result, &message)
 }
 
 pub(super) async fn undelete(
