@@ -20,6 +20,7 @@ use crate::tools::npm::NODE;
 use crate::workspace::Workspace;
 
 const CARGO_DENY: Package = Package { name: "cargo-deny", version: "0.19.0" };
+const MDBOOK: Package = Package { name: "mdbook", version: "0.5.2" };
 const MYPY: Package = Package { name: "mypy", version: "2.3.0" };
 const RUFF: Package = Package { name: "ruff", version: "0.16.9" };
 const SHELLCHECK: Package = Package { name: "shellcheck", version: "0.11.0" };
@@ -39,6 +40,8 @@ pub(crate) enum Check {
     Notices,
     /// The product and the tests enable the same features, with a few known exceptions
     Features,
+    /// Build the docs site and check its links
+    Site,
     Clippy,
 }
 
@@ -94,6 +97,10 @@ impl Lint<'_> {
             Check::Features => {
                 report.step("features", || features::check(workspace));
             }
+            Check::Site => self.with_package("site", MDBOOK, |bin| {
+                let args = ["docs/site/build.py", "--mdbook"];
+                workspace.command("python3").args(args).arg(bin.join("mdbook")).run()
+            }),
             Check::Clippy => {
                 let mut clippy = workspace.command("cargo");
                 clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--keep-going"]);

@@ -46,7 +46,7 @@ enum Task {
     },
     /// Run the parsers on generated inputs, guided by coverage
     Fuzz(fuzz::Options),
-    /// Check formatting, lints, types and licences
+    /// Check formatting, lints, types, licenses and the docs site
     Lint {
         /// The checks to run [default: all]
         checks: Vec<lint::Check>,
