@@ -14,6 +14,7 @@ pub(crate) mod route;
 pub(crate) mod ssh;
 #[cfg(unix)]
 pub(crate) mod unix;
+mod whole;
 #[cfg(windows)]
 pub(crate) mod windows;
 
@@ -27,6 +28,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_http::{Body, BoxedStream, client, full};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use self::advice::ssh_advice;
@@ -34,6 +36,7 @@ use self::choice::ClusterSources;
 use self::remote::RemoteCluster;
 #[cfg(unix)]
 pub(crate) use self::unix as computer;
+pub use self::whole::Whole;
 #[cfg(windows)]
 pub(crate) use self::windows as computer;
 use crate::cli::{ClusterChoice, Global, RUN_DIR, environment};
@@ -349,6 +352,30 @@ impl DaemonClient {
     /// The daemon's error, or that it cannot be reached.
     pub async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
         self.call(Method::POST, path, Some(body)).await
+    }
+
+    /// Like [`Self::get`], for a response with a known type.
+    ///
+    /// # Errors
+    /// Also if the response doesn't have that type.
+    pub async fn get_as<T: Serialize + DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> anyhow::Result<Whole<T>> {
+        Whole::new(self.get(path).await?).context("read the daemon's response")
+    }
+
+    /// Like [`Self::post`], for a request and a response with known types.
+    ///
+    /// # Errors
+    /// Also if the response doesn't have that type.
+    pub async fn post_as<T: Serialize + DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<Whole<T>> {
+        let body = serde_json::to_value(body)?;
+        Whole::new(self.post(path, &body).await?).context("read the daemon's response")
     }
 }
 

@@ -13,7 +13,6 @@ pub(super) mod promote;
 mod show;
 pub(crate) mod sleep;
 pub(super) mod wait;
-pub(super) mod whole;
 
 use std::time::{Duration, Instant};
 

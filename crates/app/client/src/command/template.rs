@@ -19,8 +19,8 @@ use serde_json::json;
 use super::project::{self, SharedFiles};
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
-use super::stack::whole::Whole;
 use crate::cli::{DeployOptions, Global, OutputFormat, TemplateCommand, TemplateOptions};
+use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, explain_not_found};
 use crate::output::{self, Stdout, TextTable};
 

@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 
 use super::{NAMESPACES, apply_options, settings};
 use crate::cli::{AppOptions, DeployOptions, GitOptions, KeptOption};
+use crate::client::Whole;
 use crate::command::project::SharedFiles;
 use crate::command::stack::client::{StackClient, new_request};
 use crate::command::stack::plan::{Deployer, accept};
-use crate::command::stack::whole::Whole;
 use crate::output;
 
 const NEEDS_EDIT: &str = "the repository's credentials need a Secret; if you may not create one, ask somebody with the role edit";

@@ -11,7 +11,7 @@ use pontoon_model::stack::{
 };
 use pontoon_model::stack_plan::{ANNOTATION_PLAN, DeploymentPlan};
 
-use super::whole::Whole;
+use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
 use crate::output;
 

@@ -10,8 +10,8 @@ use pontoon_model::stack_plan::{
 use serde_json::json;
 
 use super::client::StackClient;
-use super::whole::Whole;
 use crate::cli::{OutputFormat, PlanOptions};
+use crate::client::Whole;
 use crate::output::{self, one_line};
 
 /// Details begin in one column, unless a name is longer than this.

@@ -7,8 +7,8 @@ use pontoon_model::stack_order::PromoteOrder;
 use super::chosen::ChosenStack;
 use super::client::{StackClient, new_request};
 use super::wait;
-use super::whole::Whole;
 use crate::cli::{Global, PromoteOptions, StackChoice};
+use crate::client::Whole;
 use crate::command::project::SharedFiles;
 use crate::output;
 

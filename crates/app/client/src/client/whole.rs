@@ -8,22 +8,29 @@ use serde_json::{Value, json};
 
 /// A document of the manager, and what this client understands of it.
 #[derive(Default)]
-pub(in crate::command) struct Whole<T> {
+pub struct Whole<T> {
     pub known: T,
     document: Value,
 }
 
 impl<T: Serialize + DeserializeOwned> Whole<T> {
-    pub(in crate::command) fn new(document: Value) -> serde_json::Result<Self> {
+    /// # Errors
+    /// If a known field has another type.
+    pub fn new(document: Value) -> serde_json::Result<Self> {
         Ok(Self { known: T::deserialize(&document)?, document })
     }
 
-    pub(in crate::command) fn json(&self) -> Value {
+    /// The document as the manager sent it, for `--output json`.
+    pub fn document(&self) -> &Value {
+        &self.document
+    }
+
+    pub fn json(&self) -> Value {
         self.edited(&self.known)
     }
 
     /// The document with these values in the known fields.
-    pub(in crate::command) fn edited(&self, edited: &T) -> Value {
+    pub fn edited(&self, edited: &T) -> Value {
         let mut result = json!(edited);
         restore_unknown(&mut result, &json!(self.known), &self.document);
         result
@@ -35,13 +42,13 @@ impl<T: Serialize + DeserializeOwned> Whole<T> {
 }
 
 impl Whole<Stack> {
-    pub(in crate::command) fn version(&self) -> Whole<StackVersion> {
+    pub(crate) fn version(&self) -> Whole<StackVersion> {
         self.version_of_spec(&self.known.spec.version)
     }
 }
 
 impl Whole<StackDeployment> {
-    pub(super) fn version(&self) -> Whole<StackVersion> {
+    pub(crate) fn version(&self) -> Whole<StackVersion> {
         self.version_of_spec(&self.known.spec.version)
     }
 }

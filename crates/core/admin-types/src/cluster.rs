@@ -1,0 +1,1 @@
+//! Nodes, the store, certificates and upgrades.

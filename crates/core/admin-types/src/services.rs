@@ -1,0 +1,1 @@
+//! Images, sites, users, alerts and usage.
