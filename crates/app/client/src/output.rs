@@ -371,6 +371,11 @@ pub fn text(value: &Value) -> String {
     }
 }
 
+/// Formats an optional value, with `-` for `None`.
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
 /// The age of a timestamp with a single unit, such as `5m`, or `-` if it is not one.
 pub fn age(time: &Value, now: jiff::Timestamp) -> String {
     let timestamp = time.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());

@@ -1,1 +1,10 @@
 //! Nodes, the store, certificates and upgrades.
+
+pub mod certificates;
+pub mod membership;
+pub mod nodes;
+pub mod optional;
+pub mod status;
+pub mod store;
+#[cfg(test)]
+mod tests;

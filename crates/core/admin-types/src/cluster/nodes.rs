@@ -1,0 +1,107 @@
+//! Listing, changing and upgrading nodes.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use pontoon_model::tunnel::TunnelLink;
+use serde::{Deserialize, Serialize};
+
+use super::optional::{is_omitted, or_default};
+use crate::data::Omittable;
+
+/// A node role in a request. Responses use strings, so that clients accept new roles.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Manager,
+    Worker,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+/// `GET nodes`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NodeList {
+    pub nodes: Vec<NodeSummary>,
+    pub warning: Option<String>,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NodeSummary {
+    pub name: String,
+    /// `Ready`, `NotReady` or `Joining`.
+    pub status: String,
+    /// Conditions such as `DiskPressure`.
+    pub pressure: Vec<String>,
+    /// Whether existing pods stay on the node, even if it accepts no new pods.
+    pub keeps_pods: bool,
+    pub availability: Option<String>,
+    pub role: String,
+    pub manager_status: Option<String>,
+    /// The Kubernetes version.
+    pub version: Option<String>,
+    /// The Pontoon version.
+    pub program: Option<String>,
+    pub architecture: Option<String>,
+    pub protocol: Option<u32>,
+    pub address: Option<IpAddr>,
+    pub behind_nat: bool,
+    pub pod_cidr: Option<String>,
+    pub pods: Option<usize>,
+    #[serde(deserialize_with = "or_default")]
+    pub tunnel: Option<TunnelLink>,
+}
+
+/// The body of `POST nodes/NAME/role`.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RoleOptions {
+    pub role: Role,
+}
+
+/// The response to `POST nodes/NAME/role`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ChangedRole {
+    pub name: String,
+    pub role: String,
+    #[serde(skip_serializing_if = "is_omitted")]
+    pub warning: Omittable<String>,
+}
+
+/// The response to `DELETE nodes/NAME`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RemovedNode {
+    pub name: String,
+    pub removed: bool,
+    pub warning: Option<String>,
+}
+
+/// The response to `GET` and `POST nodes/NAME/upgrade`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UpgradeProgress {
+    pub running: bool,
+    /// The end of the upgrade's output.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub said: Option<String>,
+}
+
+/// The response to `POST tunnel-trial`. Each entry is a sentence.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TunnelVerdict {
+    /// What encryption would break.
+    pub faults: Vec<String>,
+    /// What wasn't tested.
+    pub warnings: Vec<String>,
+    /// The pairs of nodes that can't connect directly, but could use a relay.
+    pub relayed: Vec<String>,
+}
