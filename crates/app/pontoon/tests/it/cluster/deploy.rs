@@ -3,9 +3,11 @@
 mod compose;
 mod differential;
 mod directory;
+mod everyday;
 mod generated;
 mod git;
 mod guests;
+mod guides;
 mod namespaces;
 mod placement;
 mod plans;

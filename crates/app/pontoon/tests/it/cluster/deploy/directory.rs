@@ -12,7 +12,7 @@ use crate::cluster::kubectl::split_words;
 use crate::world::{run, wait_until};
 
 /// Loads this computer's Python under the name of the example's base image.
-fn load_python(cluster: &Cluster) {
+pub(super) fn load_python(cluster: &Cluster) {
     let archive = cluster.path("python.tar");
     let script = r#"set -e; library=$(/usr/bin/python3 -c 'import os; print(os.path.dirname(os.__file__))')
 tar -chf "$0" --exclude __pycache__ --exclude 'config-*' --exclude sitecustomize.py \

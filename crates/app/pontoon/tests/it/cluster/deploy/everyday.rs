@@ -1,0 +1,118 @@
+//! The everyday commands, and what a deploy shows on a terminal.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{Cluster, QUICK, SITE, assert_refused, build_box, guides};
+use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
+use crate::harness::{require, scenario};
+use crate::world::{binary, cluster_of_managers, run, wait_until};
+
+scenario!(one_server: set_up => [
+    guides::their_commands_print_what_they_show,
+    adjustments_run_no_migration_and_last,
+    a_terminal_shows_only_the_log_that_matters (after adjustments_run_no_migration_and_last),
+    only_an_unused_volume_is_removed (after adjustments_run_no_migration_and_last),
+]);
+
+const URL: &str = "https://shop.test/";
+
+fn set_up() -> Option<Cluster> {
+    for program in ["busybox", "curl", "python3"] {
+        require(program);
+    }
+    let cluster = Cluster { world: cluster_of_managers(&["a"])? };
+    build_box(&cluster);
+    let file = cluster.path("dev.yaml");
+    cluster.root(&format!(
+        "user add dev --role pontoon:deployer --namespace default --file {}",
+        file.display()
+    ));
+    Some(cluster)
+}
+
+fn write_shop(cluster: &Cluster, page: &str) -> PathBuf {
+    let file = format!(
+        "services:
+  web: {{build: ., x-ports: ['shop.test:8080/https'], x-pre_deploy: {{command: echo migrated}}, {QUICK}}}
+  worker: {{build: ., command: sleep 999, {QUICK}}}
+  db: {{image: box:1, command: [sh, -c, 'touch /data/rows; sleep 999'], volumes: ['data:/data'], {QUICK}}}
+volumes: {{data: {{}}}}"
+    );
+    cluster.write("shop", &[("compose.yaml", &file), ("Dockerfile", SITE), ("page", page)])
+}
+
+fn adjustments_run_no_migration_and_last(cluster: &Cluster) {
+    let directory = write_shop(cluster, "one");
+    let dev = |line: &str| cluster.dev(&directory, line).expect_ok().err;
+    let log = dev("deploy");
+    assert!(log.contains("migrated") && log.matches("COPY page").count() == 1, "{log}");
+
+    let db = cluster.task("default", "shop_db");
+    let worker = cluster.task("default", "shop_worker");
+    for line in ["scale web=2", "restart worker", "maintenance on"] {
+        let log = dev(line);
+        assert!(!log.contains("migrated") && !log.contains("warning"), "{line}: {log}");
+    }
+    wait_until("the worker is replaced", || {
+        (cluster.task("default", "shop_worker") != worker).then_some(())
+    });
+    assert_eq!(cluster.task("default", "shop_db"), db);
+    assert_refused(cluster.dev(&directory, "scale db=2"), &["shop_data", "--yes"]);
+
+    write_shop(cluster, "two");
+    dev("deploy");
+    assert!(cluster.get("a", URL, &[]).contains("Down for maintenance"));
+    dev("maintenance off");
+    assert_eq!(cluster.get("a", URL, &[]), "two 200");
+
+    dev("rollback");
+    assert_eq!(cluster.get("a", URL, &[]), "one 200");
+    let pods = cluster.dev_json("ps shop_web");
+    let pods = pods["items"].as_array().unwrap().iter();
+    assert_eq!(pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()).count(), 2);
+    assert_eq!(cluster.state("shop"), "Succeeded");
+
+    dev("domain add www.shop.test");
+    assert_eq!(cluster.get("a", "https://www.shop.test/", &[]), "one 200");
+}
+
+/// The lines that a command leaves on a terminal, without the progress that it has overwritten.
+fn on_terminal(cluster: &Cluster, directory: &Path, line: &str) -> String {
+    let mut script = Command::new(require("script"));
+    script.args(["--quiet", "--command", &format!("\"$BINARY\" {line}"), "/dev/null"]);
+    script.env("BINARY", binary()).env("TERM", "xterm").env("SHELL", "/bin/sh");
+    script.env("PONTOON_RUN_DIR", cluster.path("none")).env("KUBECONFIG", cluster.path("dev.yaml"));
+    let mut script = with_deadline(&script, 3 * DEADLINE);
+    script.current_dir(directory);
+
+    let printed = run(script).out;
+    Vec::from_iter(printed.lines().filter_map(|line| line.rsplit("\x1b[2K").next())).join("\n")
+}
+
+fn a_terminal_shows_only_the_log_that_matters(cluster: &Cluster) {
+    let directory = write_shop(cluster, "three");
+    let shown = on_terminal(cluster, &directory, "deploy");
+    assert!(shown.contains("shop runs at") && !shown.contains("COPY page"), "{shown}");
+    assert!(shown.lines().count() <= 12, "{shown}");
+    assert!(on_terminal(cluster, &directory, "ps shop").contains("shop_web.2"));
+
+    let broken = "FROM box:1\nRUN echo fine-$((1+1))\nRUN echo broken-$((1+2)); false";
+    cluster.write("shop", &[("Dockerfile", broken)]);
+    let shown = on_terminal(cluster, &directory, "deploy");
+    assert!(shown.contains("broken-3") && !shown.contains("fine-2"), "{shown}");
+    assert!(on_terminal(cluster, &directory, "deploy --verbose --no-cache").contains("fine-2"));
+}
+
+fn only_an_unused_volume_is_removed(cluster: &Cluster) {
+    let remove = || cluster.world.pontoon("a", &["volume", "rm", "shop_data"]);
+    assert_refused(cluster.dev(Path::new("/"), "volume rm shop_data"), &["persistentvolumeclaims"]);
+    assert_refused(remove(), &["in use by shop_db"]);
+    cluster.root("stack stop shop");
+    wait_until("the replica is gone", || remove().expect_error().contains("--force").then_some(()));
+
+    cluster.root("stack rm shop");
+    remove().expect_ok();
+    assert!(!cluster.root("volume ls").contains("shop_data"));
+    cluster.root("volume undelete shop_data");
+}
