@@ -51,8 +51,8 @@ pub const RUN_DIR: &str = "/run/pontoon";
 /// Options of every command.
 #[derive(Args, Clone)]
 pub struct Global {
-    /// Directory for persistent state: identity, raft log, images and local machines; or
-    /// $PONTOON_DATA_DIR
+    /// Directory for persistent state: identity, Raft log, images and local machines. You can also
+    /// set $PONTOON_DATA_DIR
     #[arg(
         long,
         global = true,
@@ -61,7 +61,7 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub data_dir: PathBuf,
-    /// Directory for sockets and other runtime state; or $PONTOON_RUN_DIR
+    /// Directory for sockets and other runtime state. You can also set $PONTOON_RUN_DIR
     #[arg(
         long,
         global = true,
@@ -100,30 +100,30 @@ pub enum OutputFormat {
 // The commands that are the same in both binaries. clap would show a doc comment as the help.
 #[derive(Subcommand)]
 pub enum ClientCommand {
-    /// Connect this computer to a cluster, with ssh or an invitation
+    /// Log in to a cluster with SSH or an invitation link
     #[command(
-        after_help = "Examples:\n  pontoon login root@my-server\n  pontoon login eve@192.0.2.1 --port 2222 --name prod    uses sudo there\n  pontoon login https://ui.example.com/ui/#once=SECRET   a link of `pontoon ui`"
+        after_help = "Examples:\n  pontoon login root@my-server\n  pontoon login eve@192.0.2.1 --port 2222 --name prod    uses sudo on the server\n  pontoon login https://ui.example.com/ui/#once=SECRET   a link from `pontoon ui`"
     )]
     Login(LoginOptions),
-    /// List and choose the clusters that this computer is logged in to
+    /// List and switch between the clusters you're logged in to
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon context ls\n  pontoon context use staging"
     )]
     Context(ContextCommand),
-    /// Run or update an application, from its source or an image; goes back if it fails
+    /// Deploy an app from source or an image, with automatic rollback
     #[command(
         after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --image nginx --name blog --port 80 --host blog.example.com\n  pontoon deploy --dry-run                    only shows the plan\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main\n  pontoon deploy --template postgres --name db"
     )]
     Deploy(Box<DeployOptions>),
-    /// Print the Dockerfile that `deploy` generates for a directory without one
+    /// Print the Dockerfile that `deploy` generates if you have none
     #[command(
-        after_help = "Examples:\n  pontoon dockerfile\n  pontoon dockerfile apps/web --write     keeps it, for your changes"
+        after_help = "Examples:\n  pontoon dockerfile\n  pontoon dockerfile apps/web --write     saves it so you can edit it"
     )]
     Dockerfile(DockerfileOptions),
-    /// Go back to an earlier deployment of a stack
+    /// Roll back to an earlier deployment
     #[command(
-        after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7\n  pontoon rollback shop --restore-data   also the data from before the migration"
+        after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7\n  pontoon rollback shop --restore-data   also restores pre-migration data"
     )]
     Rollback(RollbackOptions),
     /// List and change environment variables and secrets
@@ -139,7 +139,7 @@ pub enum ClientCommand {
     /// Restart services, without a build or a migration
     #[command(after_help = "Examples:\n  pontoon restart\n  pontoon restart worker --stack shop")]
     Restart(RestartOptions),
-    /// List, add and remove custom domains
+    /// List, add and remove custom domains, with HTTPS
     #[command(
         after_help = "Examples:\n  pontoon domain list\n  pontoon domain add www.example.com"
     )]
@@ -152,74 +152,74 @@ pub enum ClientCommand {
     /// Turn maintenance mode on or off
     #[command(after_help = "Examples:\n  pontoon maintenance on\n  pontoon maintenance off")]
     Maintenance(StackAction<MaintenanceCommand>),
-    /// Deploy the images of staging to production, without a build
+    /// Deploy your staging images to production, without a build
     #[command(
         after_help = "Examples:\n  pontoon promote shop-staging --to shop\n\nProduction keeps its own files, environment variables, domains and data."
     )]
     Promote(PromoteOptions),
-    /// Show and change the stacks that `deploy` has made
+    /// List, inspect, stop and remove your deployed stacks
     #[command(
-        after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack set shop MODE=live"
+        after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack stop shop"
     )]
     Stack(StackOptions),
-    /// List and add the templates of `deploy --template`
+    /// List and add app and database templates for `deploy --template`
     #[command(after_help = "Examples:\n  pontoon template ls\n  pontoon template add ./templates")]
     Template(TemplateOptions),
-    /// Keep logins to registries, for the private images of stacks
+    /// Manage registry credentials for private images
     #[command(
         after_help = "Examples:\n  pontoon registry login ghcr.io --username ci --password-stdin < token.txt\n  pontoon registry ls"
     )]
     Registry(RegistryOptions),
-    /// Build an image from a Dockerfile; on a manager, for all nodes
+    /// Build an image from a Dockerfile
     #[command(
-        after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc"
+        after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc\n\nOn a manager, the image is available to all nodes."
     )]
     Build(BuildOptions),
-    /// Show the health of the cluster, and of the node that answers
+    /// Show the health of the cluster and the node you're connected to
     #[command(after_help = "Examples:\n  pontoon status")]
     Status(ClusterChoice),
-    /// List pods: all, or those of a stack or a service
+    /// List all replicas (pods), or filter by stack or service
     #[command(
         after_help = "Examples:\n  pontoon ps shop\n  pontoon ps shop_web -o wide\n  pontoon ps -A"
     )]
     Ps(Ps),
-    /// Show the CPU and memory that nodes or pods use
+    /// Show CPU and memory usage for nodes or pods
     #[command(after_help = "Examples:\n  pontoon top\n  pontoon top pods -A --sort-by memory")]
     Top(Top),
-    /// Print the log of a pod, or of all pods of an application
+    /// View, follow and search the logs of an app or pod
     #[command(
-        after_help = "Examples:\n  pontoon logs -f shop_web\n  pontoon logs web                                of this directory's stack\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     on all nodes, of deleted pods too"
+        after_help = "Examples:\n  pontoon logs -f shop_web\n  pontoon logs web                                uses the current directory's stack\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     searches all nodes and deleted pods"
     )]
     Logs(Logs),
-    /// Run a command in a container of a service or a pod
+    /// Run a command or open a shell in a service or pod
     #[command(
         after_help = "Examples:\n  pontoon exec -it web -- sh\n  pontoon exec --new web -- npm run seed\n  pontoon exec shop_db -- pg_dumpall -U postgres > all.sql"
     )]
     Exec(Exec),
-    /// Reach a port of a service from this computer
+    /// Forward a local port to a service, such as a database
     #[command(
         after_help = "Examples:\n  pontoon port-forward db 5432\n  pontoon port-forward shop_web 8080:80"
     )]
     PortForward(PortForward),
-    /// Back up the cluster and all volumes to S3 or a directory, by a schedule
+    /// Schedule cluster and volume backups to S3 or a directory
     #[command(
         after_help = "Examples:\n  pontoon backup setup s3:https://s3.example.com/backups\n  pontoon backup now\n  pontoon backup status"
     )]
     Backup(BackupOptions),
-    /// Export, restore, undelete and move the data of volumes
+    /// List, export, restore, move, delete and undelete volumes
     #[command(
         after_help = "Examples:\n  pontoon volume ls\n  pontoon volume export db-data --file db.tar\n  pontoon volume undelete db-data\n  pontoon volume move db-data b"
     )]
     Volume(VolumeOptions),
-    /// List what is wrong in the cluster, or what was
+    /// List current and past problems in the cluster
     #[command(after_help = "Examples:\n  pontoon problems\n  pontoon problems --since 7d -n shop")]
     Problems(HistoryOptions),
-    /// List what has changed: rollouts, deployments, and nodes that came and went
+    /// List recent rollouts, deployments and node changes
     #[command(
         after_help = "Examples:\n  pontoon changes\n  pontoon changes cart --since 30d -n shop"
     )]
     Changes(HistoryOptions),
-    /// Be told when something breaks: by e-mail, ntfy, Slack, Discord, Telegram or a webhook
+    /// Set up alerts: email, Slack, Discord, Telegram, ntfy or webhook
     #[command(
         after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"
     )]

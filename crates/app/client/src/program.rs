@@ -52,7 +52,7 @@ pub const SERVER_COMMANDS: &[&str] = &[
 /// What Linux and macOS give the main thread. Windows gives it an eighth of that.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Deploys and runs applications on a Pontoon cluster.
+/// Deploy and run apps on a Pontoon cluster.
 #[derive(Parser)]
 #[command(
     name = "pontoon",
@@ -62,7 +62,7 @@ const STACK_BYTES: usize = 8 << 20;
     max_term_width = 100,
     mut_arg("data_dir", |option| option.hide(true)),
     mut_arg("run_dir", |option| option.hide(true)),
-    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nOther commands, such as `node` and `user`, run on a server. Here they print their ssh line."
+    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nOther commands, such as `node` and `user`, run on a server. If you run them here, they print the SSH command to use."
 )]
 pub struct ClientProgram {
     #[command(flatten)]
@@ -78,10 +78,10 @@ enum ProgramCommand {
     /// Print a shell completion script
     #[command(after_help = "Examples:\n  pontoon completion zsh > ~/.zfunc/_pontoon")]
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Print the licences and copyright notices of the third-party software in this binary
+    /// Print third-party licenses and copyright notices
     #[command(after_help = "Examples:\n  pontoon licenses | less")]
     Licenses,
 }

@@ -63,14 +63,14 @@ pub(crate) use store::{SnapshotCommand, StoreCommand};
 pub(crate) use user::{NewUserOptions, UserCommand};
 pub(crate) use workload::{DEMO_IMAGE, PortMapping, RunOptions, ServiceCommand, WaitOptions};
 
-/// Joins independent Linux servers into one machine that runs containers.
+/// Deploy and run containerized apps on your own Linux servers.
 #[derive(Parser)]
 #[command(
     name = "pontoon",
     version,
     propagate_version = true,
     max_term_width = 100,
-    after_help = "Examples:\n  pontoon demo                 a demonstration with three local nodes\n  pontoon up                   creates a cluster with this server, and prints how others join\n  pontoon deploy               runs the Compose file or Dockerfile in this directory\n  pontoon deploy --image nginx --name blog --port 80 --host blog.example.com\n  pontoon logs blog"
+    after_help = "Examples:\n  pontoon demo                 runs a demo with three local nodes\n  pontoon up                   creates a cluster on this server and prints the join command\n  pontoon deploy               runs the Compose file or Dockerfile in this directory\n  pontoon deploy --image nginx --name blog --port 80 --host blog.example.com\n  pontoon logs blog"
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -114,12 +114,12 @@ impl Cli {
 pub(crate) enum CliCommand {
     #[command(flatten)]
     Client(ClientCommand),
-    /// Run this node's daemon in the foreground, as the systemd unit does
+    /// Run this node's daemon in the foreground, as systemd does
     #[command(after_help = "Examples:\n  pontoon daemon --node-name a")]
     Daemon(DaemonOptions),
     /// Create a cluster with this node as its first manager
     #[command(
-        after_help = "Examples:\n  pontoon init --advertise-addr 192.0.2.1\n  pontoon init --force-new-cluster --yes     after the permanent loss of the other managers"
+        after_help = "Examples:\n  pontoon init --advertise-addr 192.0.2.1\n  pontoon init --force-new-cluster --yes     if the other managers are permanently lost"
     )]
     Init(InitOptions),
     /// Join this node to a cluster
@@ -132,40 +132,40 @@ pub(crate) enum CliCommand {
     Leave(LeaveOptions),
     /// Run the daemon, and create or join a cluster
     #[command(
-        after_help = "Examples:\n  pontoon up\n  pontoon up --join PNTN-1-…@192.0.2.1:2377\n  pontoon up --manager-port 12377 --gossip-port 17946     beside Docker Swarm"
+        after_help = "Examples:\n  pontoon up\n  pontoon up --join PNTN-1-…@192.0.2.1:2377\n  pontoon up --manager-port 12377 --gossip-port 17946     runs alongside Docker Swarm"
     )]
     Up(UpOptions),
-    /// Check whether this server can be a node, and the paths between nodes; changes nothing
+    /// Check server requirements and node connectivity (read-only)
     #[command(
-        after_help = "Examples:\n  pontoon doctor\n  pontoon doctor --join PNTN-1-…@192.0.2.1:2377     also the way to and from a cluster"
+        after_help = "Examples:\n  pontoon doctor\n  pontoon doctor --join PNTN-1-…@192.0.2.1:2377     also tests cluster connectivity"
     )]
     Doctor(DoctorOptions),
-    /// Install Pontoon as a systemd service, and create or join a cluster
+    /// Install Pontoon as a systemd service and start or join a cluster
     #[command(
-        after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun it again to update the installation. Without options, the daemon keeps its saved ones."
+        after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun it again to update the installation. Without options, the daemon keeps its saved options."
     )]
     Install(Install),
-    /// Leave the cluster and remove what `install` created; keeps data unless --purge is given
+    /// Leave the cluster and uninstall Pontoon
     #[command(
-        after_help = "Examples:\n  pontoon uninstall\n  pontoon uninstall --purge      also removes state and images"
+        after_help = "Examples:\n  pontoon uninstall\n  pontoon uninstall --purge      also removes state and images\n\nThis removes what `pontoon install` created. Your data is kept unless you pass --purge."
     )]
     Uninstall(Uninstall),
-    /// Upgrade Pontoon on this server; pods keep running, and a failed upgrade is rolled back
+    /// Upgrade Pontoon on this server while your apps keep running
     #[command(
-        after_help = "Examples:\n  pontoon upgrade ./pontoon           this server\n  pontoon upgrade ./pontoon --all     all nodes, one after the other\n  pontoon upgrade --rollback          back to the previous version"
+        after_help = "Examples:\n  pontoon upgrade ./pontoon           this server\n  pontoon upgrade ./pontoon --all     all nodes, one at a time\n  pontoon upgrade --rollback          back to the previous version\n\nA failed upgrade is rolled back automatically."
     )]
     Upgrade(Upgrade),
-    /// Stop this node's pods gracefully before a shutdown; they start again with the daemon
+    /// Gracefully stop this node's pods before a shutdown
     #[command(
-        after_help = "Examples:\n  pontoon stop-pods && poweroff\n\nThe service that `pontoon install` sets up does this automatically at shutdown."
+        after_help = "Examples:\n  pontoon stop-pods && poweroff\n\nThe service that `pontoon install` sets up does this automatically at shutdown. The pods start again when the daemon starts."
     )]
     StopPods,
-    /// Print or rotate a join token
+    /// Print or rotate the token for adding a server to the cluster
     #[command(
         after_help = "Examples:\n  pontoon join-token worker\n  pontoon join-token manager --rotate\n  pontoon join-token worker --rotate --ttl 7d"
     )]
     JoinToken(JoinTokenOptions),
-    /// Manage the cluster's nodes
+    /// List, drain, promote and remove nodes (servers)
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
@@ -176,43 +176,43 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon members\n  pontoon members --format consul     in the format of `consul members`"
     )]
     Members(MembersOptions),
-    /// Show and change the settings of the whole cluster (on a manager)
+    /// Show and change cluster-wide settings (on a manager)
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon settings ls\n  pontoon settings set failover-delay=10s"
     )]
     Settings(SettingsCommand),
-    /// Print a link that signs in to the cluster's page, once (on a manager)
+    /// Print a one-time sign-in link for the dashboard (on a manager)
     #[command(
-        after_help = "Examples:\n  pontoon ui                            as the administrator\n  pontoon ui --user eve                 with the roles of a user\n  pontoon ui --read-only --for 90d      for a wall screen\n  pontoon ui --host ui.example.com      publishes the page, with a real certificate\n  pontoon ui --sign-out-all"
+        after_help = "Examples:\n  pontoon ui                            as the administrator\n  pontoon ui --user eve                 with the roles of a user\n  pontoon ui --read-only --for 90d      for a wall display\n  pontoon ui --host ui.example.com      publishes the dashboard with a trusted certificate\n  pontoon ui --sign-out-all"
     )]
     Ui(UiOptions),
-    /// Print the administrator's kubeconfig, with a context for each manager (on a manager)
+    /// Print the admin kubeconfig for kubectl (on a manager)
     #[command(
-        after_help = "Examples:\n  pontoon kubeconfig --file ~/.kube/config && kubectl get nodes\n  pontoon kubeconfig --server b                    with manager b as the current context\n  kubectl --context pontoon-b get nodes            uses manager b"
+        after_help = "Examples:\n  pontoon kubeconfig --file ~/.kube/config && kubectl get nodes\n  pontoon kubeconfig --server b                    with manager b as the current context\n  kubectl --context pontoon-b get nodes            uses manager b\n\nThe kubeconfig has a context for each manager."
     )]
     Kubeconfig(Kubeconfig),
-    /// Manage users of the Kubernetes API and their roles (on a manager)
+    /// Manage users and their Kubernetes API roles (on a manager)
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user rm eve"
     )]
     User(UserCommand),
-    /// List and revoke the certificates of administrators and users (on a manager)
+    /// List and revoke admin and user certificates (on a manager)
     #[command(subcommand, after_help = "Examples:\n  pontoon cert ls\n  pontoon cert revoke --all")]
     Cert(Cert),
-    /// Show or rotate the cluster's certificate authority (on a manager)
+    /// Show or rotate the cluster certificate authority (on a manager)
     #[command(subcommand, after_help = "Examples:\n  pontoon ca status\n  pontoon ca rotate")]
     Ca(Ca),
-    /// Get certificates for Ingresses from Let's Encrypt or another ACME server (on a manager)
+    /// Get HTTPS certificates from Let's Encrypt (on a manager)
     #[command(
         subcommand,
-        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status"
+        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nCertificates are issued for Ingresses. You can also use another ACME server."
     )]
     Acme(AcmeCommand),
-    /// Print this node's audit log: who did what, from where, and with which result
+    /// Show this node's audit log
     #[command(
-        after_help = "Examples:\n  pontoon audit --since 1h --user admin\n  pontoon audit -f --verb delete\n  pontoon audit -o json | jq .objectRef\n\nEach manager has the requests that it answered."
+        after_help = "Examples:\n  pontoon audit --since 1h --user admin\n  pontoon audit -f --verb delete\n  pontoon audit -o json | jq .objectRef\n\nEach manager only logs the requests it handled. Each entry shows who did what, from where, and the result."
     )]
     Audit(AuditQuery),
     /// Encrypt Secrets at rest, and rotate the key (on a manager)
@@ -221,13 +221,12 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon secrets-key rotate\n  pontoon secrets-key status"
     )]
     SecretsKey(SecretsKeyCommand),
-    /// Write client certificates for etcd's API, and print the environment for etcdctl (on a
-    /// manager)
+    /// Set up client certificates for etcdctl (on a manager)
     #[command(
-        after_help = "Examples:\n  eval \"$(pontoon etcd-env)\" && etcdctl get --prefix /registry/pods/"
+        after_help = "Examples:\n  eval \"$(pontoon etcd-env)\" && etcdctl get --prefix /registry/pods/\n\nThis writes client certificates for the etcd API, and prints the environment variables for etcdctl."
     )]
     EtcdEnv(EtcdEnv),
-    /// Back up, restore and verify the store
+    /// Back up, restore and verify the cluster state store
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon store snapshot save /backup/pontoon.snap\n  pontoon store verify"
@@ -238,31 +237,33 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon kv put app/color blue && pontoon kv get app/color"
     )]
     Kv(KvOptions),
-    /// Run a command while holding a Consul lock; it is stopped if the lock is lost
-    #[command(after_help = "Examples:\n  pontoon lock jobs/nightly ./backup.sh --all")]
+    /// Run a command while holding a Consul lock
+    #[command(
+        after_help = "Examples:\n  pontoon lock jobs/nightly ./backup.sh --all\n\nThe command is stopped if the lock is lost."
+    )]
     Lock(LockOptions),
     /// Enable or disable Consul ACLs in the whole cluster
     #[command(subcommand, after_help = "Examples:\n  pontoon acl enable && consul acl bootstrap")]
     Acl(Acl),
-    /// Manage images
+    /// List, pull, load and remove container images
     #[command(
         subcommand,
         after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
     )]
     Image(ImageCommand),
-    /// Create a plain Deployment and Service; `deploy --image` also has a plan and a way back
+    /// Create a plain Deployment and Service
     #[command(
         hide = true,
-        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application."
+        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application. To also get a plan and rollbacks, use `pontoon deploy --image`."
     )]
     Run(RunOptions),
-    /// Run the services of Compose files, as `docker stack deploy` does
+    /// Run services from Compose files, like `docker stack deploy`
     #[command(
         hide = true,
         after_help = "Examples:\n  pontoon compose up                                         runs what compose.yaml describes\n  pontoon compose convert | kubectl apply -f -"
     )]
     Compose(Compose),
-    /// Take services over from another cluster
+    /// Import services from another cluster, such as Docker Swarm
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --stack shop --dry-run"
@@ -274,25 +275,25 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon service ls\n  pontoon service rm shop_worker"
     )]
     Service(ServiceCommand),
-    /// Show the hosts that Ingresses serve, and their requests
+    /// Show Ingress domains, HTTPS certificates and access logs
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon ingress ls\n  pontoon ingress logs --follow"
     )]
     Ingress(IngressCommand),
-    /// Ask what NetworkPolicies allow (on a manager)
+    /// Check which connections NetworkPolicies allow (on a manager)
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432"
     )]
     Policy(PolicyCommand),
-    /// Manage machines: test nodes in namespaces of this computer, and servers that ssh reaches
+    /// Manage local test nodes and remote servers over SSH
     #[command(
         subcommand,
-        after_help = "Examples:\n  pontoon machine create a b c\n  pontoon machine ssh a -- pontoon init\n  pontoon machine rm --all"
+        after_help = "Examples:\n  pontoon machine create a b c\n  pontoon machine ssh a -- pontoon init\n  pontoon machine rm --all\n\nLocal test nodes run in Linux namespaces on this computer."
     )]
     Machine(MachineCommand),
-    /// Show Pontoon on three local nodes, one of which is killed
+    /// Run a failover demo that kills one of three local nodes
     #[command(
         after_help = "Examples:\n  pontoon demo\n  pontoon demo --once        exits afterwards, with code 0 on success"
     )]
@@ -300,13 +301,13 @@ pub(crate) enum CliCommand {
     /// Print a shell completion script
     #[command(after_help = "Examples:\n  pontoon completion bash > /etc/bash_completion.d/pontoon")]
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Print the licences and copyright notices of the third-party software in this binary
+    /// Print third-party licenses and copyright notices
     #[command(after_help = "Examples:\n  pontoon licenses | less")]
     Licenses,
-    /// The program of the built-in image pontoon.local/hello
+    /// Run the demo app from the built-in pontoon.local/hello image
     #[command(
         subcommand_required = false,
         after_help = "Examples:\n  pontoon hello                                    serves HTTP on port 8080\n  pontoon hello get http://hello/ --times 6        sends requests and prints the responses"
@@ -332,12 +333,12 @@ pub(crate) enum MembersFormat {
 /// Options of `kubeconfig`.
 #[derive(Args)]
 pub(crate) struct Kubeconfig {
-    /// Server of the current context: a manager's name, or another address of the API, such as a
-    /// load balancer's
+    /// Server for the current context: a manager name, or another API address such as a load
+    /// balancer
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
-    /// Write it to a file that only you can read, and replace that if it exists [default: standard
-    /// output]
+    /// Write the kubeconfig to a file that only you can read, overwriting any existing file
+    /// [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
 }
@@ -386,39 +387,39 @@ pub(crate) enum NodeCommand {
     /// Show a node in detail
     #[command(after_help = "Examples:\n  pontoon node inspect a -o yaml")]
     Inspect {
-        /// The node
+        /// Node name
         name: String,
     },
     /// Cordon a node and evict its pods
     #[command(after_help = "Examples:\n  pontoon node drain a")]
     Drain {
-        /// The node
+        /// Node name
         name: String,
     },
-    /// Uncordon a node, so that it takes pods again
+    /// Uncordon a node so that it accepts pods again
     #[command(after_help = "Examples:\n  pontoon node activate a")]
     Activate {
-        /// The node
+        /// Node name
         name: String,
     },
     /// Promote a worker to manager
     #[command(after_help = "Examples:\n  pontoon node promote b")]
     Promote {
-        /// The node
+        /// Node name
         name: String,
     },
     /// Demote a manager to worker
     #[command(after_help = "Examples:\n  pontoon node demote b")]
     Demote {
-        /// The node
+        /// Node name
         name: String,
     },
     /// Remove a node from the cluster
     #[command(after_help = "Examples:\n  pontoon node rm b --force")]
     Rm {
-        /// The node
+        /// Node name
         name: String,
-        /// Remove the node even if it is alive; it then leaves by itself
+        /// Remove the node even if it's still running. It then leaves the cluster automatically
         #[arg(long)]
         force: bool,
     },

@@ -9,31 +9,31 @@ use super::values::{image, label};
 /// Options of `build`.
 #[derive(Args)]
 pub struct BuildOptions {
-    /// Directory with the files that the Dockerfile copies
+    /// Build context directory
     #[arg(default_value = ".", value_name = "DIR")]
     pub directory: PathBuf,
-    /// Name of the image; repeatable [default: that of the directory, with the tag local]
+    /// Image name and tag (repeatable) [default: the directory name, with the tag local]
     #[arg(long, short, value_name = "NAME[:TAG]", value_parser = image)]
     pub tag: Vec<String>,
-    /// The Dockerfile [default: Dockerfile in the directory]
+    /// Path to the Dockerfile [default: Dockerfile in the directory]
     #[arg(long, short, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Stage to build [default: the last one]
     #[arg(long, value_name = "STAGE")]
     pub target: Option<String>,
-    /// Value of an ARG, by default that of the variable; repeatable
+    /// Set a build argument. Leave out the value to take it from your shell (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub build_arg: Vec<String>,
-    /// Secret that a RUN can mount, id=ID,src=FILE or id=ID,env=VARIABLE; repeatable
+    /// Build secret for RUN to mount, as id=ID,src=FILE or id=ID,env=VARIABLE (repeatable)
     #[arg(long, value_name = "SECRET", value_parser = secret)]
     pub secret: Vec<(String, SecretSource)>,
-    /// Label of the image; repeatable
+    /// Add a label to the image (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub label: Vec<(String, String)>,
-    /// Network of the commands: none, host, or a bridge network [default: the default bridge]
+    /// Network for RUN commands: none, host, or a bridge network [default: the default bridge]
     #[arg(long, value_name = "NETWORK")]
     pub network: Option<String>,
-    /// Run all steps, even if they are cached
+    /// Don't use the build cache
     #[arg(long)]
     pub no_cache: bool,
     /// Pull the base images, even if this node has them

@@ -11,12 +11,12 @@ const NAME_MAX: usize = 253;
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Cluster")]
 pub struct ClusterChoice {
-    /// Credentials for a remote cluster [default: this node's daemon, else $KUBECONFIG, those of
-    /// `pontoon login`, or ~/.kube/config]
+    /// Credentials for a remote cluster [default: this node's daemon, then $KUBECONFIG, your
+    /// `pontoon login` credentials, or ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Context of `pontoon login` or of the kubeconfig [default: the project's x-context, else the
-    /// current one]
+    /// Context to use, from `pontoon login` or the kubeconfig [default: the project's x-context, or
+    /// the current context]
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
     /// The directory or Compose file whose `x-context` counts; by default the current directory.
@@ -27,27 +27,28 @@ pub struct ClusterChoice {
 /// Options of `login`.
 #[derive(Args)]
 pub struct LoginOptions {
-    /// A manager as ssh knows it, or the link of an invitation; - reads the link from standard input
+    /// SSH destination of a manager, or an invitation link. Use - to read the link from standard
+    /// input
     #[arg(value_name = "[USER@]HOST|LINK")]
     pub target: String,
     /// Name of the context [default: the host]
     #[arg(long, value_parser = plain_name)]
     pub name: Option<String>,
-    /// Port of the ssh server [default: as in ~/.ssh/config]
-    #[arg(long, short, help_heading = "With ssh")]
+    /// SSH port [default: from ~/.ssh/config]
+    #[arg(long, short, help_heading = "With SSH")]
     pub port: Option<u16>,
-    /// File with the key for ssh [default: as in ~/.ssh/config]
-    #[arg(long, short, value_name = "FILE", help_heading = "With ssh")]
+    /// SSH private key file [default: from ~/.ssh/config]
+    #[arg(long, short, value_name = "FILE", help_heading = "With SSH")]
     pub identity: Option<PathBuf>,
-    /// Your name in the cluster [default: YOU@THIS-COMPUTER]
-    #[arg(long, value_name = "NAME", value_parser = plain_name, help_heading = "With ssh")]
+    /// Your username in the cluster [default: YOU@THIS-COMPUTER]
+    #[arg(long, value_name = "NAME", value_parser = plain_name, help_heading = "With SSH")]
     pub user: Option<String>,
-    /// A ClusterRole that the user gets [default: cluster-admin for a new user without --user, else
-    /// none]
-    #[arg(long, value_parser = plain_name, help_heading = "With ssh")]
+    /// ClusterRole to give the user [default: cluster-admin for a new user without --user,
+    /// otherwise none]
+    #[arg(long, value_parser = plain_name, help_heading = "With SSH")]
     pub role: Option<String>,
-    /// The namespace in which the user gets the role [default: the whole cluster]
-    #[arg(long, short, requires = "role", value_parser = plain_name, help_heading = "With ssh")]
+    /// Limit the role to this namespace [default: the whole cluster]
+    #[arg(long, short, requires = "role", value_parser = plain_name, help_heading = "With SSH")]
     pub namespace: Option<String>,
 }
 
@@ -57,16 +58,16 @@ pub enum ContextCommand {
     /// List the contexts
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon context ls")]
     Ls,
-    /// Make a context the current one
+    /// Switch to another context
     #[command(after_help = "Examples:\n  pontoon context use staging")]
     Use {
-        /// The context's name
+        /// Context name
         name: String,
     },
     /// Remove a context and its credentials from this computer
     #[command(after_help = "Examples:\n  pontoon context rm staging")]
     Rm {
-        /// The context's name
+        /// Context name
         name: String,
     },
 }

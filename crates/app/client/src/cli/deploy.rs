@@ -16,7 +16,8 @@ use super::values::{host_name, idle_time, number, replicas, time_to_live, variab
 /// Which namespace a command is for.
 #[derive(Args)]
 pub struct NamespaceChoice {
-    /// Namespace, which has stacks, volumes, networks, secrets and logins of its own
+    /// Namespace to use. Each namespace has separate stacks, volumes, networks, secrets and
+    /// registry credentials
     #[arg(long, short, global = true, default_value = "default", value_parser = namespace)]
     pub namespace: String,
 }
@@ -28,10 +29,10 @@ fn namespace(text: &str) -> Result<String, String> {
 /// What a command does with the plan of its deployment.
 #[derive(Args, Clone, Copy)]
 pub struct PlanOptions {
-    /// Print the plan, and deploy nothing
+    /// Show the plan without deploying
     #[arg(long)]
     pub dry_run: bool,
-    /// Go on if the plan finds harm to this stack, such as data that would be left behind
+    /// Accept destructive changes to this stack, such as leaving data behind
     #[arg(long, short)]
     pub yes: bool,
     /// Show the full build and deploy logs, as when the output is piped
@@ -60,63 +61,69 @@ pub enum KeptOption {
 /// Options of `deploy`.
 #[derive(Args)]
 pub struct DeployOptions {
-    /// Directory with a Compose file, a Dockerfile or source code; with --git, in the repository [default: .]
+    /// Directory with a Compose file, Dockerfile or source code. With --git, this is a path in the
+    /// repository [default: .]
     #[arg(value_name = "DIR")]
     pub directory: Option<PathBuf>,
-    /// Name of the stack [default: that in the Compose file, or of the directory, repository or image]
-    #[arg(long, short = 'p', visible_alias = "project-name", value_name = "NAME")]
+    /// Stack name [default: the name in the Compose file, or the directory, repository or image
+    /// name]
+    #[arg(long, short = 'p', visible_aliases = ["project-name", "stack"], value_name = "NAME")]
     pub name: Option<String>,
     #[command(flatten)]
     pub namespace: NamespaceChoice,
-    /// Deploy a template of `pontoon template ls` in place of a directory; --host fills in its site
+    /// Deploy a template from `pontoon template ls` instead of a directory. Use --host to set the
+    /// domain
     #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy", "image", "dockerfile", "target", "volume", "build_arg", "reset"])]
     pub template: Option<String>,
-    /// Deploy to this preview of the stack, which `pontoon stack previews` has turned on
+    /// Deploy to this preview environment. Run `pontoon preview enable` first
     #[arg(long, value_name = "NAME", conflicts_with_all = ["git", "template"])]
     pub preview: Option<String>,
-    /// Compose file, relative to DIR; repeatable, and kept [default: compose.yaml]
+    /// Compose file, relative to DIR. Saved for later deploys (repeatable) [default: compose.yaml]
     #[arg(long, short, value_name = "FILE")]
     pub file: Vec<PathBuf>,
-    /// Also run the services of a profile; repeatable, and kept
+    /// Enable a Compose profile. Saved for later deploys (repeatable)
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
-    /// Set a variable of the stack, which later deployments keep; repeatable
+    /// Set an environment variable. Saved for later deploys (repeatable)
     #[arg(long, short, value_name = "NAME[=VALUE]", value_parser = variable)]
     pub env: Vec<(String, String)>,
-    /// File with variables, relative to DIR; repeatable, and kept [default: .env, for a Compose file]
+    /// Env file, relative to DIR. Saved for later deploys (repeatable) [default: .env, for a
+    /// Compose file]
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
-    /// Set an argument of all builds; repeatable, and kept
+    /// Set a build argument for all builds. Saved for later deploys (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
     pub build_arg: Vec<(String, String)>,
-    /// Forget a kept option, or with `shell` the variables of earlier shells; repeatable
+    /// Clear a saved option. Use `shell` to clear the variables that earlier deploys took from your
+    /// shell (repeatable)
     #[arg(long, value_name = "OPTION", value_delimiter = ',')]
     pub reset: Vec<KeptOption>,
-    /// Also grant the stack this, such as 'domain=*.example.com' for later commits; repeatable
+    /// Give the stack an extra permission, such as 'domain=*.example.com' for later commits
+    /// (repeatable)
     #[arg(long, value_name = "KIND=VALUE")]
     pub grant: Vec<Grant>,
-    /// Let the cluster read this file or directory outside of the project; repeatable
+    /// Let the cluster read this file or directory outside of the project (repeatable)
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template"])]
     pub allow_path: Vec<PathBuf>,
-    /// Don't store your `docker login` for the registries of the images in the namespace
+    /// Don't save the `docker login` credentials for your images in the namespace
     #[arg(long)]
     pub no_registry_auth: bool,
-    /// Replace this path of the project in its volume, even if a service has changed it
+    /// Overwrite this project path in its volume, even if a service has changed it
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template", "image"])]
     pub overwrite: Vec<String>,
     /// Switch a stack from before 0.6.0 to Compose semantics, which new stacks have by default
     #[arg(long)]
     pub compose_semantics: bool,
-    /// Run all steps of the builds, even if they are cached
+    /// Don't use the build cache
     #[arg(long, conflicts_with = "git")]
     pub no_cache: bool,
     /// Pull the base images, even if the manager has them
     #[arg(long, conflicts_with = "git")]
     pub pull: bool,
-    /// How long services may take to start, in this and later deployments [default: 5m]
+    /// How long to wait for services to start. Saved for later deploys [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = time_to_live)]
     pub timeout: Option<u32>,
-    /// Return when the cluster has the new version, without waiting for its rollout
+    /// Return as soon as the cluster has the new version, without waiting for the rollout
     #[arg(long, short)]
     pub detach: bool,
     #[command(flatten)]
@@ -130,65 +137,66 @@ pub struct DeployOptions {
 }
 
 #[derive(Args, Default, PartialEq)]
-#[command(next_help_heading = "Without a Compose file (later deployments keep these)")]
+#[command(next_help_heading = "Without a Compose file (saved for later deploys)")]
 pub struct AppOptions {
-    /// Run this image, and build nothing
+    /// Deploy this image instead of building from source
     #[arg(long, value_name = "IMAGE", value_parser = NonEmptyStringValueParser::new(), conflicts_with_all = ["directory", "file", "profile", "no_cache", "pull", "git", "dockerfile", "target", "build_arg"])]
     pub image: Option<String>,
-    /// Dockerfile, relative to DIR; with it, no Compose file is read [default: Dockerfile]
+    /// Dockerfile to build, relative to DIR. Any Compose file is ignored [default: Dockerfile]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "profile"])]
     pub dockerfile: Option<String>,
-    /// Stage of the Dockerfile to build [default: the last]
+    /// Dockerfile stage to build [default: the last stage]
     #[arg(long, value_name = "STAGE")]
     pub target: Option<String>,
-    /// Keep this path of the containers in a volume of the stack; repeatable
+    /// Store this container path in a persistent volume (repeatable)
     #[arg(long, value_name = "NAME:PATH", value_parser = volume)]
     pub volume: Vec<(String, String)>,
-    /// Serve the application at this name, with HTTPS; repeatable
+    /// Serve the app on this domain, with HTTPS (repeatable)
     #[arg(long, value_name = "HOST", value_parser = host_name)]
     pub host: Vec<String>,
-    /// Port of the program [default: the one that the image exposes]
+    /// Port your app listens on [default: the image's exposed port]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
-    /// Open this port on all nodes; 0 undoes that [default: a free one, unless there is a host]
+    /// Publish this port on all nodes, or 0 to unpublish it [default: a free port, unless the app
+    /// has a domain]
     #[arg(long, value_name = "PORT", value_parser = number::<u16>)]
     pub publish: Option<u16>,
-    /// Number of tasks [default: 1]
+    /// Number of replicas [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = replicas)]
     pub replicas: Option<u32>,
-    /// Shell command that runs in the new image before the rollout, such as a migration
+    /// Shell command to run in the new image before the rollout, such as a database migration
     #[arg(long, value_name = "COMMAND")]
     pub pre_deploy: Option<String>,
 }
 
 #[derive(Args)]
-#[command(next_help_heading = "From Git (later deployments of the same URL keep these)")]
+#[command(next_help_heading = "From Git (saved for later deploys of the same URL)")]
 pub struct GitOptions {
-    /// Follow a repository, and deploy each new commit
+    /// Deploy from a Git repository, and redeploy on every new commit
     #[arg(long, value_name = "URL")]
     pub git: Option<String>,
-    /// Branch to follow, or '' for the repository's default [default: '']
+    /// Branch to deploy, or '' for the default branch [default: '']
     #[arg(long, value_name = "NAME", requires = "git")]
     pub branch: Option<String>,
     /// File with a token or password for the repository, or - for standard input
     #[arg(long, value_name = "FILE", requires = "git")]
     pub git_token_file: Option<PathBuf>,
-    /// User of that token [default: git]
+    /// Username for the token [default: git]
     #[arg(long, value_name = "NAME", requires = "git_token_file")]
     pub git_user: Option<String>,
-    /// Certificate of the Git server's own authority
+    /// CA certificate, if your Git host uses a private CA
     #[arg(long, value_name = "FILE", requires = "git")]
     pub git_ca: Option<PathBuf>,
-    /// Private SSH key that may read the repository, such as a deploy key
+    /// SSH private key with read access to the repository, such as a deploy key
     #[arg(long, value_name = "FILE", requires = "git")]
     pub git_key_file: Option<PathBuf>,
-    /// The SSH server's keys, as in known_hosts [default: the first key that it shows]
+    /// SSH host keys, in known_hosts format [default: trust the first key seen]
     #[arg(long, value_name = "FILE", requires = "git")]
     pub git_known_hosts: Option<PathBuf>,
-    /// Time between two looks for a new commit; 0 leaves it to the webhook [default: 1m]
+    /// How often to check for new commits, or 0 to rely on the webhook [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = time_to_live, requires = "git")]
     pub poll: Option<u32>,
-    /// Make a new secret for the repository's webhook, and print it
+    /// Generate and print a new webhook secret for the repository
     #[arg(long, requires = "git")]
     pub webhook: bool,
     /// File with the webhook's secret, such as GitLab's signing token, or - for standard input
@@ -216,10 +224,10 @@ pub struct DockerfileOptions {
     /// Directory with the source code
     #[arg(value_name = "DIR", default_value = ".")]
     pub directory: PathBuf,
-    /// Keep it in DIR as Dockerfile and Dockerfile.dockerignore, which deployments then use
+    /// Save Dockerfile and Dockerfile.dockerignore in DIR, for later deploys to use
     #[arg(long)]
     pub write: bool,
-    /// The stack whose volumes and language version it keeps [default: that of the directory]
+    /// Stack to take the volumes and language version from [default: the directory's stack]
     #[arg(long, short = 'p', value_name = "NAME")]
     pub name: Option<String>,
     #[command(flatten)]
@@ -231,17 +239,18 @@ pub struct DockerfileOptions {
 /// Options of `rollback`.
 #[derive(Args)]
 pub struct RollbackOptions {
-    /// The stack [default: that of this directory]
+    /// Stack name [default: the stack of the current directory]
     pub stack: Option<String>,
-    /// Number of the deployment [default: the last good one with another version]
+    /// Deployment number to roll back to [default: the last successful deployment of a different
+    /// version]
     #[arg(long, value_name = "NUMBER", value_parser = number::<u32>)]
     pub to: Option<u32>,
-    /// Also go back to that deployment's variables and domains
+    /// Also roll back environment variables and domains
     #[arg(long)]
     pub exact: bool,
-    /// Also restore the volumes from before the pre-deploy steps that have run since, or from
-    /// before this deployment, with the version that ran then. Later writes stay only in a copy,
-    /// for 7 days
+    /// Also restore volumes to the snapshot taken before the pre-deploy commands that have run
+    /// since, or before the given deployment, along with the version that ran then. Newer data is
+    /// only kept in a snapshot, for 7 days
     #[arg(long, value_name = "NUMBER", require_equals = true, value_parser = number::<u32>)]
     pub restore_data: Option<Option<u32>>,
     #[command(flatten)]
@@ -268,73 +277,73 @@ pub enum StackCommand {
     /// List the stacks
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon stack ls")]
     Ls {
-        /// List those of all namespaces
+        /// List stacks in all namespaces
         #[arg(long, short = 'A')]
         all_namespaces: bool,
     },
-    /// Show a stack's state, source and files, and the names of its variables
+    /// Show a stack's status, source, files and environment variable names
     #[command(
-        after_help = "Examples:\n  pontoon stack show shop\n  pontoon stack show shop -o yaml     with all values"
+        after_help = "Examples:\n  pontoon stack show shop\n  pontoon stack show shop -o yaml     includes all values"
     )]
     Show {
-        /// The stack
+        /// Stack name
         stack: String,
     },
-    /// List the deployments of a stack
+    /// Show a stack's deployment history
     #[command(after_help = "Examples:\n  pontoon stack history shop")]
     History {
-        /// The stack
+        /// Stack name
         stack: String,
     },
-    /// Print the plan and the log of a deployment, and the log of the newest commit's build
+    /// Show a deployment's plan and log, and the build log for the latest commit
     #[command(after_help = "Examples:\n  pontoon stack logs shop\n  pontoon stack logs shop 7")]
     Logs {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The deployment [default: the newest]
+        /// Deployment number [default: the latest]
         #[arg(value_parser = number::<u32>)]
         number: Option<u32>,
     },
-    /// List the previews of a stack, or choose which branches get one
+    /// List a stack's preview environments, or choose which branches get a preview
     #[command(
         after_help = "Examples:\n  pontoon stack previews shop --domain preview.example.com --branches 'feat/*'\n  pontoon stack previews shop --copy-volumes --inherit DB_PASSWORD\n  pontoon stack previews shop\n  pontoon stack previews shop --off"
     )]
     Previews(PreviewsOptions),
-    /// Set variables, and deploy the stack with them
+    /// Set environment variables and redeploy
     #[command(
         after_help = "Examples:\n  pontoon stack set shop MODE=live\n  TOKEN=… pontoon stack set shop TOKEN"
     )]
     Set {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The variables; one without a value has that of the shell
+        /// Variables to set. Leave out a value to take it from your shell
         #[arg(required = true, value_name = "NAME[=VALUE]", value_parser = variable)]
         variables: Vec<(String, String)>,
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Remove variables, and deploy the stack without them
+    /// Remove environment variables and redeploy
     #[command(after_help = "Examples:\n  pontoon stack unset shop MODE")]
     Unset {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The variables
+        /// Variables to remove
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Serve a service at a host name, with HTTPS; later deployments keep the domain
+    /// Add a custom domain to a service, with HTTPS. The domain is saved for later deploys
     #[command(
         after_help = "Examples:\n  pontoon stack domain shop shop.example.com web:8000\n  pontoon stack domain shop shop.example.com --remove"
     )]
     Domain {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The host name
+        /// Domain name
         #[arg(value_parser = host_name)]
         host: String,
-        /// A service of the Compose file, and the port of its containers
+        /// Compose service and container port to send requests to
         #[arg(value_name = "SERVICE:PORT", required_unless_present = "remove", value_parser = domain_target)]
         target: Option<DomainTarget>,
         /// Remove the domain
@@ -343,29 +352,29 @@ pub enum StackCommand {
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Deploy a stack again; one that follows a branch builds the newest commit first
+    /// Redeploy a stack. If it deploys from Git, the latest commit is built first
     #[command(after_help = "Examples:\n  pontoon stack redeploy shop")]
     Redeploy {
-        /// The stack
+        /// Stack name
         stack: String,
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Put back the services that were removed or changed by hand, as the last good deployment had them
+    /// Revert manually changed or removed services to the last successful deployment
     #[command(after_help = "Examples:\n  pontoon stack restore shop")]
     Restore {
-        /// The stack
+        /// Stack name
         stack: String,
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Stop a stack's tasks whenever its sites are idle; the next request starts them
+    /// Scale a stack to zero when it's idle, and start it on the next request
     #[command(after_help = "Examples:\n  pontoon stack sleep staging --after 30m\n  \
                             pontoon stack sleep staging --never")]
     Sleep {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The time without a request, from 3s to 7d
+        /// How long to wait without a request before sleeping, from 3s to 7d
         #[arg(long, value_name = "DURATION", value_parser = idle_time)]
         #[arg(required_unless_present = "never")]
         after: Option<u32>,
@@ -373,16 +382,16 @@ pub enum StackCommand {
         #[arg(long, conflicts_with = "after")]
         never: bool,
     },
-    /// Wake a sleeping stack, as a request does
+    /// Wake a sleeping stack without waiting for a request
     #[command(after_help = "Examples:\n  pontoon stack wake staging")]
     Wake {
-        /// The stack
+        /// Stack name
         stack: String,
     },
-    /// Stop all tasks of a stack; its volumes, variables and domains stay
+    /// Stop all replicas in a stack. Volumes, environment variables and domains are kept
     #[command(after_help = "Examples:\n  pontoon stack stop shop")]
     Stop {
-        /// The stack
+        /// Stack name
         stack: String,
         #[command(flatten)]
         plan: PlanOptions,
@@ -390,41 +399,41 @@ pub enum StackCommand {
     /// Start a stopped stack
     #[command(after_help = "Examples:\n  pontoon stack start shop")]
     Start {
-        /// The stack
+        /// Stack name
         stack: String,
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Let a stack use something besides its own objects, which approves a commit that waits for it
+    /// Give a stack access to outside resources, and approve any commit waiting for that access
     #[command(
         after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, image, host-path, host-port, device, capability and privilege."
     )]
     Grant {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The grants
+        /// Grants to add
         #[arg(required = true, value_name = "KIND=VALUE")]
         grants: Vec<Grant>,
     },
-    /// Take back grants that the stack's version does not need
+    /// Revoke grants that the current version doesn't need
     #[command(after_help = "Examples:\n  pontoon stack revoke shop host-path=/srv/shop")]
     Revoke {
-        /// The stack
+        /// Stack name
         stack: String,
-        /// The grants, as `stack show` lists them
+        /// Grants to revoke, as listed by `stack show`
         #[arg(required = true, value_name = "KIND=VALUE")]
         grants: Vec<Grant>,
     },
-    /// Stop following a branch; the stack keeps running
+    /// Stop deploying from Git automatically. The stack keeps running
     #[command(after_help = "Examples:\n  pontoon stack unfollow shop")]
     Unfollow {
-        /// The stack
+        /// Stack name
         stack: String,
     },
-    /// Remove a stack with its services, history and builds; volumes stay
+    /// Remove a stack, including its services, history and builds. Volumes are kept
     #[command(after_help = "Examples:\n  pontoon stack rm shop")]
     Rm {
-        /// The stack
+        /// Stack name
         stack: String,
     },
 }
@@ -453,25 +462,26 @@ pub enum TemplateCommand {
     /// Print a template's Compose file
     #[command(after_help = "Examples:\n  pontoon template show postgres > compose.yaml")]
     Show {
-        /// The template
+        /// Template name
         name: String,
     },
-    /// Copy the files NAME.yaml of a directory or repository into the cluster; again to update them
+    /// Add the NAME.yaml templates in a directory or repository to the cluster. Run it again to
+    /// update them
     #[command(
         after_help = "Examples:\n  pontoon template add ./templates\n  pontoon template add https://git.example.com/me/templates.git"
     )]
     Add {
-        /// A directory, or a repository that the manager can read without a login
+        /// Directory, or a repository that the manager can read without credentials
         #[arg(value_name = "DIR|URL")]
         source: String,
-        /// Name of the source [default: that of the directory or repository]
+        /// Source name [default: the directory or repository name]
         #[arg(long)]
         name: Option<String>,
     },
-    /// Remove the templates of a source; their stacks stay
+    /// Remove a source's templates. Stacks deployed from them are kept
     #[command(after_help = "Examples:\n  pontoon template rm templates")]
     Rm {
-        /// The source, as `template ls` names it
+        /// Source name, as listed by `template ls`
         source: String,
     },
 }
@@ -488,28 +498,28 @@ pub struct RegistryOptions {
 
 #[derive(Subcommand)]
 pub enum RegistryCommand {
-    /// List the logins, without their passwords
+    /// List registry credentials, without passwords
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon registry ls")]
     Ls,
-    /// Store a login, with which the namespace's stacks pull and build
+    /// Save registry credentials for image pulls and builds in this namespace
     #[command(
         after_help = "Examples:\n  pontoon registry login ghcr.io --username ci --password-stdin < token.txt"
     )]
     Login {
-        /// The registry; docker.io is Docker Hub
+        /// Registry to log in to. Use docker.io for Docker Hub
         #[arg(value_name = "HOST[:PORT][/PATH]")]
         registry: String,
-        /// User at the registry
+        /// Registry username
         #[arg(long, short, value_name = "NAME")]
         username: String,
         /// Read the password or token from standard input
         #[arg(long, required = true)]
         password_stdin: bool,
     },
-    /// Remove a login
+    /// Remove registry credentials
     #[command(after_help = "Examples:\n  pontoon registry logout ghcr.io")]
     Logout {
-        /// The registry, as `registry ls` names it
+        /// Registry name, as listed by `registry ls`
         registry: String,
     },
 }

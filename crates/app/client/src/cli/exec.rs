@@ -9,17 +9,18 @@ use super::ClusterChoice;
 /// Options of `exec`.
 #[derive(Args, Default)]
 pub struct Exec {
-    /// A pod, or a service or application for one of its running pods; also a stack that has one
-    /// service
+    /// Pod, service, app or single-service stack. Unless you name a pod, a running replica is
+    /// picked for you
     #[arg(value_name = "NAME")]
     pub pod: String,
     /// Namespace
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
-    /// Run it in a new task with the service's image, variables, networks and volumes
+    /// Run in a one-off container with the service's image, environment variables, networks and
+    /// volumes
     #[arg(long, conflicts_with = "container")]
     pub new: bool,
-    /// Container, when the pod has several
+    /// Container name, if the pod has more than one
     #[arg(long, short)]
     pub container: Option<String>,
     /// Forward standard input
@@ -28,7 +29,7 @@ pub struct Exec {
     /// Allocate a terminal
     #[arg(long, short = 't')]
     pub tty: bool,
-    /// The command
+    /// Command to run
     #[arg(last = true, required = true)]
     pub command: Vec<String>,
     #[command(flatten)]
@@ -38,15 +39,15 @@ pub struct Exec {
 /// Options of `port-forward`.
 #[derive(Args)]
 pub struct PortForward {
-    /// A service, an application or a pod
+    /// Service, app or pod to forward to
     pub name: String,
-    /// Its TCP port, after the one on this computer if that differs; 0 takes a free one
+    /// TCP port to forward. Use LOCAL:PORT for a different local port, or 0:PORT to pick a free port
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
     pub ports: (u16, u16),
     /// Namespace
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
-    /// Listen on this address; whoever reaches it needs no login
+    /// Local address to listen on. Anyone who can reach it can connect without logging in
     #[arg(long, default_value = "127.0.0.1")]
     pub address: IpAddr,
     #[command(flatten)]

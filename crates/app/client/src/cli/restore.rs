@@ -13,36 +13,37 @@ use super::values;
 
 #[derive(Args)]
 pub struct BackupRestore {
-    /// The target, as given to `pontoon backup setup`
+    /// Backup target, as passed to `pontoon backup setup`
     pub target: String,
-    /// Go back to this day or time in UTC, or to the cluster's snapshot with this ID
+    /// Restore to this date or time (UTC), or to the cluster snapshot with this ID
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub time: Moment,
-    /// The cluster, if the target has backups of several; the command lists them then
+    /// Cluster to restore, if the target has more than one. Leave this out to list them
     #[arg(long, value_name = "ID")]
     pub cluster: Option<String>,
-    /// Print the command with which servers join, and restore the volumes once N nodes are ready
+    /// Print the join command, and wait until N nodes are ready before restoring volumes
     #[arg(long, value_name = "N", default_value = "1", value_parser = values::number::<u16>)]
     pub wait_for_nodes: u16,
-    /// Let what has no backup start empty
+    /// Start with empty data where there is no backup
     #[arg(long)]
     pub allow_empty: bool,
-    /// Restore the volumes of NFS and CSI to the nodes' disks, too, because their storage is lost
+    /// Also restore NFS and CSI volumes to local disks. Use this if their storage is lost
     #[arg(long)]
     pub all_local: bool,
-    /// The original still runs: take no backups, keep away from its storage, and keep silent
+    /// Run a disaster recovery drill while the original cluster is still up. The drill takes no
+    /// backups, doesn't touch the original's storage, and sends no alerts
     #[arg(long)]
     pub rehearsal: bool,
-    /// What the rehearsal may do from its start, with commas between the names
+    /// Comma-separated list of what the drill is allowed to do from the start
     #[arg(long, value_name = "NAME", requires = "rehearsal", value_delimiter = ',', value_parser = outlet())]
     pub allow: Vec<String>,
-    /// Set the state of this server's cluster aside; its volumes and images stay
+    /// Move this server's existing cluster state aside. Volumes and images are kept
     #[arg(long)]
     pub replace: bool,
-    /// The address at which other nodes reach this one [default: the daemon's choice]
+    /// Address that other nodes use to reach this node [default: chosen by the daemon]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// This node's name, while no daemon runs [default: the host name]
+    /// Name for this node, if the daemon isn't running [default: the hostname]
     #[arg(long, value_name = "NAME", value_parser = node_name)]
     pub node_name: Option<String>,
     #[command(flatten)]
@@ -52,21 +53,21 @@ pub struct BackupRestore {
 /// Commands on a cluster that was restored with `--rehearsal`.
 #[derive(Subcommand)]
 pub enum RehearsalCommand {
-    /// Show what the rehearsal may do
+    /// Show what the drill is allowed to do
     #[command(after_help = "Examples:\n  pontoon backup rehearsal status")]
     Status,
-    /// Let the rehearsal act on the world, with the original's Secrets
+    /// Let the drill access external systems, using the original cluster's Secrets
     #[command(
-        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. With `storage`, pods write to the original's shares, and CSI drivers can detach and delete its disks. Nodes follow within seconds, and pods that have waited start within a minute."
+        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. With `storage`, pods write to the original cluster's shares, and CSI drivers can detach and delete its disks. Nodes apply the change within seconds, and waiting pods start within a minute."
     )]
     Allow {
         /// What to allow
         #[arg(value_name = "NAME", required = true, value_delimiter = ',', value_parser = outlet())]
         outlets: Vec<String>,
     },
-    /// Make this cluster the original's successor, which may do everything
+    /// Make this cluster the replacement for the original, and lift all restrictions
     #[command(
-        after_help = "Examples:\n  pontoon backup rehearsal promote\n\nStop the original first."
+        after_help = "Examples:\n  pontoon backup rehearsal promote\n\nStop the original cluster first."
     )]
     Promote,
 }

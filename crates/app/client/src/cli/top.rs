@@ -9,10 +9,10 @@ use super::{ClusterChoice, NamespaceOptions};
 pub struct Top {
     #[command(subcommand)]
     pub subject: Option<TopSubject>,
-    /// Only those with these labels, such as app=web
+    /// Filter by label, such as app=web
     #[arg(long, short = 'l', global = true, value_name = "LABELS")]
     pub selector: Option<String>,
-    /// Show the largest first, instead of sorting by name
+    /// Sort by highest usage instead of by name
     #[arg(long, global = true, value_enum, value_name = "RESOURCE")]
     pub sort_by: Option<TopOrder>,
     #[command(flatten)]
@@ -22,16 +22,16 @@ pub struct Top {
 /// What `top` shows.
 #[derive(Subcommand)]
 pub enum TopSubject {
-    /// Show what each node uses, and which share that is of what pods can have
+    /// Show each node's usage, also as a percentage of the capacity available to pods
     #[command(visible_alias = "node", after_help = "Examples:\n  pontoon top nodes --sort-by cpu")]
     Nodes,
-    /// Show what each pod uses
+    /// Show each pod's usage
     #[command(
         visible_alias = "pod",
         after_help = "Examples:\n  pontoon top pods shop_web\n  pontoon top pods -A --sort-by memory\n  pontoon top pods -l app=web --containers"
     )]
     Pods {
-        /// Only the pods of this stack, service or application
+        /// Only show pods in this stack, service or app
         #[arg(conflicts_with = "all_namespaces")]
         name: Option<String>,
         #[command(flatten)]

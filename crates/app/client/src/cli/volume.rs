@@ -21,18 +21,18 @@ pub struct VolumeOptions {
 /// Commands on the data of volumes.
 #[derive(Subcommand)]
 pub enum VolumeCommand {
-    /// List the claims and Docker's named volumes, with their users and copies
+    /// List claims and named Docker volumes, what uses them, and their snapshots
     #[command(
         visible_alias = "list",
-        after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       each copy, with its node and age\n  pontoon volume ls --deleted      what `pontoon volume undelete` can bring back"
+        after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       lists snapshots with their node and age\n  pontoon volume ls --deleted      lists volumes you can undelete"
     )]
     Ls {
         #[command(flatten)]
         scope: NamespaceOptions,
-        /// List the copies instead
+        /// List snapshots instead
         #[arg(long)]
         copies: bool,
-        /// List the deleted volumes instead, whose data is kept for 7 days
+        /// List deleted volumes instead. Their data is kept for 7 days
         #[arg(long, conflicts_with = "copies")]
         deleted: bool,
     },
@@ -48,88 +48,90 @@ pub enum VolumeCommand {
         #[arg(long, short, default_value = "default")]
         namespace: String,
     },
-    /// Bring back a volume that was deleted in the last 7 days
+    /// Recover a volume that was deleted in the last 7 days
     #[command(
-        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     a new volume has the name by now\n  pontoon volume undelete db-data --as db-old\n\nA node erases deleted volumes earlier if its disk is short, the oldest first.\n`pontoon volume restore --backup` brings those back from a backup."
+        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     if a new volume has the same name\n  pontoon volume undelete db-data --as db-old\n\nIf a node runs low on disk space, it erases deleted volumes early, oldest first.\nUse `pontoon volume restore --backup` to restore them from a backup."
     )]
     Undelete(UndeleteOptions),
-    /// Erase the data of a deleted volume now, with its copies on the nodes
+    /// Permanently erase a deleted volume and its snapshots on all nodes
     #[command(
-        after_help = "Examples:\n  pontoon volume erase db-data     each deleted volume with this name\n  pontoon volume erase --all -A\n\nThis cannot be undone. Backups, and volumes that exist, stay as they are."
+        after_help = "Examples:\n  pontoon volume erase db-data     erases all deleted volumes with this name\n  pontoon volume erase --all -A\n\nThis cannot be undone. Backups and existing volumes aren't affected."
     )]
     Erase(EraseOptions),
-    /// Write a volume to a tar archive; its application is only paused for a moment
+    /// Export a volume to a tar archive. Your app is paused briefly
     #[command(
         visible_alias = "backup",
         after_help = "Examples:\n  pontoon volume export db-data --file db.tar\n  pontoon volume export db-data | zstd | ssh backup 'cat > db.tar.zst'"
     )]
     Export {
-        /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
+        /// PersistentVolumeClaim or Docker volume. Use NAME@NODE if the name exists on several
+        /// nodes
         claim: String,
         /// Namespace
         #[arg(long, short, default_value = "default")]
         namespace: String,
-        /// The archive, which must not exist [default: standard output]
+        /// Archive to create. The file must not already exist [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// How long the pods may be paused, such as 5m; with 0, they are not, and the archive may
-        /// be inconsistent [default: 20s]
+        /// Maximum time to pause pods, such as 5m. Use 0 to skip the pause, which can make the
+        /// archive inconsistent [default: 20s]
         #[arg(long, value_name = "TIME", value_parser = pause)]
         pause: Option<String>,
         /// Bandwidth limit in bytes per second, such as 500K or 20M
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
     },
-    /// Replace a volume's data by a copy, a backup or an archive
+    /// Restore a volume from a snapshot, backup or archive, replacing its data
     #[command(
-        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the newest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node for 7 days: as a copy,\nor in the images of a replicated volume."
+        after_help = "Examples:\n  pontoon volume restore db-data                 the latest snapshot, on the node that has it\n  pontoon volume restore db-data --node-is-off   if the volume's node is lost\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nYour app stops briefly. The old data is kept on its node for 7 days, as a snapshot\nor in the images of a replicated volume."
     )]
     Restore {
-        /// A PersistentVolumeClaim, a volume of Docker, or the path of a saved bind on its host;
-        /// NAME@NODE if several nodes have one
+        /// PersistentVolumeClaim, Docker volume, or host path of a backed-up bind mount. Use
+        /// NAME@NODE if the name exists on several nodes
         claim: String,
-        /// A tar archive, which may be compressed; `-` reads standard input [default: the newest
-        /// copy]
+        /// Tar archive, optionally compressed, or `-` for standard input [default: the latest
+        /// snapshot]
         file: Option<PathBuf>,
-        /// The copy's name, as listed by `pontoon volume ls --copies`
+        /// Snapshot name, as listed by `pontoon volume ls --copies`
         #[arg(long, value_name = "NAME", conflicts_with = "file")]
         copy: Option<String>,
-        /// Use a backup off the cluster: the newest, the last one until a day or time in UTC, or
-        /// the one with an ID from `pontoon backup ls`
+        /// Restore from an off-cluster backup: the latest, the latest up to a date or time (UTC),
+        /// or an ID from `pontoon backup ls`
         #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "latest", conflicts_with_all = ["file", "copy"])]
         backup: Option<Moment>,
-        /// Make a new volume with this name from the backup, and leave this one as it is
+        /// Restore the backup to a new volume with this name, without changing the original
         #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["file", "copy", "node_is_off"])]
         new_name: Option<String>,
-        /// The node that gets the volume [default: the copy's if the pods can run there; for an
-        /// archive, the volume's]
+        /// Node to restore to [default: the snapshot's node if the pods can run there, or the
+        /// volume's node for an archive]
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
-        /// Declare that the node which had the volume is switched off, and nothing runs there any
-        /// more
+        /// Confirm that the volume's old node is powered off and no longer runs anything
         #[arg(long)]
         node_is_off: bool,
-        /// Restore what is left of a damaged backup, and name each file that is left out
+        /// Restore what is readable from a damaged backup, and list the skipped files
         #[arg(long, requires = "backup")]
         skip_damaged: bool,
-        /// Restore this claim alone, without those that were copied together with it
+        /// Restore only this claim, not the other claims in the same snapshot
         #[arg(long, conflicts_with = "file")]
         only: bool,
-        /// Restore a bind although its directory has files; they are moved aside, not deleted
+        /// Restore a bind mount even if the directory isn't empty. Existing files are moved aside,
+        /// not deleted
         #[arg(long, conflicts_with_all = ["file", "copy"])]
         overwrite: bool,
         /// Namespace
         #[arg(long, short, default_value = "default")]
         namespace: String,
     },
-    /// Move a volume to another node; its application is stopped only for the last changes
+    /// Move a volume to another node. Your app only stops for the final sync
     #[command(
-        after_help = "Examples:\n  pontoon volume move db-data b\n\nThe former data stays on its node as a copy for 7 days."
+        after_help = "Examples:\n  pontoon volume move db-data b\n\nThe old data is kept on its node as a snapshot for 7 days."
     )]
     Move {
-        /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
+        /// PersistentVolumeClaim or Docker volume. Use NAME@NODE if the name exists on several
+        /// nodes
         claim: String,
-        /// The node that gets the volume
+        /// Node to move the volume to
         node: String,
         /// Namespace
         #[arg(long, short, default_value = "default")]
@@ -138,9 +140,9 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
     },
-    /// Keep a volume on two nodes, so that it outlives either (experimental)
+    /// Replicate a volume across two nodes, so it survives if either fails (experimental)
     #[command(
-        after_help = "Examples:\n  pontoon volume replicate db-data\n  pontoon volume replicate db-data --off    back to one node\n\nThe application is stopped only for the last changes. The former data stays for 7 days."
+        after_help = "Examples:\n  pontoon volume replicate db-data\n  pontoon volume replicate db-data --off    back to one node\n\nYour app only stops for the final sync. The old data is kept for 7 days."
     )]
     Replicate {
         #[command(flatten)]
@@ -156,20 +158,21 @@ pub enum VolumeCommand {
     Verify {
         #[command(flatten)]
         claim: ClaimOptions,
-        /// First give the mirror the writer's data where the last comparison has found a difference
+        /// First fix the differences found by the last comparison, by copying the writer's data to
+        /// the mirror
         #[arg(long)]
         repair: bool,
     },
-    /// Go on with a copy of a replicated volume that may lack the last writes
+    /// Fail over to a copy of a replicated volume that may be missing recent writes
     #[command(
         after_help = "Examples:\n  pontoon volume promote db-data b --accept-loss\n\nUse this only when the node with the current copy is lost for good, and make sure that it is off.\nIf it returns, its copy is set aside for 7 days."
     )]
     Promote {
         #[command(flatten)]
         claim: ClaimOptions,
-        /// The node whose copy is to be used
+        /// Node with the copy to use
         node: String,
-        /// Confirm that writes which only the other copy has are lost
+        /// Accept losing any writes that only reached the other copy
         #[arg(long, required = true)]
         accept_loss: bool,
     },
@@ -177,32 +180,32 @@ pub enum VolumeCommand {
 
 #[derive(Args)]
 pub struct UndeleteOptions {
-    /// The deleted claim or volume of Docker; NAME@NODE if several nodes have one
+    /// Deleted claim or Docker volume. Use NAME@NODE if the name exists on several nodes
     pub volume: String,
-    /// Its ID in `pontoon volume ls --deleted` [default: the newest with this name]
+    /// Volume ID from `pontoon volume ls --deleted` [default: the latest volume with this name]
     #[arg(long)]
     pub id: Option<String>,
-    /// Give the data to the volume that has the name now. Its application is stopped for a moment,
-    /// and its own data stays as a copy for 7 days
+    /// Restore into the existing volume with this name. Your app stops briefly, and the replaced
+    /// data is kept as a snapshot for 7 days
     #[arg(long)]
     pub replace: bool,
-    /// Bring the volume back under this name
+    /// Recover the volume under this name
     #[arg(long = "as", value_name = "NAME", conflicts_with = "replace")]
     pub new_name: Option<String>,
-    /// Namespace, which is created if it is gone
+    /// Namespace, which is recreated if it was deleted
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
 }
 
 #[derive(Args)]
 pub struct EraseOptions {
-    /// The deleted claim or volume of Docker; NAME@NODE for that of one node
+    /// Deleted claim or Docker volume. Use NAME@NODE to erase it on one node only
     #[arg(required_unless_present = "all", conflicts_with = "all_namespaces")]
     pub volume: Option<String>,
-    /// Only the volume with this ID in `pontoon volume ls --deleted`
+    /// Only erase the volume with this ID, from `pontoon volume ls --deleted`
     #[arg(long)]
     pub id: Option<String>,
-    /// Erase all deleted volumes of the namespace
+    /// Erase all deleted volumes in the namespace
     #[arg(long, conflicts_with_all = ["volume", "id"])]
     pub all: bool,
     #[command(flatten)]

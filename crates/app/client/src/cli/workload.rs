@@ -20,7 +20,7 @@ pub struct NamespaceOptions {
 /// Options of `ps`.
 #[derive(Args)]
 pub struct Ps {
-    /// Only the pods of this stack, service or application
+    /// Only show pods in this stack, service or app
     #[arg(conflicts_with = "all_namespaces")]
     pub name: Option<String>,
     #[command(flatten)]
@@ -33,36 +33,36 @@ pub struct Ps {
 #[derive(Args, Clone)]
 #[command(group = clap::ArgGroup::new("search").multiple(true).conflicts_with_all(["follow", "previous"]))]
 pub struct Logs {
-    /// A pod, or an application, service or stack for all its pods; also as KIND/NAME. A search
-    /// also takes NAMESPACE/NAME
+    /// Pod, app, service or stack, as NAME or KIND/NAME. When searching, you can also use
+    /// NAMESPACE/NAME
     #[arg(value_name = "NAME")]
     pub pod: String,
     /// Namespace
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
-    /// Container, when the pod has several
+    /// Container name, if the pod has more than one
     #[arg(long, short)]
     pub container: Option<String>,
     /// Keep printing new lines
     #[arg(long, short)]
     pub follow: bool,
-    /// Number of last lines to print
+    /// Number of recent lines to show
     #[arg(long, value_name = "LINES", value_parser = number::<u64>, allow_negative_numbers = true)]
     pub tail: Option<u64>,
-    /// The log of the container before its last restart
+    /// Show logs from before the container's last restart
     #[arg(long, short)]
     pub previous: bool,
-    /// Search all nodes, also for the lines of deleted pods, from this time on: such as 2d, or
-    /// 2026-01-31T12:00Z
+    /// Search logs since this time, such as 2d or 2026-01-31T12:00Z. Covers all nodes and includes
+    /// deleted pods
     #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
     pub since: Option<Timestamp>,
     /// Search up to this time
     #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
     pub until: Option<Timestamp>,
-    /// Search for the lines that have this text
+    /// Search for lines that contain this text
     #[arg(long, value_name = "TEXT", group = "search", allow_hyphen_values = true)]
     pub grep: Option<String>,
-    /// Let the letters A to Z of that text match in either case
+    /// Ignore case when searching (A to Z only)
     #[arg(long, short, requires = "grep")]
     pub ignore_case: bool,
     #[command(flatten)]

@@ -13,23 +13,23 @@ const DNS_WAIT_MAX: u32 = 1800;
 /// Commands on the CA that certifies the hosts of Ingresses.
 #[derive(Subcommand)]
 pub(crate) enum AcmeCommand {
-    /// Accept a CA's terms, and get certificates from it; replaces all earlier options
+    /// Accept a CA's terms and turn on automatic HTTPS certificates. Replaces all earlier options
     #[command(
-        after_help = "Examples:\n  pontoon acme enable                    says where Let's Encrypt's terms are\n  pontoon acme enable --accept-terms\n  pontoon acme enable --accept-terms --dns-server ns1.example.com --dns-key-file tsig.key\n  pontoon acme enable --accept-terms --cloudflare-token-file token.txt\n  pontoon acme enable --accept-terms --server https://ca.internal/acme/directory --ca-file root.pem --private-names"
+        after_help = "Examples:\n  pontoon acme enable                    links to the Let's Encrypt terms\n  pontoon acme enable --accept-terms\n  pontoon acme enable --accept-terms --dns-server ns1.example.com --dns-key-file tsig.key\n  pontoon acme enable --accept-terms --cloudflare-token-file token.txt\n  pontoon acme enable --accept-terms --server https://ca.internal/acme/directory --ca-file root.pem --private-names"
     )]
     Enable(Box<AcmeOptions>),
-    /// Stop ordering and renewing; certificates stay until they expire
+    /// Stop requesting and renewing certificates. Existing certificates are kept until they expire
     #[command(after_help = "Examples:\n  pontoon acme disable")]
     Disable,
-    /// Show the CA, the account, and the orders that are in progress or have failed
+    /// Show the CA, the account, and pending or failed certificate requests
     #[command(after_help = "Examples:\n  pontoon acme status")]
     Status,
-    /// Try failed orders again now; the CA's rate limits count each attempt
+    /// Retry failed certificate requests now. Each attempt counts toward the CA's rate limits
     #[command(
         after_help = "Examples:\n  pontoon acme retry\n  pontoon acme retry blog.example.com"
     )]
     Retry {
-        /// Only the orders with this host
+        /// Only retry requests for this domain
         host: Option<String>,
     },
 }
@@ -37,37 +37,39 @@ pub(crate) enum AcmeCommand {
 /// Options of `pontoon acme enable`.
 #[derive(Args)]
 pub(crate) struct AcmeOptions {
-    /// Accept the CA's terms of service; without this, nothing changes
+    /// Accept the CA's terms of service. Nothing is changed without this option
     #[arg(long)]
     pub accept_terms: bool,
-    /// The address at which the CA can reach you
+    /// Contact email address for the CA
     #[arg(long, value_name = "ADDRESS")]
     pub email: Option<String>,
     /// The CA's ACME directory
     #[arg(long, value_name = "URL", default_value = LETS_ENCRYPT)]
     pub server: String,
-    /// Verify the server with these certificates (PEM), and not with the managers' roots
+    /// Verify the server with these CA certificates (PEM) instead of the managers' root
+    /// certificates
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// The key id of an external account binding, if the CA requires one
+    /// Key ID for external account binding (EAB), if the CA requires it
     #[arg(long, value_name = "ID", requires = "eab_key_file")]
     pub eab_key_id: Option<String>,
-    /// A file with the HMAC key of that binding, or - for standard input
+    /// File with the EAB HMAC key, or - for standard input
     #[arg(long, value_name = "FILE", requires = "eab_key_id")]
     pub eab_key_file: Option<PathBuf>,
     /// The CA's certificate profile, such as shortlived
     #[arg(long, value_name = "NAME")]
     pub profile: Option<String>,
-    /// The CA certifies private names, too, such as those in .internal
+    /// Also request certificates for private domains such as .internal, if the CA supports them
     #[arg(long)]
     pub private_names: bool,
-    /// How many new orders the CA allows in 3 hours [default: 300 at Let's Encrypt, else any]
+    /// Number of new certificate orders the CA allows in 3 hours [default: 300 for Let's Encrypt,
+    /// otherwise unlimited]
     #[arg(long, value_name = "ORDERS", value_parser = values::number::<u32>)]
     pub order_limit: Option<u32>,
-    /// The primary DNS server, which takes the records of DNS-01 by RFC 2136; for wildcards
+    /// Primary DNS server for DNS-01 challenges over RFC 2136. Use this for wildcard certificates
     #[arg(long, value_name = "HOST[:PORT]", requires = "dns_key_file", group = "dns")]
     pub dns_server: Option<String>,
-    /// A file with its TSIG key, from tsig-keygen or keymgr -t, or - for standard input
+    /// File with the DNS server's TSIG key, from tsig-keygen or keymgr -t, or - for standard input
     #[arg(
         long,
         value_name = "FILE",
@@ -75,10 +77,10 @@ pub(crate) struct AcmeOptions {
         conflicts_with = "cloudflare_token_file"
     )]
     pub dns_key_file: Option<PathBuf>,
-    /// A file with an API token of Cloudflare, for DNS-01 there, or - for standard input
+    /// File with a Cloudflare API token for DNS-01 challenges, or - for standard input
     #[arg(long, value_name = "FILE", group = "dns")]
     pub cloudflare_token_file: Option<PathBuf>,
-    /// Another URL of Cloudflare's API, such as a gateway's; --ca-file verifies it, too
+    /// Custom Cloudflare API URL, such as a gateway. --ca-file also applies to this URL
     #[arg(
         long,
         value_name = "URL",
@@ -86,10 +88,10 @@ pub(crate) struct AcmeOptions {
         conflicts_with = "dns_server"
     )]
     pub cloudflare_api: Option<String>,
-    /// How long all DNS servers of the zone need to get a record
+    /// How long to wait for a record to reach all of the zone's DNS servers
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = dns_wait, requires = "dns")]
     pub dns_wait: u32,
-    /// Use DNS-01 for all names, so that the CA need not reach port 80
+    /// Use DNS-01 for all domains, so the CA doesn't need to reach port 80
     #[arg(long, requires = "dns")]
     pub dns_all_names: bool,
 }

@@ -10,20 +10,20 @@ use super::values::time_to_live;
 /// Options of the daemon's audit log.
 #[derive(Args, Clone)]
 pub(crate) struct AuditLogOptions {
-    /// Requests that are logged
+    /// Which requests to log
     #[arg(long, env = "PONTOON_AUDIT_LEVEL", hide_env_values = true, value_enum, default_value_t = AuditLevelName::Writes, value_name = "LEVEL")]
     pub audit_level: AuditLevelName,
-    /// How writes of your own keys in etcd and Consul are logged
+    /// How to log writes to your own etcd and Consul keys
     #[arg(long, env = "PONTOON_AUDIT_KEYS", hide_env_values = true, value_enum, default_value_t = AuditKeys::Count, value_name = "HOW")]
     pub audit_keys: AuditKeys,
-    /// File of the audit log; - writes to standard error, where the daemon's log is [default:
-    /// audit.log in the data directory]
+    /// Audit log file, or - to write to standard error with the daemon's log [default: audit.log in
+    /// the data directory]
     #[arg(long, env = "PONTOON_AUDIT_LOG_PATH", hide_env_values = true, value_name = "FILE")]
     pub audit_log_path: Option<PathBuf>,
-    /// Size in MiB at which the file of the audit log is rotated
+    /// Rotate the audit log when it reaches this size in MiB
     #[arg(long, env = "PONTOON_AUDIT_LOG_MAXSIZE", hide_env_values = true, default_value_t = DEFAULT_AUDIT_LOG_MAXSIZE, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub audit_log_maxsize: u32,
-    /// Number of rotated files of the audit log
+    /// Number of rotated audit log files to keep
     #[arg(long, env = "PONTOON_AUDIT_LOG_MAXBACKUP", hide_env_values = true, default_value_t = DEFAULT_AUDIT_LOG_MAXBACKUP, value_name = "FILES", value_parser = clap::value_parser!(u32).range(0..=1000))]
     pub audit_log_maxbackup: u32,
 }
@@ -35,19 +35,18 @@ pub(crate) enum AuditLevelName {
     None,
     /// Requests that change something
     Writes,
-    /// Requests that only read, too
+    /// Both read and write requests
     Metadata,
-    /// As metadata, with the objects that clients send to the Kubernetes API, except Secrets and
-    /// ConfigMaps
+    /// Like metadata, plus the objects sent to the Kubernetes API, except Secrets and ConfigMaps
     Request,
 }
 
 /// How writes of users' keys are logged.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AuditKeys {
-    /// Frequent writes share one line a minute for each client and verb
+    /// Combine frequent writes into one line per minute, client and verb
     Count,
-    /// Each write has a line
+    /// Log every write on a separate line
     Each,
 }
 

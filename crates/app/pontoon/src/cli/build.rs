@@ -9,16 +9,16 @@ use super::values::{size, time_to_live};
 /// What builds of images may use of a node.
 #[derive(Args, Clone)]
 pub(crate) struct BuildFlags {
-    /// Memory of each command of a build, such as 2g [default: three quarters of this server's]
+    /// Memory limit for each build command, such as 2g [default: 75% of this server's memory]
     #[arg(long, env = "PONTOON_BUILD_MEMORY", hide_env_values = true, value_name = "SIZE", value_parser = size)]
     build_memory: Option<u64>,
-    /// Disk space of each build, for its context and what its steps write
+    /// Disk space limit per build, including the context and the files it writes
     #[arg(long, env = "PONTOON_BUILD_DISK", hide_env_values = true, default_value = "50g", value_name = "SIZE", value_parser = size)]
     build_disk: u64,
-    /// Size to which the build cache is pruned after each build
+    /// Prune the build cache to this size after each build
     #[arg(long, env = "PONTOON_BUILD_CACHE", hide_env_values = true, default_value = "10g", value_name = "SIZE", value_parser = size)]
     build_cache: u64,
-    /// Longest time that a build may take
+    /// Time limit for each build
     #[arg(long, env = "PONTOON_BUILD_TIMEOUT", hide_env_values = true, default_value = "6h", value_name = "DURATION", value_parser = timeout)]
     build_timeout: u32,
 }

@@ -6,23 +6,23 @@ use clap::Subcommand;
 /// key that signs the tokens of service accounts.
 #[derive(Subcommand)]
 pub(crate) enum Ca {
-    /// Show the CA and, during a rotation, the nodes that still need the former one
+    /// Show the CA and, during a rotation, the nodes that still need the old CA
     #[command(after_help = "Examples:\n  pontoon ca status")]
     Status,
-    /// Rotate the CA without downtime; the former one stays trusted until --finish
+    /// Rotate the CA without downtime. The old CA is trusted until you run --finish
     #[command(
-        after_help = "Examples:\n  pontoon ca rotate                starts the rotation: a new CA signs, the former one is still trusted\n  pontoon kubeconfig               prints a kubeconfig that replaces the existing ones, which --finish invalidates\n  pontoon ca rotate --finish       ends the rotation: the former CA is no longer trusted\n  pontoon ca rotate --token-key    signs the tokens of service accounts with a new key; tokens of the former one stay valid until they expire"
+        after_help = "Examples:\n  pontoon ca rotate                starts signing with a new CA, and still trusts the old CA\n  pontoon kubeconfig               prints a new kubeconfig, which you need after --finish\n  pontoon ca rotate --finish       ends the rotation, and stops trusting the old CA\n  pontoon ca rotate --token-key    rotates the service account key; old tokens work until they expire"
     )]
     Rotate {
-        /// Stop trusting the former CA; kubeconfigs from before the rotation stop working
+        /// Stop trusting the old CA. Kubeconfigs from before the rotation stop working
         #[arg(long)]
         finish: bool,
-        /// Finish even if nodes still need the former CA; these must join again. With
-        /// --token-key: finish even if pods still have tokens of a former key
+        /// Finish even if some nodes still need the old CA. Those nodes must rejoin. With
+        /// --token-key, finish even if pods still have tokens signed by an old key
         #[arg(long, requires = "finish")]
         force: bool,
-        /// Rotate the key that signs the tokens of service accounts, not the CA. With
-        /// --finish: invalidate the tokens of former keys
+        /// Rotate the signing key for service account tokens instead of the CA. With --finish,
+        /// invalidate tokens signed by old keys
         #[arg(long)]
         token_key: bool,
     },

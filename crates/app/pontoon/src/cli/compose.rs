@@ -19,17 +19,17 @@ pub(crate) struct Compose {
 /// `--follow`.
 #[derive(Args)]
 pub(crate) struct ComposeFiles {
-    /// Compose file, or - for standard input; repeatable: later ones change earlier ones [default:
-    /// compose.yaml in this directory or above]
+    /// Compose file, or - for standard input. Later files override earlier files (repeatable)
+    /// [default: compose.yaml in this directory or a parent]
     #[arg(long, short, value_name = "FILE")]
     pub file: Vec<PathBuf>,
-    /// Name of the project [default: that in the file, or of its directory]
+    /// Project name [default: the name in the Compose file, or its directory name]
     #[arg(long, short, value_name = "NAME")]
     pub project_name: Option<String>,
-    /// Also run the services of a profile; repeatable, and * is all
+    /// Enable a Compose profile, or * for all profiles (repeatable)
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
-    /// File with variables; repeatable [default: .env beside the Compose file]
+    /// File with environment variables (repeatable) [default: .env next to the Compose file]
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
 }
@@ -39,33 +39,33 @@ pub(crate) struct ComposeFiles {
 pub(crate) enum ComposeCommand {
     /// Create or update the services, and wait until they run
     #[command(
-        after_help = "Examples:\n  pontoon compose up\n  pontoon compose up --build\n  pontoon compose -f compose.yaml -f production.yaml -p shop up --detach\n\nIt names each field that the cluster cannot honour."
+        after_help = "Examples:\n  pontoon compose up\n  pontoon compose up --build\n  pontoon compose -f compose.yaml -f production.yaml -p shop up --detach\n\nThe command lists any fields that the cluster doesn't support."
     )]
     Up {
-        /// Build the images of all services with `build`, and not only the missing ones
+        /// Build images for all services with `build`, even if they already exist
         #[arg(long)]
         build: bool,
         /// Return when everything is created
         #[arg(long, short)]
         detach: bool,
-        /// Remove the project's services that the files do not have
+        /// Remove the project's services that are no longer in the Compose files
         #[arg(long)]
         remove_orphans: bool,
-        /// How long to wait until everything runs
+        /// How long to wait for all services to start
         #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds)]
         wait_timeout: u32,
     },
-    /// Remove the services with their networks, secrets and configs; volumes stay
+    /// Remove the services and their networks, secrets and configs. Volumes are kept
     #[command(after_help = "Examples:\n  pontoon compose down\n  pontoon compose -p shop down")]
     Down,
-    /// List the tasks
+    /// List the replicas
     #[command(after_help = "Examples:\n  pontoon compose ps")]
     Ps {
-        /// Also those that newer ones have replaced
+        /// Include replicas that have been replaced
         #[arg(long, short)]
         all: bool,
     },
-    /// Print what the services write
+    /// Show service logs
     #[command(after_help = "Examples:\n  pontoon compose logs -f web")]
     Logs {
         /// Services [default: all]
@@ -74,10 +74,10 @@ pub(crate) enum ComposeCommand {
         /// Keep printing new lines
         #[arg(long, short)]
         follow: bool,
-        /// Number of last lines of each task
+        /// Number of recent lines to show per replica
         #[arg(long, short = 'n', value_name = "LINES", value_parser = number::<u64>)]
         tail: Option<u64>,
-        /// Print the time of each line
+        /// Show timestamps
         #[arg(long, short)]
         timestamps: bool,
     },
@@ -91,18 +91,19 @@ pub(crate) enum ComposeCommand {
 /// Where services are taken from.
 #[derive(Subcommand)]
 pub(crate) enum ImportSource {
-    /// Create here what runs in a Docker Swarm, which is only read; what exists already stays
+    /// Import services from Docker Swarm, without changing the Swarm or anything that already
+    /// exists here
     #[command(
         after_help = "Examples:\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --dry-run\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --stack shop --secret shop_password=password.txt"
     )]
     Swarm {
-        /// Socket of a manager of the Swarm
+        /// Docker socket of a Swarm manager
         #[arg(long, value_name = "unix://PATH", value_parser = unix_socket)]
         docker_host: PathBuf,
-        /// Only this stack
+        /// Only import this stack
         #[arg(long, value_name = "NAME")]
         stack: Option<String>,
-        /// Content of a secret, NAME=FILE; repeatable
+        /// Content of a secret, NAME=FILE (repeatable)
         #[arg(long, value_name = "NAME=FILE", value_parser = named_file)]
         secret: Vec<(String, PathBuf)>,
         /// Print what would be created

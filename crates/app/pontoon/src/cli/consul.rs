@@ -58,8 +58,8 @@ pub(crate) enum KvCommand {
         /// The value; @FILE reads a file, - standard input
         #[arg(default_value = "")]
         value: String,
-        /// Check-and-set: write only if the key's ModifyIndex is INDEX, or if the key does not
-        /// exist with 0
+        /// Check-and-set: write only if the key's ModifyIndex is INDEX. With 0, write only if the
+        /// key doesn't exist
         #[arg(long, value_name = "INDEX")]
         cas: Option<u64>,
         /// Flags, a number stored with the value
@@ -115,7 +115,7 @@ pub(crate) enum KvCommand {
         after_help = "Examples:\n  pontoon kv import app.json\n  consul kv export | pontoon kv import -"
     )]
     Import {
-        /// File from `pontoon kv export` or `consul kv export`, also as @FILE; - reads standard
+        /// File from `pontoon kv export` or `consul kv export`, also as @FILE, or - for standard
         /// input
         file: String,
     },
@@ -132,7 +132,7 @@ pub(crate) enum Acl {
         /// Policy for requests that no rule matches
         #[arg(long, value_enum, default_value_t, value_name = "WORD")]
         default_policy: DefaultPolicyName,
-        /// File with the secret, a UUID, of an initial management token; - reads standard input
+        /// File with the secret (a UUID) for an initial management token, or - for standard input
         /// [default: `consul acl bootstrap` creates the first token]
         #[arg(long, value_name = "FILE")]
         initial_management: Option<PathBuf>,

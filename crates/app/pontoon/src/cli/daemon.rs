@@ -24,46 +24,48 @@ use super::values::{
 /// Options of `daemon`.
 #[derive(Args, Clone)]
 pub(crate) struct DaemonOptions {
-    /// This node's name in the cluster: a DNS label [default: the host name]
+    /// Name for this node, which must be a DNS label [default: the hostname]
     #[arg(long, env = "PONTOON_NODE_NAME", hide_env_values = true, value_name = "NAME", value_parser = node_name)]
     pub node_name: Option<String>,
-    /// Address that this node advertises to the others; a member can change it [default: the
-    /// previous one, or that of the default route]
+    /// Address to advertise to other nodes. You can change it after joining [default: the previous
+    /// address, or the default route's address]
     #[arg(long, env = "PONTOON_ADVERTISE_ADDR", hide_env_values = true, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Open the cluster's ports (2377, 4789, 6443, 6444, 7946, 10250) only at this address, and
-    /// advertise it; sites and published ports stay open at all [default: all addresses]
+    /// Bind the cluster ports (2377, 4789, 6443, 6444, 7946, 10250) to this address only, and
+    /// advertise it. Sites and published ports still listen on all addresses [default: all
+    /// addresses]
     #[arg(long, env = "PONTOON_LISTEN_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = listen_address)]
     pub listen_addr: Option<Ipv4Addr>,
-    /// Address by which clients reach this node, for load balancers and Ingresses; behind NAT it is
-    /// not on an interface [default: the advertised one]
+    /// Public address for load balancers and Ingresses. Behind NAT, it doesn't have to be on an
+    /// interface [default: the advertised address]
     #[arg(long, env = "PONTOON_PUBLIC_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = public_address)]
     pub public_addr: Option<Ipv4Addr>,
     #[command(flatten)]
     pub ports: PortOptions,
-    /// UDP port of WireGuard, while traffic between nodes is encrypted
+    /// WireGuard UDP port, used when traffic between nodes is encrypted
     #[arg(long, env = "PONTOON_TUNNEL_PORT", hide_env_values = true, default_value_t = pontoon_model::tunnel::DEFAULT_PORT, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub tunnel_port: u16,
-    /// Newest protocol version to use with other managers; an older one keeps a downgrade possible
+    /// Highest protocol version to use with other managers. Set an older version to allow a
+    /// downgrade
     #[arg(long, env = "PONTOON_PROTOCOL", hide_env_values = true, default_value_t = PROTOCOL, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..=i64::from(PROTOCOL)))]
     pub protocol: u32,
-    /// Longest round trip between nodes, in milliseconds; more makes failovers slower; set it on
-    /// all nodes
+    /// Maximum round-trip time between nodes, in milliseconds. Higher values slow down failover.
+    /// Set it on all nodes
     #[arg(long, env = "PONTOON_MAX_ROUND_TRIP", hide_env_values = true, default_value_t = DEFAULT_ROUND_TRIP_MS, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=i64::from(HIGHEST_ROUND_TRIP_MS)))]
     pub max_round_trip: u32,
     /// Parent of all cgroups that this daemon creates
     #[arg(long, default_value = "pontoon", value_name = "PATH", value_parser = cgroup_path)]
     pub cgroup_parent: String,
-    /// Directory that CSI drivers and device plugins get as /var/lib/kubelet [default: that path;
-    /// with another --data-dir, `kubelet` in there]
+    /// Directory that CSI drivers and device plugins see as /var/lib/kubelet [default: that path,
+    /// or `kubelet` inside a custom --data-dir]
     #[arg(long, env = "PONTOON_KUBELET_DIR", hide_env_values = true, value_name = "DIR")]
     pub kubelet_dir: Option<PathBuf>,
     #[command(flatten)]
     pub registries: Registries,
-    /// Label for this node, KEY=VALUE; repeatable
+    /// Label for this node, KEY=VALUE (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = node_label)]
     pub label: Vec<(String, String)>,
-    /// Metadata of this node in Consul's catalog, KEY=VALUE; repeatable
+    /// Metadata of this node in Consul's catalog, KEY=VALUE (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = node_meta)]
     pub node_meta: Vec<(String, String)>,
     /// Maximum number of pods on this node
@@ -77,14 +79,14 @@ pub(crate) struct DaemonOptions {
     /// which are made when the pod starts and not updated
     #[arg(long, env = "PONTOON_WRITABLE_CONFIG_VOLUMES", hide_env_values = true)]
     pub writable_config_volumes: bool,
-    /// Erase the data of a deleted volume at once, instead of keeping it for 7 days
+    /// Erase deleted volumes immediately, instead of keeping them for 7 days
     #[arg(long, env = "PONTOON_ERASE_DELETED_VOLUMES", hide_env_values = true)]
     pub erase_deleted_volumes: bool,
-    /// Give containers no AppArmor profile
+    /// Run containers without an AppArmor profile
     #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
     pub no_apparmor: bool,
-    /// Put containers of `docker run` into the pod network instead of the node's default bridge,
-    /// and keep new bridge networks in the cluster
+    /// Attach `docker run` containers to the pod network instead of the node's default bridge, and
+    /// store new bridge networks in the cluster
     #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
     pub docker_pod_network: bool,
     /// Publish the host ports of Docker's containers and tasks only on IPv4
@@ -93,18 +95,18 @@ pub(crate) struct DaemonOptions {
     /// Link /var/run/docker.sock to this node's Docker API, unless Docker has a socket there
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,
-    /// Group that can use Docker's socket, and so act as root: a name, a number, or `none`. By
-    /// default it is `docker`, if that group exists
+    /// Group with access to the Docker socket, which is equivalent to root: a name, a number, or
+    /// `none`. Defaults to `docker` if that group exists
     #[arg(long, value_name = "GROUP", env = "PONTOON_DOCKER_GROUP", hide_env_values = true)]
     pub docker_group: Option<String>,
-    /// Leave running pods where they are when a node joins or returns; set it on all managers
+    /// Don't move running pods when a node joins or comes back. Set it on all managers
     #[arg(long, env = "PONTOON_NO_REBALANCE", hide_env_values = true)]
     pub no_rebalance: bool,
-    /// Ignore the labels of Pod Security on namespaces; set it on all managers
+    /// Ignore Pod Security labels on namespaces. Set it on all managers
     #[arg(long, env = "PONTOON_NO_POD_SECURITY", hide_env_values = true)]
     pub no_pod_security: bool,
-    /// Reach the ACME server, the OIDC issuer and notification channels without the proxy that the
-    /// environment names; set it on all managers
+    /// Ignore proxy environment variables for the ACME server, OIDC issuer and alert channels. Set
+    /// it on all managers
     #[arg(long, env = "PONTOON_BYPASS_PROXY", hide_env_values = true)]
     pub bypass_proxy: bool,
     #[command(flatten)]
@@ -149,13 +151,13 @@ pub(crate) struct DaemonOptions {
 /// What a node does when its resources are low.
 #[derive(Args, Clone)]
 pub(crate) struct EvictionFlags {
-    /// Seconds for which this node takes no new pods after its memory or disk was low
+    /// Seconds to wait before accepting new pods after running low on memory or disk space
     #[arg(long, env = "PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", hide_env_values = true, default_value_t = 300, value_name = "SECONDS", value_parser = seconds)]
     pub eviction_pressure_transition_period: u32,
-    /// Evict no pods when memory is low, and leave that to the kernel
+    /// Don't evict pods when memory is low, and let the kernel handle it
     #[arg(long, env = "PONTOON_NO_MEMORY_EVICTION", hide_env_values = true)]
     pub no_memory_eviction: bool,
-    /// Evict no pods when inodes are low
+    /// Don't evict pods when inodes are low
     #[arg(long, env = "PONTOON_NO_INODE_EVICTION", hide_env_values = true)]
     pub no_inode_eviction: bool,
 }
@@ -163,21 +165,21 @@ pub(crate) struct EvictionFlags {
 /// The ports of a node. The manager, gossip and node API ports can differ between nodes.
 #[derive(Args, Clone)]
 pub(crate) struct PortOptions {
-    /// TCP port for joining nodes and for raft
+    /// TCP port for joining nodes and for Raft
     #[arg(long, env = "PONTOON_MANAGER_PORT", hide_env_values = true, default_value_t = MANAGER_PORT, value_name = "PORT", value_parser = port())]
     pub manager_port: u16,
-    /// TCP and UDP port of gossip
+    /// TCP and UDP port for gossip
     #[arg(long, env = "PONTOON_GOSSIP_PORT", hide_env_values = true, default_value_t = GOSSIP_PORT, value_name = "PORT", value_parser = port())]
     pub gossip_port: u16,
     /// TCP port of the node API: logs, exec, images
     #[arg(long, env = "PONTOON_NODE_API_PORT", hide_env_values = true, default_value_t = NODE_PORT, value_name = "PORT", value_parser = port())]
     pub node_api_port: u16,
-    /// TCP port of the Kubernetes API, the same on all managers [default: the cluster's; 6443 in a
-    /// new one]
+    /// Kubernetes API TCP port, which must match on all managers [default: the cluster's port, or
+    /// 6443 in a new cluster]
     #[arg(long, env = "PONTOON_KUBE_PORT", hide_env_values = true, value_name = "PORT", value_parser = port())]
     pub kube_port: Option<u16>,
-    /// UDP port of the VXLAN overlay, the same on all nodes [default: the cluster's; 4789 in a new
-    /// one]
+    /// VXLAN overlay UDP port, which must match on all nodes [default: the cluster's port, or 4789
+    /// in a new cluster]
     #[arg(long, env = "PONTOON_VXLAN_PORT", hide_env_values = true, value_name = "PORT", value_parser = port())]
     pub vxlan_port: Option<u16>,
 }
@@ -201,7 +203,7 @@ pub(crate) enum LogFormat {
 /// Registry options of the daemon.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Registries {
-    /// Registry that may have any certificate or no TLS, or a CIDR of them; repeatable
+    /// Allow an unverified certificate or plain HTTP for this registry or CIDR range (repeatable)
     #[arg(
         long,
         env = "PONTOON_INSECURE_REGISTRY",
@@ -210,13 +212,13 @@ pub(crate) struct Registries {
         value_name = "HOST:PORT"
     )]
     pub insecure_registry: Vec<String>,
-    /// Mirror that is asked before Docker Hub, or before REGISTRY; repeatable
+    /// Mirror to try before Docker Hub, or before REGISTRY (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<pontoon_config::registries::RegistryMirror>,
     /// Registry for image names without one, HOST[:PORT][/PATH] [default: Docker Hub]
     #[arg(long, value_name = "HOST")]
     pub default_registry: Option<String>,
-    /// PEM file with certificates of registries or their CAs; repeatable
+    /// PEM file with certificates of registries or their CAs (repeatable)
     #[arg(long, value_name = "FILE")]
     pub registry_ca: Vec<PathBuf>,
 }
@@ -224,7 +226,7 @@ pub(crate) struct Registries {
 /// Options of `init`.
 #[derive(Args, Clone)]
 pub(crate) struct InitOptions {
-    /// Address that this node advertises to the others [default: that of the default route]
+    /// Address to advertise to other nodes [default: the default route's address]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
     /// Range of pod addresses; each node gets a /24 of it
@@ -233,8 +235,7 @@ pub(crate) struct InitOptions {
     /// Range of service addresses
     #[arg(long, default_value = SERVICE_CIDR, value_name = "CIDR", value_parser = service_range)]
     pub service_cidr: String,
-    /// Recover from the permanent loss of the other managers: continue with this one and its local
-    /// state
+    /// Recover from permanently losing the other managers, using this manager's local state
     #[arg(long, requires = "yes", conflicts_with_all = ["advertise_addr", "cluster_cidr", "service_cidr"])]
     pub force_new_cluster: bool,
     /// Confirm that the other managers are removed and must never be started again
@@ -249,17 +250,17 @@ pub(crate) struct JoinOptions {
     /// already a member
     #[arg(long, group = "secret")]
     pub token: Option<String>,
-    /// File with the token; - reads standard input
+    /// File with the token, or - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "token", group = "secret")]
     pub token_file: Option<PathBuf>,
     /// Address of a manager; the default port is 2377
     #[arg(value_name = "HOST[:PORT]", value_parser = manager_address)]
     pub manager: String,
-    /// Address that this node advertises to the others [default: that of the route to the manager]
+    /// Address to advertise to other nodes [default: the address used to reach the manager]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Give up this node's present membership once it is admitted, as a former manager must after a
-    /// restore; its volumes stay, and its state is set aside
+    /// Leave the current cluster once this node is admitted. Former managers need this after a
+    /// restore. Volumes are kept, and the old state is moved aside
     #[arg(long, requires = "secret")]
     pub force: bool,
     #[command(flatten)]
@@ -269,8 +270,8 @@ pub(crate) struct JoinOptions {
 /// The trial of the network that precedes a join.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct TrialOptions {
-    /// Join without trying the paths to other nodes, and even if this server has a network in the
-    /// cluster's ranges
+    /// Join without testing connections to other nodes, even if a local network overlaps the
+    /// cluster's address ranges
     #[arg(long, env = pontoon_join::trial::SKIP_VARIABLE, hide_env_values = true)]
     pub skip_network_check: bool,
 }
@@ -278,15 +279,15 @@ pub(crate) struct TrialOptions {
 /// Options of `doctor`.
 #[derive(Args, Clone)]
 pub(crate) struct DoctorOptions {
-    /// Also check the connections with the cluster of this manager; nothing is joined
+    /// Also test connectivity with this manager's cluster, without joining it
     #[arg(long, value_name = "[TOKEN@]HOST[:PORT]", value_parser = join_target)]
     pub join: Option<(Option<String>, String)>,
-    /// File with the token for --join; - reads standard input
+    /// File with the token for --join, or - for standard input
     #[arg(long, value_name = "FILE", requires = "join")]
     pub token_file: Option<PathBuf>,
     #[command(flatten)]
     pub ports: PortOptions,
-    /// UDP port of WireGuard, which --join tries if the cluster's traffic is encrypted
+    /// WireGuard UDP port for --join to test, if cluster traffic is encrypted
     #[arg(long, env = "PONTOON_TUNNEL_PORT", hide_env_values = true, default_value_t = pontoon_model::tunnel::DEFAULT_PORT, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub tunnel_port: u16,
 }
@@ -294,7 +295,7 @@ pub(crate) struct DoctorOptions {
 /// Options of `leave`.
 #[derive(Args, Clone)]
 pub(crate) struct LeaveOptions {
-    /// Leave even if no manager answers, or if this is the last manager and the state is lost
+    /// Leave even if no manager responds. If this is the last manager, the cluster state is lost
     #[arg(long)]
     pub force: bool,
 }
@@ -307,7 +308,7 @@ pub(crate) struct UpOptions {
     /// Join the cluster of this manager instead of creating one
     #[arg(long, value_name = "[TOKEN@]HOST[:PORT]", value_parser = join_target, conflicts_with_all = ["cluster_cidr", "service_cidr"])]
     pub join: Option<(Option<String>, String)>,
-    /// File with the token for --join; - reads standard input
+    /// File with the token for --join, or - for standard input
     #[arg(long, value_name = "FILE", requires = "join")]
     pub token_file: Option<PathBuf>,
     #[command(flatten)]

@@ -7,75 +7,99 @@ use clap::error::{ContextKind, ContextValue};
 /// A command, its unknown subcommand or option, and the hint. The empty command is `pontoon`
 /// itself.
 const HINTS: &[(&str, &str, &str)] = &[
-    ("service", "create", "`pontoon deploy --image nginx --name blog` runs an application"),
-    ("service", "ps", "`pontoon ps SERVICE` lists its pods"),
-    ("service", "logs", "`pontoon logs SERVICE` prints the logs of all its pods"),
+    ("service", "create", "to deploy an app, run `pontoon deploy --image nginx --name blog`"),
+    ("service", "ps", "to list replicas, run `pontoon ps SERVICE`"),
+    ("service", "logs", "to see logs from all replicas, run `pontoon logs SERVICE`"),
     ("service", "scale", SCALE),
-    ("service", "inspect", "`kubectl describe deployment NAME` shows an application"),
+    (
+        "service",
+        "inspect",
+        "use `pontoon stack show NAME` for a stack, or `kubectl describe deployment NAME` for other apps",
+    ),
     (
         "service",
         "update",
-        "`pontoon deploy` changes a stack, and `kubectl edit` other applications",
+        "use `pontoon deploy` to update a stack, or `kubectl edit` for other apps",
     ),
     (
         "service",
         "rollback",
-        "`pontoon rollback STACK` or `kubectl rollout undo` undoes the last change",
+        "use `pontoon rollback STACK` for a stack, or `kubectl rollout undo` for other apps",
     ),
     (
         "node",
         "update",
-        "`pontoon node` has drain, activate, promote and demote; for labels: `kubectl label node`",
+        "use `pontoon node drain`, `activate`, `promote` or `demote`. For labels, use `kubectl label node`",
     ),
-    ("compose", "config", "`pontoon compose convert` prints what the cluster gets"),
-    ("compose", "restart", "`kubectl rollout restart deployment NAME` restarts a service"),
+    ("compose", "config", "to see the generated objects, run `pontoon compose convert`"),
+    (
+        "compose",
+        "restart",
+        "use `pontoon restart SERVICE` for a stack, or `kubectl rollout restart deployment NAME` for other apps",
+    ),
     ("compose", "build", BUILD),
     ("compose", "--build", BUILD),
-    ("compose", "pull", "`pontoon compose up` uses the newest image that the registry has"),
+    ("compose", "pull", "`pontoon compose up` uses the latest image from the registry"),
     ("compose", "exec", "`pontoon exec -it PROJECT_SERVICE -- sh` runs a command"),
-    ("compose", "run", "`kubectl run once -it --rm --image IMAGE` runs a container once"),
+    (
+        "compose",
+        "run",
+        "for a one-off container, run `pontoon exec --new -it PROJECT_SERVICE -- sh`",
+    ),
     ("compose", "scale", SCALE),
     ("compose", "start", "`pontoon compose up` starts the services"),
     ("compose", "stop", "`pontoon compose down` stops the services, and keeps their volumes"),
-    ("compose", "ls", "`docker stack ls` lists the projects"),
+    (
+        "compose",
+        "ls",
+        "use `pontoon stack ls` to list stacks, or `pontoon service ls` to list services",
+    ),
     ("compose", "-v", VOLUMES_STAY),
     ("compose", "--volumes", VOLUMES_STAY),
     ("node", "ps", "`pontoon ps -A -o wide` lists all pods with their nodes"),
-    ("volume", "create", "a PersistentVolumeClaim in a manifest creates a volume"),
-    ("volume", "inspect", "`kubectl describe pvc NAME` shows a claim"),
-    ("machine", "status", "`pontoon machine ls` shows the states of machines"),
+    (
+        "volume",
+        "create",
+        "declare the volume in your Compose file or as a PersistentVolumeClaim, or run `pontoon deploy --volume data:/data`",
+    ),
+    ("volume", "inspect", "to see volume details, run `pontoon volume ls -o yaml`"),
+    ("machine", "status", "`pontoon machine ls` shows the status of each machine"),
     ("machine", "url", "`pontoon machine env NAME` prints the address as DOCKER_HOST"),
-    ("machine", "restart", "`pontoon machine stop NAME` and `pontoon machine start NAME` do this"),
+    ("machine", "restart", "run `pontoon machine stop NAME`, then `pontoon machine start NAME`"),
     ("machine", "active", "`echo $DOCKER_HOST` shows which machine `docker` uses"),
-    ("machine", "config", "`pontoon machine env NAME` prints what `docker` needs"),
-    ("machine", "-y", "`pontoon machine rm` asks no question"),
+    ("machine", "config", "`pontoon machine env NAME` prints the settings for `docker`"),
+    ("machine", "-y", "`pontoon machine rm` doesn't ask for confirmation"),
     ("run", "-d", RUN),
     ("run", "--name", RUN),
     ("run", "-v", RUN),
-    ("", "swarm", "`pontoon init`, `join`, `leave` and `join-token` do this"),
+    ("", "swarm", "use `pontoon init`, `join`, `leave` or `join-token` instead"),
     ("", "images", "`pontoon image ls` lists the images"),
     ("", "rmi", "`pontoon image rm NAME` removes an image"),
     ("", "pull", "`pontoon image pull NAME` pulls an image"),
     ("", "load", "`pontoon image load FILE` loads an archive"),
     ("", "save", "`pontoon image save NAME` writes an archive"),
     ("", "tag", "`pontoon image tag SOURCE TARGET` gives an image another name"),
-    ("", "rm", "`pontoon stack rm NAME` removes a stack, and `pontoon service rm NAME` a service"),
+    (
+        "",
+        "rm",
+        "use `pontoon stack rm NAME` for a stack, or `pontoon service rm NAME` for a service",
+    ),
     ("", "stop", "`pontoon stack stop NAME` stops a stack"),
     ("", "start", "`pontoon stack start NAME` starts a stopped stack"),
 ];
 
 /// The hint for `docker service scale`.
-const SCALE: &str = "`pontoon scale web=3` scales a service of a stack";
+const SCALE: &str = "to scale a service in a stack, run `pontoon scale web=3`";
 
 /// The hint for options of `docker run`.
 const RUN: &str =
-    "`pontoon deploy --image nginx --name blog --volume data:/data` runs an application";
+    "to deploy an app, run `pontoon deploy --image nginx --name blog --volume data:/data`";
 
 /// The hint for `docker compose build`.
-const BUILD: &str = "`docker build` makes an image, and `pontoon image load FILE` loads it";
+const BUILD: &str = "to build images, run `pontoon compose up --build` or `pontoon build`";
 
 /// The hint for `docker compose down --volumes`.
-const VOLUMES_STAY: &str = "volumes stay; `docker volume rm NAME` removes one from its node";
+const VOLUMES_STAY: &str = "volumes are kept. To delete a volume, run `pontoon volume rm NAME`";
 
 /// Replaces clap's suggestions in an error with our hint, if there is one.
 pub(super) fn explain(mut error: clap::Error, words: &[OsString]) -> clap::Error {

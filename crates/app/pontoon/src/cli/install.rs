@@ -18,8 +18,8 @@ pub(crate) struct Install {
     /// Only write the files, without enabling or starting the service
     #[arg(long, conflicts_with = "join")]
     pub no_start: bool,
-    /// Only run the daemon; `pontoon init`, `pontoon join` or `docker swarm` make it a node of a
-    /// cluster later
+    /// Only start the daemon. You can create or join a cluster later with `pontoon init`, `pontoon
+    /// join` or `docker swarm`
     #[arg(long, conflicts_with_all = ["join", "cluster_cidr", "service_cidr"])]
     pub no_cluster: bool,
     /// Alternative root directory, for packages and images; implies --no-start
@@ -30,10 +30,10 @@ pub(crate) struct Install {
 /// Options of `uninstall`.
 #[derive(Args, Clone)]
 pub(crate) struct Uninstall {
-    /// Also remove this node's data: state, images, volumes of pods
+    /// Also delete this node's data, including state, images and pod volumes
     #[arg(long)]
     pub purge: bool,
-    /// Continue even if the cluster does not answer or refuses to let this node leave
+    /// Continue even if the cluster doesn't respond or won't let this node leave
     #[arg(long)]
     pub force: bool,
     /// Only remove the files that `install --root` wrote below this directory
@@ -44,7 +44,7 @@ pub(crate) struct Uninstall {
 /// Options of `upgrade`.
 #[derive(Args, Clone)]
 pub(crate) struct Upgrade {
-    /// The new executable; with --all, one for each architecture in the cluster
+    /// New Pontoon binary. With --all, pass a binary for each architecture in the cluster
     #[arg(required_unless_present = "rollback", value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Roll back to the version before the last `upgrade` or `install`

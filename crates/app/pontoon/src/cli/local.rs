@@ -10,9 +10,9 @@ use super::values::number;
 /// Commands on machines.
 #[derive(Subcommand)]
 pub(crate) enum MachineCommand {
-    /// Create machines: sets of Linux namespaces on this computer, or a server that ssh reaches
+    /// Create local machines in Linux namespaces, or set up a server over SSH
     #[command(
-        after_help = "Examples:\n  pontoon machine create a b c\n  pontoon machine create --cpus 2 --memory 2048 --disk 20000 swarm-node-1\n  pontoon machine create --ssh-host 192.0.2.7 --ssh-user admin d\n\nEach local machine runs `pontoon daemon` in namespaces of its own, with its own data directory. On a server, `pontoon install` sets up the daemon. None is in a cluster yet: `pontoon init` or `docker swarm init` creates one."
+        after_help = "Examples:\n  pontoon machine create a b c\n  pontoon machine create --cpus 2 --memory 2048 --disk 20000 swarm-node-1\n  pontoon machine create --ssh-host 192.0.2.7 --ssh-user admin d\n\nEach local machine runs `pontoon daemon` in namespaces of its own, with its own data directory. On a server, `pontoon install` sets up the daemon. New machines aren't in a cluster yet. Create a cluster with `pontoon init` or `docker swarm init`."
     )]
     Create(NewMachine),
     /// List the machines
@@ -25,17 +25,17 @@ pub(crate) enum MachineCommand {
         #[arg(long, short)]
         quiet: bool,
     },
-    /// Print the variables with which `docker` and `kubectl` use a machine, for a shell to evaluate
+    /// Print shell commands that point `docker` and `kubectl` at a machine
     #[command(
         after_help = "Examples:\n  eval $(pontoon machine env a) && docker info\n  eval $(pontoon machine env --unset)\n  pontoon machine env a | source      in fish"
     )]
     Env(MachineEnvironment),
-    /// Run a command on a machine, or a shell; on a local one in the current directory
+    /// Run a command or open a shell on a machine. Local machines use the current directory
     #[command(
-        after_help = "Examples:\n  pontoon machine ssh a -- pontoon status\n  pontoon machine ssh a -- docker swarm join --token SWMTKN-1-… 10.213.0.2:2377\n  pontoon machine ssh a 'df -h | grep data'\n\nA single word with spaces is a script for `sh`. `docker` uses the machine's own API."
+        after_help = "Examples:\n  pontoon machine ssh a -- pontoon status\n  pontoon machine ssh a -- docker swarm join --token SWMTKN-1-… 10.213.0.2:2377\n  pontoon machine ssh a 'df -h | grep data'\n\nA single argument with spaces runs as an `sh` script. `docker` uses the machine's own API."
     )]
     Ssh {
-        /// The machine
+        /// Machine name
         name: String,
         /// Command to run [default: a shell]
         #[arg(trailing_var_arg = true)]
@@ -54,10 +54,10 @@ pub(crate) enum MachineCommand {
     /// Show a machine in detail
     #[command(after_help = "Examples:\n  pontoon machine inspect a")]
     Inspect {
-        /// The machine
+        /// Machine name
         name: String,
     },
-    /// Shut machines down; on a server, only its node
+    /// Shut down machines. On a remote server, this only stops the node
     #[command(after_help = "Examples:\n  pontoon machine stop a")]
     Stop(MachineNames),
     /// Start machines that are stopped
@@ -72,7 +72,7 @@ pub(crate) enum MachineCommand {
     /// Reconnect local machines to the network
     #[command(after_help = "Examples:\n  pontoon machine connect a")]
     Connect(MachineNames),
-    /// Remove local machines with their data; a server leaves its cluster
+    /// Delete local machines and their data, or remove a remote server from its cluster
     #[command(
         after_help = "Examples:\n  pontoon machine rm a b c\n  pontoon machine rm --all\n  pontoon machine rm --purge d      also uninstalls Pontoon from the server"
     )]
@@ -141,12 +141,12 @@ pub(crate) enum HelloCommand {
     Store {
         /// The directory; only one store can use it at a time
         dir: PathBuf,
-        /// A file that only one store may lock, whatever its directory. Another one adds its pod to
-        /// FILE.refused and exits
+        /// Lock file shared by stores in any directory. If it's already locked, the store adds its
+        /// pod name to FILE.refused and exits
         #[arg(long, value_name = "FILE")]
         witness: Option<PathBuf>,
     },
-    /// Move the values in the list `tasks` of a store to its list `done`, until there are none
+    /// Move values from a store's `tasks` list to its `done` list, until none are left
     #[command(after_help = "Examples:\n  pontoon hello work http://queue")]
     Work {
         /// URL of the store, http://HOST[:PORT]

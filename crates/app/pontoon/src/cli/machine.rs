@@ -10,19 +10,19 @@ use super::values::{cpus, megabytes, number, ssh_host};
 /// Options of `machine create`.
 #[derive(Args)]
 pub(crate) struct NewMachine {
-    /// Names of the machines; each becomes its node's name
+    /// Machine names, which are also used as node names
     #[arg(required = true, value_name = "NAME")]
     pub names: Vec<String>,
-    /// Driver of the machines [default: local; with --ssh-host ssh]
+    /// Machine driver [default: local, or ssh with --ssh-host]
     #[arg(long, short, value_enum, value_name = "DRIVER")]
     pub driver: Option<MachineDriver>,
-    /// CPUs that each local machine can use, with everything in it [default: all]
+    /// Total CPU limit for each local machine [default: all]
     #[arg(long, value_name = "CPUS", value_parser = cpus)]
     pub cpus: Option<u32>,
-    /// Memory that each local machine can use, with everything in it [default: all]
+    /// Total memory limit for each local machine [default: all]
     #[arg(long, value_name = "MB", value_parser = megabytes)]
     pub memory: Option<u32>,
-    /// Size of a disk for each local machine's data [default: the computer's disk]
+    /// Data disk size for each local machine [default: use this computer's disk]
     #[arg(long, value_name = "MB", value_parser = megabytes)]
     pub disk: Option<u32>,
     #[command(flatten)]
@@ -34,10 +34,10 @@ pub(crate) struct NewMachine {
 /// How to reach a server.
 #[derive(Args)]
 pub(crate) struct SshOptions {
-    /// Server to install a node on: its address, or a host of your ssh configuration
+    /// Server to install a node on, as an address or a host from your SSH config
     #[arg(long, alias = "generic-ip-address", value_name = "HOST", value_parser = ssh_host, conflicts_with_all = ["cpus", "memory", "disk"])]
     pub ssh_host: Option<String>,
-    /// User there: root, or one who can use sudo without a password [default: ssh's]
+    /// SSH user, who must be root or have passwordless sudo [default: from your SSH config]
     #[arg(
         long,
         alias = "generic-ssh-user",
@@ -46,13 +46,13 @@ pub(crate) struct SshOptions {
         value_parser = ssh_host
     )]
     pub ssh_user: Option<String>,
-    /// Port of its ssh server [default: ssh's]
+    /// SSH port [default: from your SSH config]
     #[arg(long, alias = "generic-ssh-port", value_name = "PORT", requires = "ssh_host", value_parser = number::<u16>)]
     pub ssh_port: Option<u16>,
-    /// Pontoon for the server's architecture; repeat it to offer several [default: this binary]
+    /// Pontoon binary for the server's architecture (repeatable) [default: this binary]
     #[arg(long, value_name = "FILE", requires = "ssh_host")]
     pub binary: Vec<PathBuf>,
-    /// File with the private key [default: ssh's]
+    /// SSH private key file [default: from your SSH config]
     #[arg(long, alias = "generic-ssh-key", value_name = "FILE", requires = "ssh_host")]
     pub ssh_key: Option<PathBuf>,
 }
@@ -62,7 +62,7 @@ pub(crate) struct SshOptions {
 pub(crate) enum MachineDriver {
     /// Namespaces on this computer
     Local,
-    /// A server that is reached by ssh
+    /// A remote server, over SSH
     #[value(alias = "generic")]
     Ssh,
 }
@@ -71,12 +71,12 @@ pub(crate) enum MachineDriver {
 #[derive(Args)]
 #[command(group = ArgGroup::new("environment").args(["name", "unset"]).required(true))]
 pub(crate) struct MachineEnvironment {
-    /// The machine
+    /// Machine name
     pub name: Option<String>,
     /// Unset the variables instead
     #[arg(long, short)]
     pub unset: bool,
-    /// The shell that reads them [default: that of $SHELL]
+    /// Shell to print commands for [default: $SHELL]
     #[arg(long, value_enum, value_name = "SHELL")]
     pub shell: Option<ShellName>,
 }
@@ -93,16 +93,16 @@ pub(crate) enum ShellName {
 /// Options of `machine scp`.
 #[derive(Args)]
 pub(crate) struct MachineCopy {
-    /// File to copy; NAME:PATH is one on a machine
+    /// File to copy. Use NAME:PATH for a file on a machine
     #[arg(value_name = "[NAME:]SOURCE")]
     pub source: String,
     /// Where to copy it
     #[arg(value_name = "[NAME:]TARGET")]
     pub target: String,
-    /// Copy directories with their content
+    /// Copy directories recursively
     #[arg(long, short)]
     pub recursive: bool,
-    /// Print no progress
+    /// Don't show progress
     #[arg(long, short)]
     pub quiet: bool,
 }
@@ -117,7 +117,7 @@ pub(crate) struct MachineRemoval {
     /// Remove all local machines in this data directory
     #[arg(long)]
     pub all: bool,
-    /// Remove a server even if it does not answer, or its cluster does not let it leave
+    /// Remove a server even if it doesn't respond or the cluster won't let it leave
     #[arg(long, short)]
     pub force: bool,
     /// Also uninstall Pontoon from a server, with its data

@@ -6,7 +6,7 @@ use pontoon_discovery::services::PortProtocol;
 /// Commands on NetworkPolicies.
 #[derive(Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Say whether a connection is allowed, and which policy decides that
+    /// Show whether a connection is allowed, and which policy applies
     #[command(
         after_help = "Examples:\n  pontoon policy explain web-0 shop/db-0 --port 5432\n  pontoon policy explain web-0 dns --port 53/udp\n  pontoon policy explain 192.0.2.7 web-0 --port 8080"
     )]
@@ -18,12 +18,12 @@ pub(crate) enum PolicyCommand {
 pub(crate) struct PolicyQuestion {
     /// The client: [NAMESPACE/]NAME of a pod, service or application, or an IPv4 address
     pub client: String,
-    /// The server: the same, or `dns` for the cluster's DNS
+    /// The server, in the same format as the client, or `dns` for cluster DNS
     pub server: String,
-    /// The server's port; that of the pod, not that of its Service
+    /// Port on the server's pod, not the Service port
     #[arg(long, short, value_name = "PORT[/tcp|/udp|/sctp]", value_parser = port)]
     pub port: (u16, PortProtocol),
-    /// Namespace of pods that are given without one
+    /// Namespace for pod names that don't include a namespace
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
 }

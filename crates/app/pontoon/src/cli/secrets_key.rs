@@ -18,7 +18,7 @@ pub(crate) enum SecretsKeyCommand {
     Disable,
     /// Remove an unused key from all managers
     #[command(
-        after_help = "Examples:\n  pontoon secrets-key rm 3f0c                       the beginning of a key in `pontoon secrets-key status`\n  pontoon secrets-key rm 3f0c --delete-secrets      after the loss of the key"
+        after_help = "Examples:\n  pontoon secrets-key rm 3f0c                       a key prefix from `pontoon secrets-key status`\n  pontoon secrets-key rm 3f0c --delete-secrets      if the key is lost"
     )]
     Rm {
         /// The key, or its first digits

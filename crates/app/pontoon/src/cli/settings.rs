@@ -11,20 +11,20 @@ pub(crate) enum SettingsCommand {
     Ls,
     /// Change settings
     #[command(
-        after_help = "Examples:\n  pontoon settings set failover-delay=10s snapshot-retention=10\n  pontoon settings set encryption=true    tries the tunnel first"
+        after_help = "Examples:\n  pontoon settings set failover-delay=10s snapshot-retention=10\n  pontoon settings set encryption=true    tests the tunnel first"
     )]
     Set {
         /// The settings with their new values
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = assignment)]
         settings: Vec<(Setting, String)>,
-        /// Turn encryption on without trying the tunnel first
+        /// Turn on encryption without testing the tunnel first
         #[arg(long)]
         force: bool,
     },
-    /// Give settings their defaults again
+    /// Reset settings to their defaults
     #[command(after_help = "Examples:\n  pontoon settings unset failover-delay")]
     Unset {
-        /// The settings
+        /// Settings to reset
         #[arg(required = true, value_name = "NAME", value_parser = Setting::named)]
         settings: Vec<Setting>,
     },

@@ -31,7 +31,7 @@ pub(crate) enum SnapshotCommand {
     /// Save a snapshot of the store, which includes the cluster's secrets (on a manager)
     #[command(after_help = "Examples:\n  pontoon store snapshot save /backup/pontoon.snap")]
     Save {
-        /// The file, which must not exist
+        /// File to create. It must not already exist
         file: PathBuf,
     },
     /// Verify a snapshot and show its revision, size and hash
@@ -47,20 +47,20 @@ pub(crate) enum SnapshotCommand {
     Restore {
         /// Snapshot from `pontoon store snapshot save`, or from `etcdctl snapshot save` on Pontoon
         file: PathBuf,
-        /// The manager's name [default: the host name]
+        /// Manager name [default: the hostname]
         #[arg(long, env = "PONTOON_NODE_NAME", hide_env_values = true, value_name = "NAME", value_parser = super::values::node_name)]
         node_name: Option<String>,
-        /// The manager's address [default: that of the node with this name in the snapshot]
+        /// Manager address [default: the address for this node name in the snapshot]
         #[arg(long, value_name = "ADDR")]
         advertise_addr: Option<IpAddr>,
-        /// The file secrets.keys of a manager, for encrypted Secrets [default: secrets.keys in the
-        /// data directory]
+        /// A manager's secrets.keys file, for encrypted Secrets [default: secrets.keys in the data
+        /// directory]
         #[arg(long, value_name = "FILE")]
         secrets_keys: Option<PathBuf>,
         /// Delete the Secrets whose key is lost
         #[arg(long)]
         delete_secrets: bool,
-        /// Set the state in the data directory aside; its volumes and images stay
+        /// Move the existing state in the data directory aside. Volumes and images are kept
         #[arg(long)]
         replace: bool,
     },

@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 /// Commands on users of the Kubernetes API.
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
-    /// Print a kubeconfig for a user, and give the user a role
+    /// Add a user with a role, and print their kubeconfig
     #[command(
-        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve --role edit --namespace shop --file eve.yaml\n  pontoon user add eve --group devs --role view\n\nThe roles are ClusterRoles: `kubectl get clusterroles` lists them. Of the default ones, view reads applications, edit also changes them and reads Secrets, admin also gives others permissions, and cluster-admin can do everything."
+        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve --role edit --namespace shop --file eve.yaml\n  pontoon user add eve --group devs --role view\n\nThe roles are ClusterRoles: `kubectl get clusterroles` lists them. Among the default roles, view reads applications, edit also changes them and reads Secrets, admin also gives others permissions, and cluster-admin can do everything."
     )]
     Add(NewUserOptions),
     /// List the users with their roles
@@ -18,7 +18,7 @@ pub(crate) enum UserCommand {
     /// Remove a user: revoke the certificates, close their connections and delete the role bindings
     #[command(after_help = "Examples:\n  pontoon user rm eve")]
     Rm {
-        /// The user's name
+        /// Username
         name: String,
     },
 }
@@ -26,22 +26,22 @@ pub(crate) enum UserCommand {
 /// Options of `user add`.
 #[derive(Args)]
 pub(crate) struct NewUserOptions {
-    /// The user's name
+    /// Username
     pub name: String,
-    /// A ClusterRole that the user gets [default: none]
+    /// ClusterRole to give the user [default: none]
     #[arg(long)]
     pub role: Option<String>,
-    /// The namespace in which the user gets the role [default: the whole cluster]
+    /// Limit the role to this namespace [default: the whole cluster]
     #[arg(long, short, requires = "role")]
     pub namespace: Option<String>,
-    /// A group of the user, which can have roles of its own
+    /// Group to add the user to. Groups can have their own roles
     #[arg(long)]
     pub group: Option<String>,
-    /// Server of the current context: a manager's name, or another address of the API, such as a
-    /// load balancer's
+    /// Server for the current context: a manager name, or another API address such as a load
+    /// balancer
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
-    /// Write the kubeconfig to a file that only you can read, and replace that if it exists
+    /// Write the kubeconfig to a file that only you can read, overwriting any existing file
     /// [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,

@@ -20,19 +20,18 @@ pub(crate) struct PortMapping {
 /// Options of `run`.
 #[derive(Args)]
 pub(crate) struct RunOptions {
-    /// The application's name
+    /// App name
     pub name: String,
-    /// The image
+    /// Image to run
     #[arg(long, default_value = DEMO_IMAGE)]
     pub image: String,
-    /// Number of pods
+    /// Number of replicas
     #[arg(long, default_value_t = 1, value_parser = replicas, allow_negative_numbers = true)]
     pub replicas: u32,
-    /// Port of the service, and the container's if it differs, PORT[:CONTAINER-PORT]
+    /// Service port and optional container port, as PORT[:CONTAINER-PORT]
     #[arg(long, value_name = "PORT[:PORT]", value_parser = ports)]
     pub port: Option<PortMapping>,
-    /// Port to open on every node, any that is free, and the container's if it differs,
-    /// PORT[:CONTAINER-PORT][/udp]; repeatable
+    /// Publish any free port on every node, as PORT[:CONTAINER-PORT][/udp] (repeatable)
     #[arg(
         long,
         short = 'p',
@@ -44,7 +43,7 @@ pub(crate) struct RunOptions {
     /// Also expose the port on every node (NodePort)
     #[arg(long, requires = "port")]
     pub node_port: bool,
-    /// Serve the port at https://NAME on every node; repeatable
+    /// Serve the port at https://NAME on every node (repeatable)
     #[arg(
         long,
         value_name = "NAME",
@@ -53,7 +52,7 @@ pub(crate) struct RunOptions {
         conflicts_with = "publish"
     )]
     pub host: Vec<String>,
-    /// Environment variable, NAME=VALUE; repeatable
+    /// Environment variable, NAME=VALUE (repeatable)
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = label)]
     pub env: Vec<(String, String)>,
     /// Namespace
@@ -69,14 +68,14 @@ pub(crate) struct RunOptions {
 /// Whether and how long `run` waits until the application works.
 #[derive(Args, Default)]
 pub(crate) struct WaitOptions {
-    /// Wait until the application and its site work, and fail with the cause if they do not; the
-    /// default on a terminal
+    /// Wait until the app and its site are working, or fail with the cause. This is the default on
+    /// a terminal
     #[arg(long)]
     pub wait: bool,
-    /// Return as soon as a container has started; the default elsewhere
+    /// Return as soon as a container has started. This is the default without a terminal
     #[arg(long, conflicts_with_all = ["wait", "wait_timeout"])]
     pub no_wait: bool,
-    /// Wait, and give an application that starts slowly this long
+    /// Wait up to this long for the app to start
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub wait_timeout: Option<u32>,
 }
@@ -93,7 +92,8 @@ pub(crate) enum ServiceCommand {
     /// List the services
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon service ls")]
     Ls(NamespaceOptions),
-    /// Remove services of stacks, or the Deployment, Service and own Ingress of other applications
+    /// Remove a service from a stack, or remove a standalone app's Deployment, Service and own
+    /// Ingress
     #[command(after_help = "Examples:\n  pontoon service rm shop_worker hello")]
     Rm {
         /// Names of the services or applications
