@@ -94,7 +94,7 @@ function bar(problems) {
 }
 
 function pulse() {
-  const [state, words] = link.isCutOff ? ['failing', 'Cut off']
+  const [state, words] = link.isCutOff ? ['failing', 'Disconnected']
     : link.cluster?.noQuorum ? ['warning', 'Read-only'] : link.cluster ? ['fine', 'Live'] : ['pending', 'Connecting'];
   return html`<span class="pulse ${state}" title="Manager ${access.session?.manager}">${words}</span>`;
 }
@@ -108,20 +108,20 @@ function warning() {
     const here = (/** @type {string} */ url) =>
       Object.assign(new URL(url, location.href), { pathname: location.pathname, search: location.search }).href;
     const isUp = (/** @type {string} */ name) => link.cluster?.managers.find((m) => m.name === name)?.isUp !== false;
-    return banner('failing', `Cut off from manager ${session.manager}.`,
-      `${link.at ? `This is how things were at ${time(link.at)}, ${age(link.at)} ago.` : ''} ${link.refusal || 'Trying again.'}`,
+    return banner('failing', `Disconnected from manager ${session.manager}.`,
+      `${link.at ? `Showing data from ${time(link.at)}, ${age(link.at)} ago.` : ''} ${link.refusal || 'Trying again.'}`,
       session.others.toSorted((a, b) => +isUp(b.name) - +isUp(a.name))
-        .map(({ name, url }) => html`<a class="button" href=${here(url)}>Go on at ${name}</a>`));
+        .map(({ name, url }) => html`<a class="button" href=${here(url)}>Switch to ${name}</a>`));
   }
   if (isCatalogOnly && consul.lostAt) {
-    return banner('failing', 'Cut off from this node.', `It stopped responding at ${time(consul.lostAt)}. Trying again.`);
+    return banner('failing', 'Disconnected from this node.', `It stopped responding at ${time(consul.lostAt)}. Trying again.`);
   }
   if (!link.cluster?.noQuorum) {
-    return link.cluster?.rehearsal ? banner('warning', 'This cluster is a rehearsal;', `${link.cluster.rehearsal}.`) : '';
+    return link.cluster?.rehearsal ? banner('warning', 'This cluster is a disaster recovery drill;', `${link.cluster.rehearsal}.`) : '';
   }
   const down = link.cluster.managers.filter((manager) => !manager.isUp).map((manager) => manager.name);
   return banner('warning', `No quorum${down.length ? `: ${down.join(' and ')} ${down.length > 1 ? 'are' : 'is'} missing` : ''}.`,
-    'You see what this manager knew last, and nothing can be changed.',
+    'You’re seeing this manager’s last known state, and can’t make changes.',
     html`<details><summary>What to do</summary>${prose(link.cluster.noQuorum)}</details>`);
 }
 
@@ -132,13 +132,13 @@ function door() {
   document.title = 'Sign in · Pontoon';
   const content = session && offer
     ? html`<h1>You are signed in as ${session.user}</h1>
-      <p>This link signs in anew, perhaps as another user. Use it only if you have asked for it.</p>${failure(refusal)}
-      <div class="buttons"><button class="primary" @click=${declineLink}>Stay ${session.user}</button>
+      <p>This link starts a new session, possibly as a different user. Only use it if you requested it.</p>${failure(refusal)}
+      <div class="buttons"><button class="primary" @click=${declineLink}>Continue as ${session.user}</button>
         <button @click=${() => useLink(offer)}>Use the link</button></div>`
     : isSignedOut
-      ? html`<h1>${refusal ? 'This link does not sign in' : 'Sign in'}</h1>${failure(refusal || issuerError || error)}
+      ? html`<h1>${refusal ? 'This sign-in link didn’t work' : 'Sign in'}</h1>${failure(refusal || issuerError || error)}
         ${issuer && html`<div class="buttons"><button class="primary" @click=${goToIssuer}>Sign in with ${issuer.split('/')[2]}</button></div>`}
-        <p>${issuer ? 'Or run' : 'Run'} this on a manager. It prints a link that signs in once.</p>${command('pontoon ui')}`
+        <p>${issuer ? 'Or run' : 'Run'} this command on a manager to get a one-time sign-in link.</p>${command('pontoon ui')}`
       : html`<h1>No connection</h1>${failure(error)}<button @click=${() => renew()}>Try again</button>`;
   return html`<main class="door"><div><img src=${LOGO} alt="Pontoon">${content}
     <p class="quiet" role="status">${notice.text}</p></div></main>`;

@@ -29,7 +29,7 @@ export async function work(path, json, report) {
       if (progress) report(progress);
     }
   }
-  throw new Error('The manager stopped answering before the work was done.');
+  throw new Error('The manager stopped responding before the operation finished.');
 }
 
 /** The last answer, so that buttons do not flicker. @type {boolean | undefined} */

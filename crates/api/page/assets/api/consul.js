@@ -29,7 +29,7 @@ export const consulAllows = (right) => isCatalogOnly || Boolean(access.session?.
 /** @param {string} path Below /v1/. @param {Options} [options] */
 export async function askConsul(path, options) {
   // The browser would resolve these, and the request would be about something else.
-  if (/(^|\/)\.\.?(\/|\?|$)/.test(path)) throw new Error('A name with the part “.” or “..” cannot be used in the page.');
+  if (/(^|\/)\.\.?(\/|\?|$)/.test(path)) throw new Error('The dashboard doesn’t support names with a “.” or “..” segment.');
   return request(`/v1/${path}`, { ...options, headers: consul.token ? { 'X-Consul-Token': consul.token } : {} });
 }
 
@@ -95,7 +95,7 @@ export const checkRow = (check) => ({
   name: check.ServiceName || check.Node,
   state: stateOf(check.Status),
   status: check.Status,
-  cause: `${check.Name} on ${check.Node}: ${check.Output.slice(0, 300) || 'it has not passed, and has no output.'}`,
+  cause: `${check.Name} on ${check.Node}: ${check.Output.slice(0, 300) || 'the check hasn’t passed and has no output.'}`,
   check,
 });
 

@@ -52,7 +52,7 @@ export async function request(path, options = {}) {
   const signal = limits.length > 1 ? AbortSignal.any(limits) : limits[0];
   // A redirect would lead a write to another key.
   const response = await fetch(path, { method, headers, body, signal, redirect: 'error', cache: 'no-store' })
-    .catch(() => Promise.reject(new Refusal(0, 'The manager does not respond.')));
+    .catch(() => Promise.reject(new Refusal(0, 'The manager isn’t responding.')));
   if (response.ok || accept?.includes(response.status)) return response;
   throw new Refusal(response.status, messageOf(await response.text()) || `Error ${response.status}`);
 }
@@ -79,7 +79,7 @@ export async function textOf(response) {
   let text = '';
   for await (const chunk of chunks(response)) {
     text += chunk;
-    if (text.length > BODY_BYTES_MAX) throw new Refusal(413, 'This is too much to show: over 32 MiB.');
+    if (text.length > BODY_BYTES_MAX) throw new Refusal(413, 'The response is too large to display (over 32 MiB).');
   }
   return text;
 }

@@ -69,8 +69,8 @@ async function returnFromIssuer() {
   history.replaceState(null, '', from);
   dispatchEvent(new PopStateEvent('popstate'));
   try {
-    if (!verifier) throw new Error('This tab has not begun a sign-in.');
-    if (error) throw new Error(`The issuer has refused: ${error.slice(0, 40)}`);
+    if (!verifier) throw new Error('Sign-in wasn’t started in this tab.');
+    if (error) throw new Error(`The identity provider refused the sign-in: ${error.slice(0, 40)}`);
     accept(await requestJson(PATH, { method: 'POST', json: { code, state, verifier } }), true);
     redraw();
   } catch (refusal) {
@@ -119,7 +119,7 @@ export async function signOut() {
   const { status } = await request(PATH, { method: 'DELETE', accept: [401] });
   storeKey('');
   if (status !== 202) return location.assign('/ui/');
-  const error = 'You are signed out at this manager. The others learn of it once they have a quorum.';
+  const error = 'You are signed out on this manager. The other managers will sign you out once they have a quorum.';
   Object.assign(access, { session: undefined, isSignedOut: true, refusal: '', error });
   redraw();
 }

@@ -122,8 +122,8 @@ export async function changeStack({ namespace, name }, change, { isNew, isDryRun
   for (let tries = 1; ; tries += 1) {
     const found = await findStack({ namespace, name });
     if (found?.metadata.deletionTimestamp) throw new Error(`${name} is being removed.`);
-    if (found && isNew) throw new Error(`The stack ${name} exists already. Choose another name.`);
-    if (!found && !isNew) throw new Error(`Somebody has removed ${name}.`);
+    if (found && isNew) throw new Error(`The stack ${name} already exists. Choose another name.`);
+    if (!found && !isNew) throw new Error(`Someone removed ${name}.`);
 
     /** @type {Stack & {apiVersion?: string, kind?: string}} */
     const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { namespace, name }, spec: { version: {} } };

@@ -35,7 +35,7 @@ export function detail(ref) {
 
 /** @param {Ref} ref @param {{value?: unknown, error?: Error}} watched */
 const missing = (ref, { value, error }) => html`${head(html`<b>${cut(ref.name, 300)}</b>`, kindWord(ref))}
-  ${failure(error) || (value === undefined ? loading : empty('It is not there', 'It has been removed, or the token may not read it.'))}`;
+  ${failure(error) || (value === undefined ? loading : empty('Not found', 'It was removed, or your token doesn’t have permission to read it.'))}`;
 
 /** @param {Check[]} checks */
 function checkTable(checks) {
@@ -98,7 +98,7 @@ function session(ref) {
   const held = keysBelow('').entries.value?.filter((entry) => entry.Session === own.ID);
   const destroy = {
     label: 'Invalidate', title: 'Invalidate this session?', isDangerous: true,
-    body: () => html`<p>The keys that it holds are ${own.Behavior === 'delete' ? 'deleted' : 'released'}, also if its owner still works.</p>`,
+    body: () => html`<p>Keys held by this session will be ${own.Behavior === 'delete' ? 'deleted' : 'released'}, even if the owner is still running.</p>`,
     command: () => `curl -X PUT 127.0.0.1:8500/v1/session/destroy/${id}`,
     async run() {
       await askConsul(`session/destroy/${id}`, { method: 'PUT' });

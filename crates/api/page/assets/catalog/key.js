@@ -15,7 +15,7 @@ import { keyPath } from './rows.js';
 /** @import { Draft } from '../parts/editor.js' */
 /** @import { Entry } from './rows.js' */
 
-const CHANGED = 'Somebody has changed this key meanwhile, so nothing was written.';
+const CHANGED = 'Someone else changed this key, so your change wasn’t saved.';
 
 /** @param {string} name */
 export function key(name) {
@@ -30,9 +30,9 @@ export function key(name) {
     const isStale = draft.version !== String(entry?.ModifyIndex);
     return html`${head(title, 'Key')}<div class="toolbar">${actionButton(save(name, draft, entry, text ?? ''), 'primary')}
       <button @click=${() => discard(draftKey)}>Discard</button></div>
-      ${isStale ? failure('Somebody has changed this key since you began. Your text is kept, and you see both before you replace theirs.') : ''}${editor('Value', draft)}`;
+      ${isStale ? failure('Someone else changed this key while you were editing. Your text is kept, and you can compare both versions before saving.') : ''}${editor('Value', draft)}`;
   }
-  if (!entry) return html`${head(title, 'Key')}${failure(error) || (value === null ? empty('It is not there', 'It has been deleted, or never was.') : loading)}`;
+  if (!entry) return html`${head(title, 'Key')}${failure(error) || (value === null ? empty('Not found', 'It was deleted or never existed.') : loading)}`;
   const edit = () => {
     drafts.set(draftKey, { base: text ?? '', text: text ?? '', version: String(entry.ModifyIndex) });
     focusSoon('#detail .editor');
@@ -41,7 +41,7 @@ export function key(name) {
     ? html`${text === undefined ? '' : html`<button ?disabled=${!isWritable()} @click=${edit}>Edit</button>`}${actionButton(remove(entry))}` : '';
   return html`${head(title, 'Key', buttons)}${scrolling(html`
     <div class="card"><header><h3>Value</h3>${text ? iconButton('copy', 'Copy the value', () => copy(text)) : ''}</header>
-      ${text ? html`<pre>${text}</pre>` : html`<p class="quiet">${text === '' ? 'It is empty.' : 'It is not text.'}</p>`}</div>
+      ${text ? html`<pre>${text}</pre>` : html`<p class="quiet">${text === '' ? 'The value is empty.' : 'The value is binary data.'}</p>`}</div>
     ${section('Details', facts([
       ['Size', bytes(Math.floor(0.75 * (entry.Value ?? '').replace(/=+$/, '').length))],
       ['Locked by', entry.Session && refLink({ kind: 'Session', namespace: '', name: entry.Session })],
@@ -101,7 +101,7 @@ export function newKey(folder) {
     command: () => putCommand(name || 'KEY', 0, draft.text),
     async run() {
       if (/(^|\/)\.{0,2}\/|(^|\/)\.\.?$/.test(name)) throw new Error('No part of a key may be empty, “.” or “..”.');
-      if (!await write('PUT', name, 0, draft.text)) throw new Error('This key exists already.');
+      if (!await write('PUT', name, 0, draft.text)) throw new Error('This key already exists.');
       go(linkOpen({ kind: 'Key', namespace: '', name }));
       return 'Created the key';
     },

@@ -38,28 +38,28 @@ const SECTIONS = {
   services: {
     title: 'Services', list: rows.services,
     columns: [name('Service', (row) => html`<b>${cut(row.title ?? row.name, 300)}</b>`), { ...status, title: 'Instances' }, text('Source', 0, 1, 2, 'quiet'), text('Tags', 1, 3, 1)],
-    lesson: ['No services to see', 'The cluster’s Services appear here by themselves. This registers another:',
+    lesson: ['No services found', 'The cluster’s Services appear here automatically. To register another service, run:',
       'curl -X PUT -d \'{"Name":"db","Port":5432}\' 127.0.0.1:8500/v1/agent/service/register'],
   },
   nodes: {
     title: 'Nodes', list: rows.nodes,
     columns: [name('Node'), status, text('Address', 0, 2, 1, 'mono'), text('Checks', 1, 2, 2)],
-    lesson: ['No nodes to see', 'The token must be allowed to read them.', 'consul catalog nodes'],
+    lesson: ['No nodes found', 'Your token needs permission to read nodes.', 'consul catalog nodes'],
   },
   checks: {
     title: 'Checks', list: rows.checks,
     columns: [name('Service or node'), status, text('Check', 0, 2, 1), text('Node', 1, 1, 3), text('Output', 2, 4, 2, 'mono')],
-    lesson: ['No checks to see', 'The token must be allowed to read their nodes and services.', 'curl 127.0.0.1:8500/v1/health/state/any'],
+    lesson: ['No checks found', 'Your token needs permission to read their nodes and services.', 'curl 127.0.0.1:8500/v1/health/state/any'],
   },
   keys: {
     title: 'Keys', list: rows.keys,
     columns: [keyName, text('Value', 0, 3, 1, 'mono quiet')],
-    lesson: ['No keys here', 'Keys hold settings that apps can watch. Write a first one:', 'pontoon kv put app/colour blue'],
+    lesson: ['No keys here', 'Keys hold settings that apps can watch. To create your first key, run:', 'pontoon kv put app/color blue'],
   },
   locks: {
     title: 'Locks', list: rows.locks,
     columns: [name('Session', (row) => html`<b>${cut(row.texts[0], 200) || row.id}</b>`), text('Holds', 1, 4, 1, 'mono'), text('Node', 2, 1, 2), text('TTL', 3, 1, 3)],
-    lesson: ['No sessions', 'A session holds locks for as long as its owner lives. This runs a command under one:', 'pontoon lock jobs/backup sleep 600'],
+    lesson: ['No sessions', 'A session holds locks while its owner is running. To run a command with a lock:', 'pontoon lock jobs/backup sleep 600'],
   },
 };
 
@@ -73,7 +73,7 @@ export function catalog() {
     ${icon('lock')}<span class="desktop">${consul.token ? 'Token in use' : 'Token'}</span></button>`;
   const top = html`<div class="top">${tabs('Lists', links)}${token}</div>`;
   if (!consulAllows(isKeys || section === 'locks' ? 'readKeys' : 'read')) {
-    return html`${top}${empty('Your roles do not include this', 'Port 8500 of each node shows the catalog with the permissions of a Consul token.')}`;
+    return html`${top}${empty('You don’t have access to this page', 'To browse the catalog with a Consul token, open port 8500 on any node.')}`;
   }
   const { rows: all, error } = list();
   const result = { ...selected(section, all), error: error && !(all && hasStatus(error, 0)) ? error.message : undefined };
@@ -120,7 +120,7 @@ function tokenForm() {
     close();
   };
   return html`<form @submit=${submit}><h2>Consul token</h2>
-    <p>This tab sends it with its requests to the catalog, until it closes. Leave it empty to use none.</p>
+    <p>The token is sent with catalog requests until you close this tab. Leave it empty to browse without a token.</p>
     <label class="entry">Secret<input name="token" type="password" autocomplete="off" pattern="[ -~]*" autofocus></label>
     <footer><button type="button" @click=${close}>Cancel</button><button class="primary">Use</button></footer></form>`;
 }

@@ -130,7 +130,7 @@ export function lazy(name, fetch, view) {
   }
   if (entry.module) return view(/** @type {M} */ (entry.module));
   if (!entry.hasFailed) return loading;
-  return html`<p class="note">This part of the page did not load.
+  return html`<p class="note">This part of the dashboard failed to load.
     <button @click=${() => location.reload()}>Reload</button></p>`;
 }
 

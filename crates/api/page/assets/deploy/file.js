@@ -46,11 +46,11 @@ export function fromFile(values) {
   const namespaces = [...new Set([namespace, ...(link.cluster?.namespaces ?? [])])].sort().map((its) => [its]);
   return {
     fields: html`${editor('Compose file or manifest', draft, `# A Compose file or a manifest\n${EXAMPLE}`)}
-      <label class="entry" ?hidden=${!isCompose}>Variables, as in .env${editor('Variables, as in .env', variables, 'DB_PASSWORD=…')}</label>
+      <label class="entry" ?hidden=${!isCompose}>Environment variables (.env format)${editor('Environment variables (.env format)', variables, 'DB_PASSWORD=…')}</label>
       ${beside(isCompose ? nameField(values, named) : '', pick('Namespace', values, 'namespace', namespaces,
-        isCompose && !isStack && knowsRules(namespace) ? 'The cluster does not keep this file, since your roles include no stacks there.' : ''))}
-      ${isCompose && NEEDS_FILES.test(draft.text) ? html`<p class="note">Pasted text has no files beside it. If it needs some, write
-        their content into it, deploy it from Git, or run the command below in its directory.</p>` : ''}
+        isCompose && !isStack && knowsRules(namespace) ? 'This file won’t be saved, because you don’t have access to stacks in this namespace.' : ''))}
+      ${isCompose && NEEDS_FILES.test(draft.text) ? html`<p class="note">A pasted Compose file can’t read other files. Either put
+        their contents inline, deploy from Git, or run the command below in your project directory.</p>` : ''}
       <div id="plan" class="plan" role="status">${plan?.view()}</div>`,
     command: isStack ? `pontoon deploy --name ${argumentOf({ namespace, name: name || 'NAME' })}${envFlags(variableNames(variables.text))}`
       : isCompose ? `pontoon compose${values.name ? ` -p ${quote(values.name)}` : ''} -f FILE up`
@@ -84,7 +84,7 @@ async function checkStack(name, { text, namespace, variables }) {
   });
   const { services, notices } = await checkVersion(stack, after(present?.version));
   const warnings = [
-    ...(present ? [`This replaces the version of ${name}${present.git ? ', until its branch has a new commit' : ''}.`] : []), ...notices];
+    ...(present ? [`This replaces the version of ${name}${present.git ? ', until the next commit' : ''}.`] : []), ...notices];
   const write = (/** @type {WriteOptions} */ options) => deployChange(stack, (spec) => (spec.version = after(spec.version)), { ...options, isNew: !present });
   const before = present?.version.files?.[FILE];
   /** @type {ReturnType<typeof propose> | undefined} */

@@ -14,7 +14,7 @@ import { fullName, tell } from '../parts/pieces.js';
 /** @typedef {Converted['objects'][number] & {state?: State, words?: string}} Step */
 
 /** @param {Step} step */
-function line({ object, state = 'unknown', words = 'waits' }) {
+function line({ object, state = 'unknown', words = 'waiting' }) {
   const { namespace = '', name = '', annotations } = /** @type {Partial<Ref> & {annotations?: Record<string, string>}} */ (object.metadata ?? {});
   return html`<li>${fullName({ kind: '', namespace, name, title: annotations?.['pontoon.io/docker-name'] })} <small>${String(object.kind)}</small>${mark(state, words)}</li>`;
 }
@@ -40,7 +40,7 @@ export async function checkObjects(json, show) {
   for (const step of steps) {
     try {
       const { status } = await send(step, true);
-      Object.assign(step, status === 201 ? { state: 'fine', words: 'new' } : { state: 'warning', words: 'exists, and is updated' });
+      Object.assign(step, status === 201 ? { state: 'fine', words: 'new' } : { state: 'warning', words: 'exists, will be updated' });
     } catch (error) {
       // A dry run does not make the namespace or network that a later object needs.
       const { message } = asError(error);
@@ -61,7 +61,7 @@ async function apply(steps) {
       redraw();
     } catch (error) {
       Object.assign(step, { state: 'failing', words: asError(error).message });
-      throw new Error('The objects before this one are deployed; those after it are not.', { cause: error });
+      throw new Error('The deploy stopped at this object. Only the objects before it were deployed.', { cause: error });
     }
   }
   close();

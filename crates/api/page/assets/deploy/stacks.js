@@ -36,8 +36,8 @@ export function showStack(stack) {
 }
 
 /** @param {Values} values @param {string} otherwise The name if the field stays empty. */
-export const nameField = (values, otherwise) => field('Name of the stack', values, 'name', {
-  isRequired: !otherwise, example: otherwise, pattern: '[a-z0-9]([a-z0-9_\\-]*[a-z0-9])?', hint: 'Small letters, digits, - and _.',
+export const nameField = (values, otherwise) => field('Stack name', values, 'name', {
+  isRequired: !otherwise, example: otherwise, pattern: '[a-z0-9]([a-z0-9_\\-]*[a-z0-9])?', hint: 'Lowercase letters, digits, - and _.',
 });
 
 /** The name of a new stack, and its namespace. @param {Values} values @param {string} otherwise */
@@ -57,11 +57,11 @@ const nameAfter = (text = '') => (text.replace(/\/+$/, '').split('/').pop() ?? '
 
 /** @param {Values} values @param {string} portHint @param {boolean} needsPort */
 const siteFields = (values, portHint, needsPort) => beside(
-  field('Host name', values, 'host', { pattern: HOST_PATTERN, example: 'app.example.com', hint: 'Optional. Every node serves it over HTTPS.' }),
+  field('Domain', values, 'host', { pattern: HOST_PATTERN, example: 'app.example.com', hint: 'Optional. Every node serves it over HTTPS.' }),
   field('Port', values, 'port', { type: 'port', isRequired: needsPort, hint: portHint }));
 
 /** @param {Values} values */
-const variablesField = (values) => field('Variables', values, 'variables', { type: 'lines', example: 'NAME=VALUE, one in each line' });
+const variablesField = (values) => field('Environment variables', values, 'variables', { type: 'lines', example: 'NAME=VALUE, one per line' });
 
 /** Proposes a new stack. @param {() => StackName} stack @param {() => Version} version @param {unknown} inputs */
 function create(stack, version, inputs) {
@@ -102,13 +102,13 @@ export function fromTemplate(values) {
         <input type="radio" name="template" .checked=${current(its === template)} @input=${() => (values.template = idOf(its))}>
         <b>${its.title}</b><small>${its.description}${its.source === 'built-in' ? '' : ` From ${its.source}.`}</small></label>`)}</fieldset>
       ${placeFields(values, nameAfter(template.name))}
-      ${asked.length ? beside(asked.map((its) => field(its.kind === 'host' ? 'Host name' : its.name, values, keyOf(its.name), {
+      ${asked.length ? beside(asked.map((its) => field(its.kind === 'host' ? 'Domain' : its.name, values, keyOf(its.name), {
         isRequired: its.default === undefined, example: its.default ?? (its.kind === 'host' ? 'app.example.com' : ''),
         pattern: its.kind === 'host' ? HOST_PATTERN : undefined, hint: its.description,
       }))) : ''}
       ${generated.length || template.note ? html`<p class="note">${prose(template.note?.replaceAll('STACK', stack().name) ?? '')}
-        ${generated.length ? 'Passwords are generated, and show in the stack’s Variables.' : ''}</p>` : ''}
-      ${generated.length ? more('Passwords of your own', generated.map((its) =>
+        ${generated.length ? 'Passwords are generated for you. Find them in the stack’s Variables tab.' : ''}</p>` : ''}
+      ${generated.length ? more('Custom passwords', generated.map((its) =>
         field(its.name, values, keyOf(its.name), { type: 'password', hint: its.description }))) : ''}
       ${more('The Compose file', difference('', template.text.trimEnd()))}${creation.view}`,
     command: `pontoon deploy${flags({ template: template.name, name: values.name, host: values[keyOf(given.find(({ kind }) => kind === 'host')?.name ?? '')] })}`
@@ -116,7 +116,7 @@ export function fromTemplate(values) {
     async run() {
       const volume = generated.some((its) => !values[keyOf(its.name)]) && await oldVolume(stack());
       if (volume) {
-        throw new Error(`The volume ${volume} exists, and a new password would not open its data. Give the old one under “Passwords of your own”, or choose another name.`);
+        throw new Error(`The volume ${volume} already exists, and a new password won’t work with its data. Enter the old password under “Custom passwords”, or choose another name.`);
       }
       await creation.run();
     },
@@ -146,13 +146,13 @@ export function fromImage(values) {
   return {
     fields: html`${field('Image', values, 'image', { isRequired: true, pattern: '\\S+', example: 'nginx:1.27' })}
       ${placeFields(values, nameAfter(values.image))}
-      ${siteFields(values, 'Where the program listens.', Boolean(values.host || values.publish))}
-      ${tick('Open this port on all nodes, to everybody', values, 'publish')}
+      ${siteFields(values, 'The port your app listens on.', Boolean(values.host || values.publish))}
+      ${tick('Make this port public on all nodes', values, 'publish')}
       ${variablesField(values)}
-      ${field('Directory to keep', values, 'data', { pattern: '/[^:]*', example: '/data', hint: 'Optional. It gets a volume; other files end with each task.' })}
+      ${field('Persistent directory', values, 'data', { pattern: '/[^:]*', example: '/data', hint: 'Optional. This directory is stored in a volume. Other files are lost when a replica is replaced.' })}
       ${more(`The stack’s ${FILE}`, difference('', imageFile(values).trimEnd()))}${creation.view}`,
-    command: `pontoon deploy --name ${shown}${envFlags(variableNames(values.variables))}  # beside that ${FILE}`
-      + (values.host ? `\npontoon stack domain ${shown} ${quote(values.host)} ${SERVICE}:${values.port || 'PORT'}` : ''),
+    command: `pontoon deploy --name ${shown}${envFlags(variableNames(values.variables))}  # in the directory with ${FILE}`
+      + (values.host ? `\npontoon domain add --stack ${shown} ${quote(values.host)} ${SERVICE}:${values.port || 'PORT'}` : ''),
     run: creation.run,
   };
 }
@@ -163,11 +163,11 @@ export function fromGit(values) {
   const usualName = () => nameAfter(values.url?.replace(/^[^/]*:/, ''));
   const builds = { kind: 'Build.pontoon.io', plural: 'builds', ...placeOf(values, usualName()) };
   const refusal = knowsRules(values.namespace) && !may('create', builds)
-    ? html`<p>${mark('warning', `Your roles do not allow builds in ${values.namespace}. The role pontoon:deployer does.`)}</p>` : '';
+    ? html`<p>${mark('warning', `You don’t have permission to build in ${values.namespace}. Ask for the pontoon:deployer role.`)}</p>` : '';
   return {
     fields: html`${refusal}${gitFields(values.namespace, values, false)}${placeFields(values, usualName())}
-      ${siteFields(values, 'Empty for the one that the image exposes.', false)}
-      <p class="note">Host name and port are for a Dockerfile; without a host, a free port opens on all nodes. A Compose file names its own.</p>
+      ${siteFields(values, 'Leave empty to use the image’s exposed port.', false)}
+      <p class="note">Domain and port apply to Dockerfile apps. Without a domain, a free port is published on all nodes. For Compose apps, set both in the Compose file.</p>
       ${variablesField(values)}`,
     command: gitCommand(placeOf(values, ''), values) + envFlags(variableNames(values.variables)),
     async run() {

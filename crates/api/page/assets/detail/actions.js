@@ -21,8 +21,8 @@ const NAMES_MAX = 100;
 /** @type {Record<string, string>} */
 const CONSEQUENCES = {
   Pod: 'The containers stop. A pod that belongs to an app is replaced.',
-  PersistentVolumeClaim: 'Its data is deleted, too, unless its class retains it. The data of a named volume of Docker stays.',
-  ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Services and volumes stay.'])),
+  PersistentVolumeClaim: 'The data is also deleted, unless the storage class retains it. Data in named Docker volumes is kept.',
+  ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Services and volumes are kept.'])),
 };
 
 /** Docker's clients know no namespaces, so its name there begins with any but `default`. @param {App} app */
@@ -54,7 +54,7 @@ function scale(app) {
       value=${app.desired} @focus=${(/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select()}
       @input=${(/** @type {Event} */ event) => (replicas = Number(valueOf(event)))}></label>
       ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}
-      ${stack && html`<p class="note">The stack ${stack} then differs from its deployment, and the next one may set this back. To keep it, write <code>deploy.replicas</code> in its file.</p>`}`,
+      ${stack && html`<p class="note">The next deploy of ${stack} may revert this change. To keep the replica count, use <code>pontoon scale</code> or set <code>deploy.replicas</code> in the Compose file.</p>`}`,
     command: () => (swarm ? `docker service scale ${dockerName(app)}=${replicas}` : `${kubectl('scale', app)} --replicas ${replicas}`),
     async run() {
       await patch(`${pathOf(app)}/scale`, { spec: { replicas } });
@@ -67,7 +67,7 @@ function scale(app) {
 const restart = (app) => ({
   label: 'Restart',
   title: `Restart ${nameOf(app)}`,
-  body: () => html`<p>Its ${app.swarm ? 'tasks' : 'pods'} are replaced, as in an update.</p>`,
+  body: () => html`<p>All ${app.swarm ? 'replicas' : 'pods'} will be replaced, just like during an update.</p>`,
   command: () => (app.swarm ? `docker service update --force ${dockerName(app)}` : kubectl('rollout restart', app)),
   async run() {
     const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString().replace(/\.\d+/, '') };
@@ -81,15 +81,15 @@ export function undo(app, { replicaSet, revision, images }) {
   const target = images.join() === app.images.join() ? `revision ${revision}` : images.map(shortImage).join(', ');
   return {
     label: 'Roll back',
-    title: `Return ${nameOf(app)} to ${target}`,
-    body: () => html`<p>Its ${app.swarm ? 'tasks' : 'pods'} get the template of revision ${revision} again.</p>`,
+    title: `Roll back ${nameOf(app)} to ${target}`,
+    body: () => html`<p>All ${app.swarm ? 'replicas' : 'pods'} will use the template from revision ${revision}.</p>`,
     command: () => `${kubectl('rollout undo', app)} --to-revision ${revision}`,
     async run() {
       /** @type {KubeObject} */
       const { spec: { template } } = await requestJson(pathOf({ kind: 'ReplicaSet', namespace: app.namespace, name: replicaSet }));
       delete template.metadata.labels['pod-template-hash'];
       await patch(pathOf(app), [{ op: 'replace', path: '/spec/template', value: template }]);
-      return `Returning ${nameOf(app)} to ${target}`;
+      return `Rolling back ${nameOf(app)} to ${target}`;
     },
   };
 }
@@ -100,8 +100,8 @@ function cordon(node) {
   return {
     label,
     title: `${label} ${node.name}`,
-    body: () => (node.cordoned ? html`<p>It takes new pods again.</p>`
-      : html`<p>It takes no new pods, and keeps those that it has. <code>pontoon node drain ${node.name}</code> moves them, too.</p>`),
+    body: () => (node.cordoned ? html`<p>The node will accept new pods again.</p>`
+      : html`<p>The node will stop accepting new pods. Existing pods keep running. To move them, run <code>pontoon node drain ${node.name}</code>.</p>`),
     command: () => `kubectl ${label.toLowerCase()} ${quote(node.name)}`,
     async run() {
       await patch(pathOf(node), { spec: { unschedulable: node.cordoned ? null : true } });
@@ -127,7 +127,7 @@ export function remove(refs, done) {
     label: 'Delete',
     title: `Delete ${what}?`,
     isDangerous: true,
-    body: () => html`<p>${refs[0].plural ? 'What it owns is deleted, too.' : CONSEQUENCES[refs[0].kind]} This cannot be undone.</p>
+    body: () => html`<p>${refs[0].plural ? 'Any objects it owns are also deleted.' : CONSEQUENCES[refs[0].kind]} This cannot be undone.</p>
       <ul class="names">${refs.slice(0, NAMES_MAX).map((ref) => html`<li>${fullName(ref)} <small>${kindWord(ref)}</small></li>`)}
       ${refs.length > NAMES_MAX ? html`<li>and ${refs.length - NAMES_MAX} more</li>` : ''}</ul>`,
     command: () => removeCommand(refs),

@@ -26,7 +26,7 @@ export function autoscaler(app) {
   return html`${app.autoscale.min} to ${app.autoscale.max} replicas
     ${resources(found?.spec.metrics).map((wanted) => html`<div>${measure(wanted, current)}</div>`)}
     ${hindrance && html`<div>${mark('warning', hindrance.type === 'ScalingLimited'
-      ? 'The load asks for more replicas than the maximum' : `It does not scale: ${cut(hindrance.message ?? '', 500)}`)}</div>`}`;
+      ? 'The current load needs more replicas than the maximum' : `Unable to scale: ${cut(hindrance.message ?? '', 500)}`)}</div>`}`;
 }
 
 /** @param {Ref} app */

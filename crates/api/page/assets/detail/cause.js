@@ -63,7 +63,7 @@ function fit(row, pod) {
       node.fitsIf ?? none]);
   return html`${table(['Node', 'CPU free', 'Memory free', 'Why not', 'Fits if'], cells)}
     ${total > rows.length ? html`<p class="note">and ${count(total - rows.length, 'other node')}</p>` : ''}
-    <div class="buttons">${yamlLink(row, 'Change what it asks')}</div>`;
+    <div class="buttons">${yamlLink(row, 'Edit requirements')}</div>`;
 }
 
 /** @param {Ref} pod @param {Evidence | undefined} evidence */
@@ -76,9 +76,9 @@ function lastLines(pod, evidence) {
   const { value, error } = load(path, async (signal) => (await textOf(await request(path, { signal })))
     .trimEnd().split(/\r?\n/).map((line) => cut(withoutColours(line), 500)).join('\n'), 10_000);
   if (value === undefined) return awaited(error);
-  return html`<p class="label">The last lines of ${container || pod.name}${previous ? ' before it ended' : ''}</p>
-    <pre>${value || 'It wrote nothing.'}</pre>
-    <div class="buttons"><a class="button" href=${linkWith({ tab: 'logs', pod: pod.name, container, previous })}>Whole log</a></div>`;
+  return html`<p class="label">Recent logs from ${container || pod.name}${previous ? ' before it exited' : ''}</p>
+    <pre>${value || 'No log output.'}</pre>
+    <div class="buttons"><a class="button" href=${linkWith({ tab: 'logs', pod: pod.name, container, previous })}>Full log</a></div>`;
 }
 
 /** @param {Row} row */
@@ -95,10 +95,10 @@ function image(row) {
 function moved(node) {
   const moves = changesOf(node).rows.filter((change) => change.from);
   if (!moves.length) return '';
-  return html`<p class="label">Where its pods went</p>
+  return html`<p class="label">Rescheduled pods</p>
     ${table(['New pod', 'What happened', 'Now on', 'Time'], moves.map((move) =>
       [html`<a class="name" href=${linkOpen(move)}>${fullName(move)}</a>`, move.status, nodeLink(move.to), time(move.at)]))}`;
 }
 
 /** @param {Row} service */
-const selector = (service) => facts([['It looks for pods with', labelTags(objectOf(service).value?.spec.selector)]]);
+const selector = (service) => facts([['Pod selector', labelTags(objectOf(service).value?.spec.selector)]]);

@@ -48,6 +48,6 @@ function owned(row) {
   const entries = rows.filter((its) => refText(its) !== refText(row)).map((its) => html`<li>
     <span class="quiet">${kindWord(its)}</span>${shape(its.state)}${refLink(its)}<span class="quiet message">${its.cause ?? its.status}</span></li>`);
   if (!entries.length) return '';
-  return section('It owns', html`<ul class="related">${entries}</ul>
+  return section('Owned objects', html`<ul class="related">${entries}</ul>
     ${total > rows.length ? html`<p class="note">and ${count(total - 1 - entries.length, 'other')}</p>` : ''}`);
 }

@@ -24,7 +24,7 @@ export function data(ref) {
   const config = { ref, isSecret: ref.kind === 'Secret', mayEdit: may('patch', ref) && !object?.immutable, shown, reload };
   if (!object) return awaited(error);
   const entries = Object.entries(object.data ?? {});
-  return html`${object.immutable ? html`<p class="note">It is immutable.</p>` : ''}
+  return html`${object.immutable ? html`<p class="note">This object is immutable.</p>` : ''}
     ${entries.slice(0, KEYS_MAX).map(([key, stored]) => entry(config, key, stored))}
     ${entries.length > KEYS_MAX ? html`<p class="note">The YAML has ${entries.length - KEYS_MAX} more keys.</p>` : ''}
     ${Object.keys(object.binaryData ?? {}).map((key) => html`<div class="card"><header><h3>${key}</h3><small>binary</small></header></div>`)}
@@ -55,7 +55,7 @@ function entry(config, key, stored) {
       ${config.mayEdit ? actionButton(removeKey(config, key)) : ''}`;
   return html`<div class="card" role="group" aria-label=${key}><header><h3 class="mono">${key}</h3><div class="buttons">${buttons}</div></header>
     ${draft ? editor(key, draft)
-    : value === undefined ? html`<p class="quiet">${bytes(0.75 * stored.length)} that are not text</p>`
+    : value === undefined ? html`<p class="quiet">${bytes(0.75 * stored.length)} of binary data</p>`
       : html`<pre>${isSecret && !shown.has(key) ? '••••••••••••' : cut(value, 10_000)}</pre>`}</div>`;
 }
 
@@ -68,7 +68,7 @@ async function write({ ref, isSecret, reload }, key, text, seen) {
   const { data: newest, metadata: { resourceVersion } } = await requestJson(pathOf(ref));
   if (text !== null && new Map(Object.entries(newest ?? {})).get(key) !== seen) {
     reload();
-    throw new Error(seen === undefined ? 'This key exists already.' : 'Somebody has just changed this value. Cancel, and save again to compare; your text is kept.');
+    throw new Error(seen === undefined ? 'This key already exists.' : 'Someone else just changed this value. Cancel and save again to compare; your text is kept.');
   }
   await patch(pathOf(ref), { metadata: { resourceVersion }, data: { [key]: isSecret && text ? encoded(text) : text } });
   reload();
@@ -83,9 +83,9 @@ function patchCommand({ ref, isSecret }, key, text) {
 /** @param {Config} config @param {string} key @param {Draft} draft @param {string} stored @returns {Action} */
 const save = (config, key, draft, stored) => ({
   label: 'Save', title: `Save ${key}?`, isWide: true, isDangerous: stored !== draft.version,
-  body: () => html`${stored === draft.version ? '' : failure('Somebody has changed this value since you began. Saving replaces their version.')}
+  body: () => html`${stored === draft.version ? '' : failure('Someone else changed this value while you were editing. Saving replaces their version.')}
     ${difference((config.isSecret ? decoded(stored) : stored) ?? '', savedText(draft))}
-    <p class="note">An app that has this value in a variable keeps the old one until you restart it.</p>`,
+    <p class="note">Apps that use this value as an environment variable keep the old value until you restart them.</p>`,
   command: () => patchCommand(config, key, draft.text),
   async run() {
     await write(config, key, savedText(draft), stored);

@@ -25,7 +25,7 @@ function cluster(ref) {
   const { rows } = rowsOf('own', 'problems', { of: ref, limit: 100 });
   const causes = rows.map((row) => html`<section class="why ${row.state}" aria-label="Cause">
     <header>${icon(row.state)}<p>${prose(row.cause ?? '')}</p></header></section>`);
-  return html`${head(html`<b>The cluster</b>`, 'All nodes together, in the last hour')}
+  return html`${head(html`<b>The cluster</b>`, 'Totals for all nodes in the last hour')}
     ${scrolling(html`${causes}${lazy('graphs', () => import('./graphs.js'), (module) => module.graphs([{}]))}`)}`;
 }
 
@@ -39,8 +39,8 @@ export function detail(ref) {
   const own = rows.filter((row) => refText(row) === refText(ref));
   const row = (last.row = own[0] ?? last.row);
   if (!row) {
-    const missing = empty('It is not there', 'It has been deleted, or never was. Its events may say more.', ['apps', 'stacks', 'pods'].includes(list)
-      ? html`<a class="button" href=${linkTo('past/logs', { in: ref.namespace, name: ref.name, since: '30d' })}>Search its old logs</a>` : '');
+    const missing = empty('Not found', 'It was deleted or never existed. Check the events for details.', ['apps', 'stacks', 'pods'].includes(list)
+      ? html`<a class="button" href=${linkTo('past/logs', { in: ref.namespace, name: ref.name, since: '30d' })}>Search old logs</a>` : '');
     return html`${head(fullName(ref), kindWord(ref))}${scrolling(asked ? failure(error) || html`${missing}${events(ref)}` : loading)}`;
   }
   const { views, buttons } = 'latest' in row ? stackParts(row) : { views: tabsOf(row, list, own), buttons: buttonsFor(row) };

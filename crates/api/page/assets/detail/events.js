@@ -47,6 +47,6 @@ export function events(of, isEvidence) {
   if (isEvidence) return list;
   if (!lists[0].value && !lists[0].error) return loading;
   return html`${shown.length || !lists[0].value ? list : html`<p class="note">No recent events.</p>`}
-    ${pods.length > PODS_MAX ? html`<p class="note">Of its pods, these are the events of the ${PODS_MAX} worst.</p>` : ''}
+    ${pods.length > PODS_MAX ? html`<p class="note">Showing events for the ${PODS_MAX} least healthy pods.</p>` : ''}
     ${command(`kubectl events --for ${of.kind.toLowerCase()}/${of.name}${inNamespace(of.namespace)}`)}`;
 }

@@ -68,8 +68,8 @@ function charts(subjects) {
   const has = (/** @type {string} */ name) => value.history.series[name]?.some((point) => point !== null);
   const shown = CHARTS.filter((chart) => Object.keys(chart.lines).some(has));
   return html`${failure(error)}
-    ${value.missing ? html`<p class="note">The sum lacks ${count(value.missing, 'pod')}, whose history cannot be read.</p>` : ''}
-    ${shown.length ? '' : html`<p class="note">Nothing has been measured yet. The first points take about half a minute.</p>`}
+    ${value.missing ? html`<p class="note">The total excludes ${count(value.missing, 'pod')}, whose history cannot be read.</p>` : ''}
+    ${shown.length ? '' : html`<p class="note">No metrics yet. The first data points appear in about 30 seconds.</p>`}
     <div class="charts">${shown.map((chart) => figure(paths.join(), chart, value.history))}</div>`;
 }
 

@@ -40,7 +40,7 @@ export function logs(of) {
     focusSoon('#older');
   };
   const older = html`<button type="button" id="older" class="plain toggle" aria-pressed=${isOld}
-    title="Search the logs on all nodes, also those of deleted pods" @click=${press}>Older logs</button>`;
+    title="Search the logs on all nodes, including deleted pods" @click=${press}>Older logs</button>`;
   return isOld ? logSearch(of, older) : following(of, older);
 }
 
@@ -73,7 +73,7 @@ function following(of, older) {
   if (!reader.held) afterDraw(() => element()?.scrollTo({ top: 1e9 }));
   const hasPods = of.kind !== 'Pod' && !podName;
   const waits = !asked || sources.some((source) => !source.hasBegun && !source.error);
-  const why = buffer.lines.length ? 'No line matches.' : pods.length ? 'Nothing has been written.'
+  const why = buffer.lines.length ? 'No matching lines.' : pods.length ? 'No logs yet.'
     : previous ? 'No container has restarted.' : 'No pod has started.';
   const line = of.kind === 'Stack' ? `pontoon logs ${quote(of.name)}${inNamespace(of.namespace)} --since 1h` : `kubectl logs ${quote(podName || `${of.kind.toLowerCase()}/${of.name}`)}${inNamespace(of.namespace)}`
     + `${hasPods ? ' --all-pods' : ''} -c ${quote(container)} ${previous ? '--previous' : '--follow'}`;
@@ -130,7 +130,7 @@ function finder(reader, buffer, shown, matches) {
     follow(reader);
   };
   return html`<label class="field">${icon('search')}<input type="search" aria-label="Find in the log" maxlength="200"
-      placeholder="Find text or a regular expression" title="Enter goes to the match before" spellcheck="false"
+      placeholder="Find text or a regular expression" title="Press Enter for the previous match" spellcheck="false"
       .value=${current(route.params.find ?? '')} @input=${onInput} @keydown=${onKey}></label>
     ${matches && html`<small>${number(matches.length)} of ${number((reader.held ?? buffer.lines).length)}</small>
       ${toggle('Only matches', reader.isOnlyMatches, only)}`}<span class="end"></span>`;
@@ -201,7 +201,7 @@ function row(line, reader, hasPods, pattern) {
   };
   const level = levelOf(line.text);
   return html`<div id="line-${line.id}" class="${isChosen ? 'chosen' : ''} ${level ?? ''}">${level && icon(level)}${settings.logTime === 'off' ? ''
-    : html`<time title="${date(at / 1000)}; a click puts this line in the address" @click=${choose}>${clock}${line.stamp.slice(19, 23)}</time>`
+    : html`<time title="${date(at / 1000)}; click to link to this line" @click=${choose}>${clock}${line.stamp.slice(19, 23)}</time>`
   }${hasPods ? html`<b title=${line.pod}>${line.tag}</b>` : ''
   }<span>${marked(line.text, pattern)}</span></div>`;
 }
@@ -214,9 +214,9 @@ function footer(reader, buffer, shown, command, of) {
   const sizes = ['100', '1000', '10000'].map((size) => [size, `Last ${number(Number(size))}`]);
   return html`<footer class="toolbar">
     ${reader.held && html`<button class="primary floating" @click=${() => follow(reader)}>
-      ${icon('down')}${fresh ? count(fresh, 'new line') : 'To the end'}</button>`}
-    ${choice('Lines of each pod', settings.logLines, sizes, (size) => remember('logLines', size))}
-    ${choice('Times', settings.logTime, [['local', 'Local time'], ['utc', 'UTC'], ['off', 'No times']], (kind) => remember('logTime', kind))}
+      ${icon('down')}${fresh ? count(fresh, 'new line') : 'Jump to latest'}</button>`}
+    ${choice('Lines per pod', settings.logLines, sizes, (size) => remember('logLines', size))}
+    ${choice('Times', settings.logTime, [['local', 'Local time'], ['utc', 'UTC'], ['off', 'No timestamps']], (kind) => remember('logTime', kind))}
     ${toggle('Wrap', settings.logWrap === 'on', (isOn) => remember('logWrap', isOn ? 'on' : 'off'))}
     ${buffer.dropped ? html`<small>${count(buffer.dropped, 'older line')} dropped</small>` : ''}
     <span class="end"><code class="desktop" title=${command}>${command}</code>

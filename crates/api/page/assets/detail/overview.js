@@ -40,16 +40,16 @@ function stackLink(app) {
 /** @type {{[L in keyof Lists]?: (row: Lists[L], object: KubeObject | undefined, own: Lists[L][]) => Parts}} */
 const PARTS = {
   apps: (app) => ({
-    first: html`${section(app.swarm ? 'Tasks' : 'Pods', pods(app))}${related(app)}`,
+    first: html`${section(app.swarm ? 'Replicas' : 'Pods', pods(app))}${related(app)}`,
     facts: [
       ['Stack', stackLink(app)],
       ['Mode', app.swarm?.mode],
-      ['Replicas', app.schedule ? undefined : `${app.ready} ready, ${app.updated} up to date, ${app.desired} wanted`],
+      ['Replicas', app.schedule ? undefined : `${app.ready} ready, ${app.updated} up to date, ${app.desired} desired`],
       ['Autoscaler', autoscaler(app)],
       ['Schedule', mono(app.schedule)],
       ['Image', mono(app.images.join('\n'))],
       ['Volumes', mono(app.volumes?.join('\n'))],
-      ['Their data is on', links((app.volumeNodes ?? []).map((name) => ({ kind: 'Node', namespace: '', name })))],
+      ['Data stored on', links((app.volumeNodes ?? []).map((name) => ({ kind: 'Node', namespace: '', name })))],
     ],
   }),
   pods: (pod, object) => ({
@@ -76,7 +76,7 @@ const PARTS = {
     ],
   }),
   hosts: (_, __, own) => ({
-    first: section('Hosts', table(['Host', 'Status', 'Leads to', 'Certificate'], own.map((host) =>
+    first: section('Hosts', table(['Host', 'Status', 'Routes to', 'Certificate'], own.map((host) =>
       [hostLink(host), mark(host.state, statusOf(host)), mono(routesOf(host).join('\n')), certificate(host)]))),
     facts: [['Apps', links([...new Map(own.flatMap((host) => host.apps ?? []).map((app) => [refText(app), app])).values()])]],
   }),
@@ -97,7 +97,7 @@ const PARTS = {
   services: (service, object) => ({
     facts: [
       ['Type', service.type],
-      ['Name in DNS', mono(`${service.name}.${service.namespace}.svc`)],
+      ['DNS name', mono(`${service.name}.${service.namespace}.svc`)],
       ['Addresses', mono(service.addresses.join('\n'))],
       ['Ports', mono(service.ports.join('\n'))],
       ['Ready endpoints', service.ready],
@@ -140,10 +140,10 @@ function pods(of) {
   const isNode = of.kind === 'Node';
   const columns = COLUMNS.pods.slice(1).filter((column) => !isNode || column.title !== 'Node');
   return grid({
-    id: 'its-pods', label: 'Its pods', rowsMax: 10,
+    id: 'its-pods', label: 'Related pods', rowsMax: 10,
     columns: [{ ...nameColumn('Pod', isNode ? undefined : (row) => html`<b>${shortPodName(nameOf(row))}</b>`), width: 240 }, ...columns],
     rows: (window) => rowsOf('podWindow', 'pods', { of, ...window }),
-    empty: () => html`<p class="note">There are none.</p>`,
+    empty: () => html`<p class="note">No pods.</p>`,
   });
 }
 
@@ -158,7 +158,7 @@ function related(of) {
     // The Service of its own sites is the cluster's business.
     ...rowsOf('itsServices', 'services', query).rows.filter((row) => !/-ingress-[a-z\d]{5}$/.test(row.name)).map((row) => entry(row, 'Service', nameOf(row), [...row.addresses, ...row.ports].join(' · '))),
     ...rowsOf('itsVolumes', 'volumes', query).rows.map((row) => entry(row, 'Volume', row.title ?? row.name,
-      [row.size && bytes(row.size), row.node && `on ${row.node}`, realCopies(row).length ? `copied to ${realCopies(row).map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no copies')].filter(Boolean).join(' · '))),
+      [row.size && bytes(row.size), row.node && `on ${row.node}`, realCopies(row).length ? `snapshots on ${realCopies(row).map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no snapshots')].filter(Boolean).join(' · '))),
   ];
   return entries.length ? section('Connected', html`<ul class="related">${entries}</ul>`) : '';
 }
@@ -181,8 +181,8 @@ function containers({ spec, status }) {
       ['Requests', amounts(container.resources?.requests) || none],
       ['Limits', amounts(container.resources?.limits)],
       ['Restarts', restartCount || undefined],
-      ['Last end', lastState.terminated && html`${ended(lastState.terminated)} <span class="quiet">${ago(seconds(lastState.terminated.finishedAt), ' ago')}</span>`],
-      ['Waits because', cut(state.waiting?.message ?? '', 1000)],
+      ['Last exit', lastState.terminated && html`${ended(lastState.terminated)} <span class="quiet">${ago(seconds(lastState.terminated.finishedAt), ' ago')}</span>`],
+      ['Waiting because', cut(state.waiting?.message ?? '', 1000)],
     ])}</div>`;
   });
 }

@@ -26,10 +26,10 @@ const row = ([peer, { state, route, relay, roundTripMs, mtu, isNarrow }]) => [
 export function paths(node) {
   const url = `/ui/paths?node=${encodeURIComponent(node)}`;
   const { value } = load(url, (signal) => /** @type {Promise<NodePaths>} */ (requestJson(url, { signal })));
-  if (value?.error) return section('Paths', note(`They are unknown: ${value.error}.`));
+  if (value?.error) return section('Paths', note(`Couldn’t load network paths: ${value.error}.`));
   if (!value?.total) return '';
 
   const rows = Object.entries(value.paths).map(row);
   return section('Paths', html`${table(['To', 'State', 'Route', 'Round trip', 'MTU'], rows)}
-    ${value.total > rows.length ? note(`These are the worst of ${count(value.total, 'path')}.`) : ''}`);
+    ${value.total > rows.length ? note(`Showing the least healthy of ${count(value.total, 'path')}.`) : ''}`);
 }

@@ -60,7 +60,7 @@ function patchContainers(app, containers) {
 }
 
 /** @param {App} app */
-const restarts = (app) => note(app.kind === 'CronJob' ? 'Its next job has the change.' : `Its ${app.swarm ? 'tasks' : 'pods'} are replaced, as in an update.`);
+const restarts = (app) => note(app.kind === 'CronJob' ? 'The change applies to the next job.' : `All ${app.swarm ? 'replicas' : 'pods'} will be replaced, just like during an update.`);
 
 /** @param {App} app @param {Record<string, any>} from @returns {View} */
 function sourceOf({ namespace }, from) {
@@ -102,12 +102,12 @@ export function appVariables(app) {
     const source = html`<span class="quiet">from a variable or an env file</span>`;
     const variables = [...written, ...(open ? hiddenNames(open, container) : []).map((name) => ({ name, source, actions: [] }))];
     const files = (container.envFrom ?? []).map((from) => (open && from.secretRef
-      ? note(html`What comes from variables and env files is in the Secret ${refLink({ kind: 'Secret', namespace: app.namespace, name: from.secretRef.name })},
-        which only a deployment replaces.`)
+      ? note(html`Values from environment variables and env files are stored in the Secret ${refLink({ kind: 'Secret', namespace: app.namespace, name: from.secretRef.name })},
+        which only changes when you deploy.`)
       : html`<p>${sourceOf(app, from)}</p>`));
     if (open && !variables.length && !files.length) return '';
-    const title = containers.length > 1 ? `Variables of ${container.name}` : open ? 'Set in the Compose file' : 'Variables';
-    return section(title, html`${variables.length ? variableTable(`${app.id} ${container.name}`, variables) : files.length ? '' : note('It has none.')}${files}`,
+    const title = containers.length > 1 ? `Environment variables for ${container.name}` : open ? 'Set in the Compose file' : 'Environment variables';
+    return section(title, html`${variables.length ? variableTable(`${app.id} ${container.name}`, variables) : files.length ? '' : note('No environment variables.')}${files}`,
       mayEdit ? actionButton(setOwn(target)) : '');
   })}`;
 }
@@ -165,7 +165,7 @@ export function appDomains(app) {
   const change = changeSites(app, routes, () => [...routes, `${values.host.toLowerCase() || 'HOST'}:${values.port || 'PORT'}`], reload);
   const add = {
     ...change, label: 'Add a domain', verb: 'Add', title: `Add a domain to ${nameOf(app)}`,
-    body: () => html`${hostField(values)}${field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'Where the program listens.' })}
+    body: () => html`${hostField(values)}${field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'The port your app listens on.' })}
       ${values.host && change.body()}`,
   };
   return domainTable(app, own, 'From an Ingress or a label', mayEdit ? add : undefined);
@@ -178,7 +178,7 @@ const changeSites = (app, before, after, reload) => ({
   async run() {
     /** @type {KubeObject} */
     const { metadata } = await requestJson(pathOf(app));
-    if ((metadata.annotations?.[SITES]?.replaceAll(' ', '') ?? '') !== before.join()) throw new Error('Somebody has just changed its domains. Cancel, and try again.');
+    if ((metadata.annotations?.[SITES]?.replaceAll(' ', '') ?? '') !== before.join()) throw new Error('Someone else just changed the domains. Cancel and try again.');
     await patch(pathOf(app), { metadata: { annotations: { [SITES]: after().join() || null } } });
     reload();
     return `Saved the domains of ${nameOf(app)}`;
@@ -225,7 +225,7 @@ function imageOfStack(app, open) {
   if (!file || Object.hasOwn(open.stack.spec.version.builds ?? {}, open.service ?? '')) return undefined;
   const values = { image: app.images[0].replace(/@.*/, '') };
   const newText = () => withImage(file.text, open.service ?? '', values.image);
-  const advice = `The form cannot change this service in ${file.path}. Edit the file of the stack ${open.name}.`;
+  const advice = `The form cannot change this service in ${file.path}. Edit the Compose file for ${open.name} instead.`;
   return withPlan(open, {
     label: 'Image', verb: 'Save and deploy', title: `Change the image of ${nameOf(app)}`,
     body: () => html`${field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' })}

@@ -25,7 +25,7 @@ export function terminal(of) {
   // A change of the pods' order must not end the session.
   const chosen = keep(`terminal ${refText(of)} ${route.params.pod}`, () => /** @type {{pod?: Pod}} */ ({}));
   const pod = (chosen.pod ??= running.find(({ name }) => name === route.params.pod) ?? running[0]);
-  if (!pod) return asked ? empty('No pod runs', 'A terminal needs a running container.') : loading;
+  if (!pod) return asked ? empty('No running pods', 'A terminal needs a running container.') : loading;
   const container = chosenContainer(pod.containers) ?? pod.containers[0];
   if (route.shellFor !== route.params.open) {
     const start = () => {
@@ -52,7 +52,7 @@ export function terminal(of) {
   return html`<div class="toolbar">
       ${podChoice(running, pod.name) || html`<code>${pod.name}</code>`}${containerChoice(pod.containers, container)}
       <span class="end"><span role="status">${end && !isIdle
-        ? mark(end.code === 0 ? 'fine' : 'failing', end.isMissing ? 'The image has no such program' : end.code === undefined ? end.message : `Ended with exit code ${end.code}`) : ''}</span>
+        ? mark(end.code === 0 ? 'fine' : 'failing', end.isMissing ? 'Command not found in this image' : end.code === undefined ? end.message : `Finished with exit code ${end.code}`) : ''}</span>
       ${end && !run.hasNoShell ? html`<button id="again" @click=${() => again(undefined)}>New shell</button>` : ''}</span>
     </div>
     ${run.hasNoShell && html`<form class="toolbar ask" @submit=${submit}>

@@ -43,9 +43,9 @@ export function backUpButton(volume, subject) {
 export function backups(volume) {
   if (!volume.backup) return '';
   const { protection, at } = volume.backup;
-  const state = protection === 'optedOut' ? note('It has opted out of scheduled backups.')
-    : protection === 'backups' ? '' : note(`It is not backed up: ${hasTarget(volume) ? 'backups are off' : 'an administrator has to set backups up'}.`);
-  const list = hasTarget(volume) && mayUse(volume) ? snapshots(volume) : at ? note(html`The last is of ${date(at)}, ${age(at)} ago.`) : state ? '' : note('It has none yet.');
+  const state = protection === 'optedOut' ? note('This volume is excluded from scheduled backups.')
+    : protection === 'backups' ? '' : note(`This volume is not backed up: ${hasTarget(volume) ? 'backups are off' : 'an administrator needs to set up backups'}.`);
+  const list = hasTarget(volume) && mayUse(volume) ? snapshots(volume) : at ? note(html`Last backup: ${date(at)}, ${age(at)} ago.`) : state ? '' : note('No backups yet.');
   return section('Backups', html`${state}${list}`, backUpButton(volume));
 }
 
@@ -60,12 +60,12 @@ function snapshots(volume) {
   last.snapshot = volume.backup?.snapshot;
   if (!value) return awaited(error);
   const all = value.snapshots.toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time)).slice(0, SNAPSHOTS_MAX);
-  if (!all.length) return note('It has none yet.');
-  return table(['Made', 'Size', 'ID', ''], all.map(({ id, time, bytes: size, volumes }) => {
+  if (!all.length) return note('No backups yet.');
+  return table(['Created', 'Size', 'ID', ''], all.map(({ id, time, bytes: size, volumes }) => {
     const binds = volumes.filter(({ dockerName }) => dockerName?.startsWith('/'));
     const path = binds.find(({ claim }) => claim.name === volume.name)?.dockerName;
     const others = volumes.filter((its) => its.claim.name !== volume.name && !binds.includes(its)).map((its) => its.dockerName ?? its.claim.name);
-    const [backup, words] = [id.slice(0, 8), `the backup of ${date(seconds(time) ?? 0)}`];
+    const [backup, words] = [id.slice(0, 8), `the backup from ${date(seconds(time) ?? 0)}`];
     const action = path ? restoreBind(`${path}@${volume.node}`, backup, words) : restore(volume, { backup }, words, others);
     return [when(seconds(time)), bytes(size ?? 0), html`<code>${id.slice(0, 8)}</code>`, rowButtons(actionButton(action, '', id.slice(0, 8)))];
   }));
@@ -77,23 +77,23 @@ export function copies(volume, schedule) {
     nodeLink(node), when(at),
     rowButtons(at && name && mayUse(volume) ? actionButton(restore(volume, { copy: name }, `${noun} ${date(at)}`), '', name) : '')]);
   const [real, former] = [realCopies(volume), volume.copies.filter((copy) => copy.former)];
-  const without = schedule ? note('No copy has been made yet.') : html`${note('It has none. This keeps copies on another node:')}
+  const without = schedule ? note('No snapshots yet.') : html`${note('No snapshots. To keep snapshots on another node, run:')}
     ${command(`kubectl annotate pvc ${volume.name} -n ${volume.namespace} pontoon.io/copies=every=1h,nodes=1,keep=3`)}`;
-  return html`${section(volume.replicas ? 'Scheduled copies' : 'Copies', real.length ? table(['Node', 'Made', ''], rows(real, 'the copy of')) : without)}
-    ${former.length ? section('Replaced data', html`${note('What a restore, a move or a migration has replaced stays for 7 days. It is no copy of the present data.')}
+  return html`${section(volume.replicas ? 'Scheduled snapshots' : 'Snapshots', real.length ? table(['Node', 'Created', ''], rows(real, 'the snapshot from')) : without)}
+    ${former.length ? section('Replaced data', html`${note('Data replaced by a restore, move or migration is kept for 7 days. It isn’t a snapshot of your current data.')}
       ${table(['Node', 'Replaced', ''], rows(former, 'the data that was replaced on'))}`) : ''}`;
 }
 
 /** @param {string} name `PATH@NODE` @param {string} backup @param {string} words @returns {Action} */
 const restoreBind = (name, backup, words) => ({
   label: 'Restore', title: `Restore ${name}?`, isDangerous: true,
-  body: () => html`<p>${mark('warning', `This replaces all files in this directory of the server by ${words}.`)}</p>
-    <p>Apps that use it stop for a moment. The present files are moved aside, and stay until you delete them.</p>`,
+  body: () => html`<p>${mark('warning', `This replaces all files in this directory on the server with ${words}.`)}</p>
+    <p>Apps that use it will stop briefly. The current files are moved aside and kept until you delete them.</p>`,
   command: () => `pontoon volume restore ${quote(name)} --backup ${backup} --overwrite`,
   async run(report) {
     /** @type {{former: string | null}} */
     const { former } = await work(adminPath(`volumes/default/${encodeURIComponent(name)}/restore`, { backup, overwrite: 'true' }), undefined, report);
-    return `Restored ${name}${former ? `; the former files are in ${former}` : ''}`;
+    return `Restored ${name}${former ? `; the old files are in ${former}` : ''}`;
   },
 });
 
@@ -106,19 +106,19 @@ function restore(volume, source, words, others = []) {
   const values = { into: '', as: `${nameOf(volume)}-restored` };
   const options = () => ({ ...source, as: values.into && values.as, only: values.into ? '' : values.only });
   const warning = () => `This replaces all data in ${[nameOf(volume), ...(values.only ? [] : others)].join(' and ')}`
-    + `${source.copy && !values.only ? ', and in any volume that was copied with it,' : ''} by ${words}.`;
+    + `${source.copy && !values.only ? ', and in any other volume in the same snapshot,' : ''} with ${words}.`;
   return {
     label: 'Restore', title: `Restore ${nameOf(volume)}?`, isDangerous: true,
     body: () => html`${source.backup ? pick('Restore into', values, 'into', [['', 'This volume'], ['new', 'A new volume']]) : ''}
-      ${values.into ? html`${field('Name', values, 'as', { isRequired: true })}<p>It gets ${words}. ${nameOf(volume)} stays as it is.</p>`
+      ${values.into ? html`${field('Name', values, 'as', { isRequired: true })}<p>This restores ${words} to a new volume. ${nameOf(volume)} isn’t changed.</p>`
       : html`<p>${mark('warning', warning())}</p>
-        <p>Apps that use it stop for a moment. The present data stays on its node for 7 days.</p>
+        <p>Apps that use it will stop briefly. The current data is kept on its node for 7 days.</p>
         ${others.length || source.copy ? tick('Only this volume', values, 'only') : ''}`}`,
     command: () => `pontoon volume restore ${quote(volume.name)}${inNamespace(volume.namespace)}${flags({ ...options(), only: '' })}${options().only ? ' --only' : ''}`,
     async run(report) {
       const path = `volumes/${encodeURIComponent(volume.namespace)}/${encodeURIComponent(volume.name)}/restore`;
       await work(adminPath(path, options()), undefined, report);
-      return values.into ? `Made the volume ${values.as}` : `Restored ${nameOf(volume)}`;
+      return values.into ? `Created the volume ${values.as}` : `Restored ${nameOf(volume)}`;
     },
   };
 }

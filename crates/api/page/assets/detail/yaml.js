@@ -45,7 +45,7 @@ export function yaml(ref) {
         <button class="primary" title=${kubectl('edit', ref)} ?disabled=${!isWritable() || draft.text === draft.base}
           @click=${() => review(ref, draft, reload)}>Check and save</button>
         <button @click=${() => discard(path)}>Discard</button>
-        ${isChanged ? mark('pending', 'It has changed meanwhile. Both changes will be merged.') : ''}
+        ${isChanged ? mark('pending', 'This changed while you were editing. Both changes will be merged.') : ''}
       </div>${failure(draft.error)}${editor('YAML', draft)}`;
   }
   if (value === undefined) return awaited(error);
@@ -86,7 +86,7 @@ async function send(path, draft, isCheck) {
   for (let tries = 1; ; tries += 1) {
     const newest = withoutStatus(await read(path));
     const { text, hasConflict } = merge(draft.base, draft.text, newest);
-    if (hasConflict && !isCheck) throw new Error('Somebody has just changed the same lines. Cancel, and check again; your text is kept.');
+    if (hasConflict && !isCheck) throw new Error('Someone else just changed the same lines. Cancel and check again; your text is kept.');
     // Only the newest version's number makes the write conditional, whatever became of that line.
     const body = text.replace(VERSION, '').replace(/^metadata:\n(?= {2}\S)/m, (line) => line + (VERSION.exec(newest)?.[0] ?? ''));
     const query = `fieldManager=pontoon-ui&fieldValidation=Strict${isCheck ? '&dryRun=All' : ''}`;
@@ -109,8 +109,8 @@ async function review(ref, draft, reload) {
     ask({
       label: 'Save', title: `Save ${ref.name}?`, isWide: true, isDangerous: checked.hasConflict,
       body: () => html`<p>${checked.hasConflict
-        ? mark('warning', 'Somebody has changed the same lines. Saving replaces their version with yours.')
-        : mark('fine', 'The cluster accepts this.')}</p>
+        ? mark('warning', 'Someone else changed the same lines. Saving replaces their version with yours.')
+        : mark('fine', 'Validation passed.')}</p>
         ${checked.warning && html`<p>${mark('warning', checked.warning)}</p>`}${difference(checked.base, checked.text)}`,
       command: () => kubectl('edit', ref),
       async run() {

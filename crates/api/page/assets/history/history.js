@@ -51,8 +51,8 @@ function listing(list, titles, cellsOf, textOf) {
   const matches = matcher(q);
   const found = value?.filter((item) => matches(`${item.namespace}/${item.name} ${item.title} ${item.kind} ${textOf(item)}`));
   const content = !found ? awaited(error) : found.length ? html`${failure(error)}${table(titles, found.slice(0, ROWS_MAX).map(cellsOf))}
-    ${found.length > ROWS_MAX ? note(`These are the newest ${ROWS_MAX} of ${number(found.length)}. The filter finds the others.`) : ''}`
-    : q ? noMatch() : empty(`No ${list} in this time`, 'The cluster keeps its problems and changes for 30 days, unless you set another time.');
+    ${found.length > ROWS_MAX ? note(`Showing the latest ${ROWS_MAX} of ${number(found.length)}. Use the filter to find the rest.`) : ''}`
+    : q ? noMatch() : empty(`No ${list} in this period`, 'Problems and changes are kept for 30 days by default.');
   return html`<div class="toolbar">${filterField(list)}${choice('Time', period, PERIODS, (since) => set({ since }))}</div>
     <div class="body" tabindex="0" role="group" aria-label="Earlier ${list}">${content}
       ${found?.length ? command(`pontoon ${list} --since ${period}${namespace ? ` -n ${quote(namespace)}` : ''}`) : ''}</div>`;
@@ -81,7 +81,7 @@ function incidentCells(incident) {
   return [
     moment(since), subject(incident),
     html`${mark(severity, verdict)}<div class="long">${prose(cause)}</div>
-      ${changes?.slice(0, 3).map((change) => html`<small class="long">Before it: ${change.what}</small>`)}`,
+      ${changes?.slice(0, 3).map((change) => html`<small class="long">Preceded by: ${change.what}</small>`)}`,
     html`<span class="unbroken">${ended ? lasted : html`<b>${lasted} so far</b>`}</span><small>${remarks.filter(Boolean).join(', ')}</small>`,
     rowButtons(pod ? html`<a class="button" href=${logs} aria-label="Logs of ${title || name}">Logs</a>` : ''),
   ];

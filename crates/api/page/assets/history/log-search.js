@@ -86,16 +86,16 @@ export function logSearch(of, buttons) {
       <span class="end">${buttons}</span></form>
     ${failure(state?.error)}
     ${state?.missing.length ? html`<div class="missing long" role="alert">${state.missing.slice(0, 5).map(({ node, error }) =>
-      html`<p>${mark('warning', `The lines of node ${node} are missing: ${error}`)}</p>`)}
-      ${state.missing.length > 5 ? html`<p>So are those of ${state.missing.slice(5).map(({ node }) => node).join(', ')}.</p>` : ''}</div>` : ''}
+      html`<p>${mark('warning', `Logs from node ${node} are missing: ${error}`)}</p>`)}
+      ${state.missing.length > 5 ? html`<p>Logs are also missing from ${state.missing.slice(5).map(({ node }) => node).join(', ')}.</p>` : ''}</div>` : ''}
     <div id="found" class="log ${settings.logWrap === 'on' ? 'wrap' : ''}" role="log" aria-live="off" aria-label="Lines found" tabindex="0">${lines(key, query, state)}</div>
     ${footer(query, state)}`;
 }
 
 /** @param {string} key @param {LogQuery} query @param {Search | undefined} state @returns {View} */
 function lines(key, { grep }, state) {
-  if (!state) return html`<p class="note">The nodes keep the logs of deleted pods, too. Name an app, even one that is gone, or search a whole namespace.</p>`;
-  if (!state.lines.length) return state.isDone ? html`<p class="note">${state.error ? '' : 'No line matches.'}</p>` : loading;
+  if (!state) return html`<p class="note">Logs are kept even after a pod is deleted. Enter the name of a current or deleted app, or search a whole namespace.</p>`;
+  if (!state.lines.length) return state.isDone ? html`<p class="note">${state.error ? '' : 'No matching lines.'}</p>` : loading;
   // The page is drawn each second, and these do not change.
   const drawn = keep(`${key} lines`, () => ({ state, length: 0, view: /** @type {View} */ ('') }));
   if (drawn.state === state && drawn.length === state.lines.length) return drawn.view;

@@ -11,10 +11,10 @@ const WORDS = { backups: 'pending', copies: 'none', optedOut: 'opted out', unpro
 
 /** @param {NonNullable<Cluster['backups']>} backups */
 export function backupsOfCluster({ schedule, note }) {
-  const last = schedule?.at ? html`the last is ${ago(schedule.at)} old` : 'the first is pending';
+  const last = schedule?.at ? html`the last backup is ${ago(schedule.at)} old` : 'the first backup is pending';
   const state = schedule && !schedule.isOff
     ? html`Backups go to <code>${schedule.target}</code>; ${last}.`
-    : html`No backups are taken; <a href=${linkTo('setup/backups')}>set them up</a>.`;
+    : html`Backups are off; <a href=${linkTo('setup/backups')}>set them up</a>.`;
   return html`<p class="note backups">${state} ${note ? html`<a href=${linkTo('apps/volumes')}>${note}</a>.` : ''}</p>`;
 }
 

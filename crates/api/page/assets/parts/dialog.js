@@ -59,7 +59,7 @@ export function dialog() {
 }
 
 /** @param {string} line */
-export const inShell = (line) => html`<div><p class="label">The same in a shell</p>${command(line)}</div>`;
+export const inShell = (line) => html`<div><p class="label">Equivalent command</p>${command(line)}</div>`;
 
 /** @param {Outcome} outcome */
 const showOutcome = ({ title, view }) => show(title, () => html`<div class="sheet"><h2>${title}</h2>${view}

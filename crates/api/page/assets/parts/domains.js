@@ -23,9 +23,9 @@ export const hostLink = ({ host, certificate }) => (/^[\w.-]+$/.test(host)
   : host || '*');
 
 /** @param {Values} values */
-export const hostField = (values) => field('Host name', values, 'host', {
+export const hostField = (values) => field('Domain', values, 'host', {
   isRequired: true, isFirst: true, pattern: HOST_PATTERN, example: 'app.example.com',
-  hint: 'Every node serves it over HTTPS. Point its DNS record at one or more of them.',
+  hint: 'Every node serves this domain over HTTPS. Point your DNS record at one or more nodes.',
 });
 
 /** @param {Ref} of @param {Domain[]} own @param {string} elsewhere Where the others are from. @param {Action} [add] */
@@ -44,6 +44,6 @@ export function domainTable(of, own, elsewhere, add) {
     ...own.filter(({ host }) => !rows.some((row) => row.host === host))
       .map(({ host, target }) => [html`<span class="long">${host}</span>`, seesHosts ? mark('pending', 'Not served yet') : none, target, none, removal(host)]),
   ];
-  const content = cells.length ? table(['Host', 'Status', 'Leads to', 'Certificate', ''], cells) : note(seesHosts ? 'No host name leads here yet.' : 'It has none, as far as your roles show.');
+  const content = cells.length ? table(['Host', 'Status', 'Routes to', 'Certificate', ''], cells) : note(seesHosts ? 'No domains yet.' : 'No domains that you have access to.');
   return section('Domains', asked ? content : loading, add && actionButton(add));
 }

@@ -49,7 +49,7 @@ export function difference(before, after) {
     const signed = (/** @type {string} */ sign, /** @type {string[]} */ some) => some.map((line) => [sign, line]);
     shown = shown.concat(signed(' ', lines.slice(start, from)), signed('-', lines.slice(from, to)), signed('+', added), signed(' ', lines.slice(to, end)));
   });
-  if (!shown.length) return html`<p class="note">Nothing changes.</p>`;
+  if (!shown.length) return html`<p class="note">No changes.</p>`;
   if (shown.length > DIFF_LINES_MAX) shown = [...shown.slice(0, DIFF_LINES_MAX), ['', `and ${shown.length - DIFF_LINES_MAX} more lines`]];
   return html`<div class="diff" tabindex="0" role="group" aria-label="Changes">${shown.map(([sign, line]) =>
     html`<div class=${{ '+': 'added', '-': 'removed' }[sign] ?? 'quiet'}>${sign} ${cut(line, 500)}</div>`)}</div>`;

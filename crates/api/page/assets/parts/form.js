@@ -35,7 +35,7 @@ export function field(label, values, name, { type = 'text', isRequired, isFirst,
       aria-describedby=${described} ?required=${isRequired} ?autofocus=${isFirst} .value=${value} @input=${setter(values, name)}></textarea>`
     : html`<input id="field-${name}" type=${isPort ? 'number' : type} min=${isPort ? 1 : undefined} max=${isPort ? 65_535 : undefined}
       spellcheck="false" autocapitalize="off" autocomplete=${type === 'password' ? 'new-password' : 'off'} placeholder=${example}
-      title=${pattern === HOST_PATTERN ? 'A host name, without https:// or a path' : undefined}
+      title=${pattern === HOST_PATTERN ? 'A domain, without https:// or a path' : undefined}
       pattern=${pattern} aria-describedby=${described} ?required=${isRequired} ?autofocus=${isFirst}
       .value=${value} @input=${setter(values, name)}>`);
 }

@@ -21,7 +21,7 @@ export const linkTo = (all, node) => (all && Object.hasOwn(all.links, node) ? al
 
 /** @param {TunnelLink} link */
 export function way({ relay, roundTripMs }) {
-  if (roundTripMs === null) return mark('warning', 'no answer');
+  if (roundTripMs === null) return mark('warning', 'no response');
   return html`${relay ? `relayed by ${relay}` : 'direct'}, ${rounded(roundTripMs)} ms`;
 }
 

@@ -35,8 +35,8 @@ export function backups() {
   const { settings, last, next, problems, exposure = [], offers = [] } = status;
   const buttons = html`${settings ? actionButton(backUp()) : ''}${actionButton(setUpBackups(settings, reload), settings ? '' : 'primary')}`;
   if (!settings) {
-    return html`${chapter('Backups', note(`No backups are taken. With a bucket or a shared directory, the cluster’s state and every volume are
-      saved on a schedule, encrypted and incrementally.`), buttons)}${losses(status)}`;
+    return html`${chapter('Backups', note(`Backups are off. Add a bucket or shared directory to back up the cluster state and every volume
+      on a schedule. Backups are encrypted and incremental.`), buttons)}${losses(status)}`;
   }
   const at = (/** @type {string | null | undefined} */ time) => (time ? `${minute(seconds(time))}, ${age(seconds(time))} ago` : 'not yet');
   return html`${chapter('Backups', html`${problems.map(failure)}${facts([
@@ -52,8 +52,8 @@ export function backups() {
 /** @param {Ref} [volume] Otherwise everything. @returns {Action} */
 export const backUp = (volume) => ({
   label: 'Back up now', title: `Back up ${volume ? nameOf(volume) : 'everything'}`,
-  body: () => html`<p>${volume ? 'The other volumes of its pods are saved with it.' : 'This saves the cluster’s state and all volumes.'}
-    Apps may pause for a moment, so that their files fit together.</p>`,
+  body: () => html`<p>${volume ? 'Other volumes in the same pods are also backed up.' : 'This backs up the cluster state and all volumes.'}
+    Apps may pause briefly to keep the backup consistent.</p>`,
   command: () => `pontoon backup now${volume ? ` ${quote(volume.name)}${inNamespace(volume.namespace)}` : ''}`,
   async run(report) {
     /** @type {{backups: {content: string, error?: string}[], warning?: string | null}} */
@@ -61,22 +61,22 @@ export const backUp = (volume) => ({
     const failed = result.backups.filter(({ error }) => error);
     if (failed.length) throw new Error(failed.map(({ content, error }) => `${content}: ${error}`).join('\n'));
     if (volume) return `Backed up ${nameOf(volume)}`;
-    return result.warning ? 'Backed up; the list shows what is not saved' : 'Backed up everything';
+    return result.warning ? 'Backup finished. Check the list for data that isn’t backed up' : 'Backed up everything';
   },
 });
 
 /** @param {Values} values @param {boolean} isChange */
 const setupFields = (values, isChange) => html`${field('Target', values, 'target', {
     isRequired: true, isFirst: true, example: 's3:https://s3.example.com/backups',
-    hint: 'A bucket that exists, or a directory that all nodes share, such as /mnt/backups.',
+    hint: 'An existing bucket, or a directory that all nodes share, such as /mnt/backups.',
   })}
   ${values.target.startsWith('s3:') ? beside(
-    field('Access key ID', values, 'key', { isRequired: !isChange || Boolean(values.secret), hint: isChange ? 'Empty keeps the present keys.' : '' }),
+    field('Access key ID', values, 'key', { isRequired: !isChange || Boolean(values.secret), hint: isChange ? 'Leave empty to keep the current keys.' : '' }),
     field('Secret access key', values, 'secret', { type: 'password', isRequired: Boolean(values.key) })) : ''}
   ${pick('Schedule', values, 'every', [...new Map([...INTERVALS, [values.every, intervalWords(values.every)]].map(([value, words]) => [value, words]))])}
   ${more('Password, region and certificate',
-    field('Password', values, 'password', { type: 'password', hint: isChange ? 'Empty keeps the present one.' : 'Of backups that the target has already. Otherwise the cluster makes one.' }),
-    field('Region of the bucket', values, 'region'), field('Certificate of the server’s own authority', values, 'ca', { type: 'lines' }))}`;
+    field('Password', values, 'password', { type: 'password', hint: isChange ? 'Leave empty to keep the current password.' : 'If the target already has backups, enter their password. Otherwise, a password is generated for you.' }),
+    field('Bucket region', values, 'region'), field('Private CA certificate', values, 'ca', { type: 'lines' }))}`;
 
 /** @param {Settings | null} [settings] The present ones. @param {() => void} [done] @returns {Action} */
 export function setUpBackups(settings, done) {
@@ -85,7 +85,7 @@ export function setUpBackups(settings, done) {
   const lines = (/** @type {string} */ target, /** @type {string | number} */ every) => `${target}\n${intervalWords(every)}`;
   const hasKeys = () => values.target.startsWith('s3:') && values.key;
   return {
-    label: settings ? 'Change' : 'Set up backups', verb: settings ? 'Save' : 'Set up', title: settings ? 'Change the backups' : 'Set up backups',
+    label: settings ? 'Change' : 'Set up backups', verb: settings ? 'Save' : 'Set up', title: settings ? 'Change backup settings' : 'Set up backups',
     body: () => html`${setupFields(values, Boolean(settings))}${settings
       ? difference(`${lines(settings.target, settings.everySeconds)}${settings.isOff ? '\nOff' : ''}`, lines(values.target, values.every)) : ''}`,
     command: () => `pontoon backup setup ${quote(values.target || 'TARGET')}${flags({
@@ -100,7 +100,7 @@ export function setUpBackups(settings, done) {
         password: values.password || undefined, region: values.region || undefined, caCertificate: values.ca || undefined,
       }, report);
       done?.();
-      return password ? newPassword(password) : 'Saved; a backup has begun';
+      return password ? newPassword(password) : 'Saved; a backup has started';
     },
   };
 }
@@ -108,6 +108,6 @@ export function setUpBackups(settings, done) {
 /** @param {string} password @returns {Outcome} */
 const newPassword = (password) => ({
   title: 'Keep this password',
-  view: html`<p>The first backup has begun. All backups are encrypted with this password:</p>${copyable(password, 'password')}
-    <p>${mark('warning', 'Keep it outside of the cluster, now. It is not shown again, and a lost cluster cannot be restored without it.')}</p>`,
+  view: html`<p>The first backup has started. All backups are encrypted with this password:</p>${copyable(password, 'password')}
+    <p>${mark('warning', 'Store this password outside the cluster now. It won’t be shown again, and you can’t restore a lost cluster without it.')}</p>`,
 });

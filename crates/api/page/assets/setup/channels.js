@@ -28,18 +28,18 @@ const LOGIN = [['user', 'User'], ['token', 'Token or password', { type: 'passwor
 
 /** Each type's title, its usual keys, and its rare ones. @type {Record<string, [string, Key[], Key[]]>} */
 const TYPES = {
-  email: ['E-mail', [
-    url('Server', 'smtp://mail.example.com:587', 'smtp:// uses STARTTLS, smtps:// TLS, and smtp+plain:// neither.'),
-    ['to', 'To', { isRequired: true, example: 'ops@example.com', hint: 'Several with commas.' }],
+  email: ['Email', [
+    url('Server', 'smtp://mail.example.com:587', 'smtp:// uses STARTTLS, smtps:// uses TLS, and smtp+plain:// is unencrypted.'),
+    ['to', 'To', { isRequired: true, example: 'ops@example.com', hint: 'Separate addresses with commas.' }],
     ['user', 'User'], ['token', 'Password', { type: 'password' }]], [['from', 'From']]],
-  slack: ['Slack', [url('URL', 'https://hooks.slack.com/services/…', 'That of an incoming webhook.')], []],
-  discord: ['Discord', [url('URL', 'https://discord.com/api/webhooks/…', 'That of a channel’s webhook.')], []],
-  telegram: ['Telegram', [['token', 'Token of the bot', { type: 'password', isRequired: true }], ['to', 'Chat ID', { isRequired: true }]], [['url', 'URL of the API']]],
-  ntfy: ['ntfy', [url('URL', 'https://ntfy.sh/TOPIC', 'With the topic.'), ['token', 'Token or password', { type: 'password', hint: 'For a protected topic.' }]],
+  slack: ['Slack', [url('URL', 'https://hooks.slack.com/services/…', 'Your Slack incoming webhook URL.')], []],
+  discord: ['Discord', [url('URL', 'https://discord.com/api/webhooks/…', 'Your Discord channel’s webhook URL.')], []],
+  telegram: ['Telegram', [['token', 'Bot token', { type: 'password', isRequired: true }], ['to', 'Chat ID', { isRequired: true }]], [['url', 'API URL']]],
+  ntfy: ['ntfy', [url('URL', 'https://ntfy.sh/TOPIC', 'Include the topic.'), ['token', 'Token or password', { type: 'password', hint: 'For a protected topic.' }]],
     [['user', 'User']]],
-  webhook: ['Webhook', [url('URL', 'https://example.com/hook', 'It gets each message as JSON.')], LOGIN],
+  webhook: ['Webhook', [url('URL', 'https://example.com/hook', 'Each alert is sent here as JSON.')], LOGIN],
   alertmanager: ['Alertmanager', [url('URL', 'http://alertmanager.example.com:9093')], LOGIN],
-  heartbeat: ['Heartbeat', [url('URL', 'https://hc-ping.com/…', 'A service that tells you when these requests stop.'), ['every', 'Every', { example: '60s' }]], LOGIN],
+  heartbeat: ['Heartbeat', [url('URL', 'https://hc-ping.com/…', 'A monitoring service that alerts you when these requests stop.'), ['every', 'Every', { example: '60s' }]], LOGIN],
 };
 
 /** @param {{namespace: string, name: string}} channel */
@@ -66,9 +66,9 @@ export function channels() {
     channel.namespace === SYSTEM ? 'The whole cluster' : channel.namespace, stateOf(channel),
     rowButtons(mayNotify('update', channel.namespace) && !channel.invalid ? actionButton(test(channel, reload), '', channel.name) : '',
       mayNotify('delete', channel.namespace) ? actionButton(remove(channel, reload), '', channel.name) : '')]);
-  const without = places.length ? 'Nobody is told when something breaks. A channel gets one message with the cause, and another when it is over.'
-    : 'Your roles show no channels. They are Secrets, and take the same permissions.';
-  return chapter('Channels', !cells ? awaited(error) : cells.length ? table(['Channel', 'To', 'Hears of', 'State', ''], cells) : note(without),
+  const without = places.length ? 'No alerts are set up. Add a channel to get an alert with the cause when something breaks, and another when it’s resolved.'
+    : 'You don’t have access to alert channels. They need the same permissions as Secrets.';
+  return chapter('Alert channels', !cells ? awaited(error) : cells.length ? table(['Channel', 'To', 'Alerts for', 'State', ''], cells) : note(without),
     value && places.length ? actionButton(add(value.channels, places, reload), 'primary') : '');
 }
 
@@ -88,13 +88,13 @@ function add(all, places, reload) {
     body() {
       const [, [first, ...usual], rare] = TYPES[common.type];
       const old = all.find(({ namespace, name }) => namespace === channel().namespace && name === channel().name);
-      return html`${beside(pick('Type', common, 'type', Object.entries(TYPES).map(([type, [title]]) => [type, title])), pick('Hears of', common, 'namespace', places))}
+      return html`${beside(pick('Type', common, 'type', Object.entries(TYPES).map(([type, [title]]) => [type, title])), pick('Alerts for', common, 'namespace', places))}
         ${fields([first, ...usual.slice(0, 1)])}${usual.length > 1 ? beside(fields(usual.slice(1))) : ''}
         ${field('Name', common, 'name', { example: common.type, pattern: '[a-z0-9]([a-z0-9\\-]*[a-z0-9])?' })}
-        ${common.type === 'heartbeat' ? '' : tick('Send the last log lines of a crash, which may hold secrets', common, 'logs')}
-        ${takesNews() ? tick('Also say when a deployment is live', common, 'deployments') : ''}
-        ${more('More settings', fields(rare), field('Certificate of the server’s own authority', common, 'ca', { type: 'lines' }))}
-        ${old && html`<p>${mark('warning', `This replaces the channel ${old.name}. Another name keeps both.`)}</p>
+        ${common.type === 'heartbeat' ? '' : tick('Send the last log lines of a crash, which may contain secrets', common, 'logs')}
+        ${takesNews() ? tick('Also notify when a deployment is live', common, 'deployments') : ''}
+        ${more('More settings', fields(rare), field('Private CA certificate', common, 'ca', { type: 'lines' }))}
+        ${old && html`<p>${mark('warning', `This replaces the channel ${old.name}. Use a different name to keep both.`)}</p>
           ${difference(`${old.type} to ${old.target}`, `${common.type} to ${values().to || values().url || '…'}`)}`}`;
     },
     command() {
@@ -110,7 +110,7 @@ function add(all, places, reload) {
       const keys = Object.entries({ ...values(), type: common.type, logs: logs(), deployments: deployments(), 'ca.crt': common.ca });
       await request(adminPath(pathOf(channel())), { method: 'PUT', json: Object.fromEntries(keys.filter(([, value]) => value)), lasts: true });
       reload();
-      return `Saved ${channel().name}; it has got a test message`;
+      return `Saved ${channel().name} and sent a test message`;
     },
   };
 }
@@ -122,14 +122,14 @@ const test = (channel, reload) => ({
   async run() {
     await request(adminPath(`${pathOf(channel)}/test`), { method: 'POST', lasts: true });
     reload();
-    return `${channel.name} has got a test message`;
+    return `Sent a test message to ${channel.name}`;
   },
 });
 
 /** @param {Channel} channel @param {() => void} reload @returns {Action} */
 const remove = (channel, reload) => ({
   label: 'Remove', title: `Remove ${channel.name}?`, isDangerous: true,
-  body: () => html`<p>It hears of no more problems, and the cluster forgets its address.</p>`,
+  body: () => html`<p>This channel will stop getting alerts, and its address will be deleted.</p>`,
   command: () => `pontoon notify rm ${quote(channel.name)}${inScope(channel.namespace)}`,
   async run() {
     await request(adminPath(pathOf(channel)), { method: 'DELETE' });

@@ -15,10 +15,10 @@ import { command } from '../parts/pieces.js';
 
 export function joining() {
   const [managers, total] = [link.cluster?.managers.length ?? 0, link.cluster?.nodes?.total ?? 0];
-  return chapter('Add a node', html`${note('Another Linux server joins with one command, and then takes pods.')}
+  return chapter('Add a node', html`${note('Add another Linux server with one command, and it’s ready to run your apps.')}
     ${facts([
       ['Now', html`<a href=${linkTo('nodes')}>${count(managers, 'manager')} and ${count(Math.max(0, total - managers), 'worker')}</a>`],
-      ['A manager', 'Runs apps, and keeps the cluster’s state. Three survive the loss of one; two stop when either fails.'],
+      ['A manager', 'Runs apps and stores the cluster state. Three managers can survive one failure, but two can’t.'],
       ['A worker', 'Only runs apps.'],
     ])}`, actionButton(join(managers), 'primary'));
 }
@@ -29,8 +29,8 @@ function join(managers) {
   return {
     label: 'Add a node', verb: 'Show the command', title: 'Add a node',
     body: () => html`${pick('Role', values, 'role', [['worker', 'Worker'], ['manager', 'Manager']])}
-      ${managers === 1 && values.role === 'manager' ? note('Two managers stop when either fails. Add a third soon.') : ''}
-      ${tick('Make a new token, and revoke the present one', values, 'rotate')}`,
+      ${managers === 1 && values.role === 'manager' ? note('With two managers, you lose quorum if either fails. Add a third soon.') : ''}
+      ${tick('Create a new token and revoke the current token', values, 'rotate')}`,
     command: () => `pontoon join-token ${values.role}${values.rotate ? ' --rotate' : ''}`,
     async run() {
       const json = { role: values.role, rotate: Boolean(values.rotate) };
@@ -38,9 +38,9 @@ function join(managers) {
       const { token, address, expires } = await requestJson(adminPath('join-token'), { method: 'POST', json });
       return {
         title: `Join a ${values.role}`,
-        view: html`<p>Copy the <code>pontoon</code> program to the new server, and run this there as root:</p>
+        view: html`<p>Copy the <code>pontoon</code> binary to the new server, and run this there as root:</p>
           ${command(`pontoon install --join ${token}@${address}`)}
-          ${note(`Whoever has this token can add a ${values.role}${expires ? `, until ${minute(seconds(expires))}` : ''}. The server shows under Nodes once it has joined.`)}`,
+          ${note(`Anyone with this token can add a ${values.role}${expires ? `, until ${minute(seconds(expires))}` : ''}. The server appears under Nodes once it has joined.`)}`,
       };
     },
   };

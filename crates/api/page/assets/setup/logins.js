@@ -22,19 +22,19 @@ const pathOf = (...parts) => `/logins/${parts.map(pathPart).join('/')}`;
 export function logins() {
   const namespace = ownNamespace();
   const mayDo = (/** @type {string} */ verb) => may(verb, { kind: 'Login.pontoon.io', plural: 'logins', namespace, name: '' });
-  const title = `Logins of the namespace ${namespace}`;
-  const others = 'Each namespace has its own; choose another in the bar above.';
-  if (!mayDo('list')) return chapter(title, knowsRules(namespace) ? note(`Your roles do not include them. ${others}`) : loading);
+  const title = `Registry credentials for ${namespace}`;
+  const others = 'Credentials are stored per namespace. You can switch namespaces in the top bar.';
+  if (!mayDo('list')) return chapter(title, knowsRules(namespace) ? note(`You don’t have permission to view these. ${others}`) : loading);
 
   /** @type {Loaded<{logins: Login[]}>} */
   const { value, error, reload } = polled(pathOf(namespace));
   if (!value) return chapter(title, awaited(error));
   const cells = value.logins.map(({ registry, username, storedBy, storedAt, isAutomatic }) => [
     html`<b class="long">${registry}</b>`, html`<span class="long">${username}</span>`, minute(seconds(storedAt)) || none,
-    html`<span class="long">${storedBy || none}</span>${isAutomatic ? html`<small>From their docker login, by pontoon deploy</small>` : ''}`,
+    html`<span class="long">${storedBy || none}</span>${isAutomatic ? html`<small>Saved from docker login by pontoon deploy</small>` : ''}`,
     rowButtons(mayDo('delete') ? actionButton(remove(namespace, registry, reload), '', registry) : '')]);
   return chapter(title, html`${cells.length ? table(['Registry', 'User', 'Stored', 'By', ''], cells) : ''}
-    ${note(`${cells.length ? '' : 'It has none. '}With a login, its stacks and their builds can pull private images. ${others}`)}`,
+    ${note(`${cells.length ? '' : 'No credentials yet. '}Registry credentials let your stacks and builds pull private images. ${others}`)}`,
   mayDo('update') ? actionButton(add(namespace, value.logins, reload), 'primary') : '');
 }
 
@@ -42,16 +42,16 @@ export function logins() {
 function add(namespace, all, reload) {
   const values = { registry: '', username: '', password: '' };
   return {
-    label: 'Add a login', verb: 'Save', title: `Add a login to ${namespace}`,
+    label: 'Add credentials', verb: 'Save', title: `Add credentials to ${namespace}`,
     body() {
       const old = all.find(({ registry }) => registry === values.registry);
       return html`${field('Registry', values, 'registry', {
           isRequired: true, isFirst: true, pattern: '(?!.*://)[^\\s.\\/]\\S*', example: 'ghcr.io',
-          hint: 'Its host, without https://. With a path, as in ghcr.io/team, it serves only the images below that.',
+          hint: 'The hostname, without https://. Add a path, such as ghcr.io/team, to only match images under that path.',
         })}
         ${beside(field('User', values, 'username', { isRequired: true }),
-          field('Token or password', values, 'password', { type: 'password', isRequired: true, hint: 'Use one that can only pull.' }))}
-        ${old && html`<p class="long">${mark('warning', `This replaces the login of ${old.username}.`)}</p>`}`;
+          field('Token or password', values, 'password', { type: 'password', isRequired: true, hint: 'Use a pull-only token.' }))}
+        ${old && html`<p class="long">${mark('warning', `This replaces the credentials for ${old.username}.`)}</p>`}`;
     },
     command: () => `pontoon registry login ${quote(values.registry || 'REGISTRY')}${inNamespace(namespace)}`
       + ` --username ${quote(values.username || 'USER')} --password-stdin < FILE`,
@@ -59,19 +59,19 @@ function add(namespace, all, reload) {
       const { registry, username, password } = values;
       await request(pathOf(namespace, registry), { method: 'PUT', json: { username, password } });
       reload();
-      return `Saved the login to ${registry}`;
+      return `Saved the credentials for ${registry}`;
     },
   };
 }
 
 /** @param {string} namespace @param {string} registry @param {() => void} reload @returns {Action} */
 const remove = (namespace, registry, reload) => ({
-  label: 'Remove', title: `Remove the login to ${registry}?`, isDangerous: true,
-  body: () => html`<p>Tasks that run go on. But no node can pull the private images of ${namespace} from there any more.</p>`,
+  label: 'Remove', title: `Remove the credentials for ${registry}?`, isDangerous: true,
+  body: () => html`<p>Running replicas aren’t affected, but nodes will no longer be able to pull private images for ${namespace} from this registry.</p>`,
   command: () => `pontoon registry logout ${quote(registry)}${inNamespace(namespace)}`,
   async run() {
     await request(pathOf(namespace, registry), { method: 'DELETE' });
     reload();
-    return `Removed the login to ${registry}`;
+    return `Removed the credentials for ${registry}`;
   },
 });

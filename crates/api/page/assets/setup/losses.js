@@ -21,9 +21,9 @@ import { fullName, none, prose } from '../parts/pieces.js';
 const ROWS_MAX = 200;
 const USERS_MAX = 3;
 /** @type {Record<string, string>} */
-const KINDS = { bind: 'Bind', volume: 'Volume', anonymous: 'Anonymous volume', image: 'Image’s VOLUME', share: 'NFS share', scratch: 'Directory' };
+const KINDS = { bind: 'Bind mount', volume: 'Volume', anonymous: 'Anonymous volume', image: 'Image’s VOLUME', share: 'NFS share', scratch: 'Directory' };
 /** The states that need no attention. @type {Record<string, string>} */
-const STATES = { optedOut: 'Opted out', pending: 'Pending', scratch: 'Scratch', copies: 'Only copied' };
+const STATES = { optedOut: 'Opted out', pending: 'Pending', scratch: 'Scratch', copies: 'Snapshots only' };
 /** @type {Record<string, string>} */
 const DEPTHS = { files: 'Files only', started: 'Started', healthy: 'Healthy', query: 'Query passed' };
 
@@ -48,7 +48,7 @@ function volumeRow(volume) {
   const { namespace, claim, dockerName, kind, node, protection, hasProblem, findings, record } = volume;
   const ref = { kind: 'PersistentVolumeClaim', namespace, name: claim, title: dockerName ?? undefined };
   const isAtRisk = hasProblem || protection === 'unprotected';
-  const state = isAtRisk ? html`${mark('warning', hasProblem ? 'Problem' : 'Not saved')}${below(findings.join(' '))}`
+  const state = isAtRisk ? html`${mark('warning', hasProblem ? 'Problem' : 'Not backed up')}${below(findings.join(' '))}`
     : STATES[protection] ?? (record.succeeded ? mark('fine', 'Saved') : STATES.pending);
   const name = html`<a class="name long" href=${linkOpen(ref)}>${kind === 'bind' ? dockerName : fullName(ref)}</a>${use(volume)}`;
   const last = record.succeeded ? `${age(seconds(record.succeeded))} ago` : none;
@@ -58,7 +58,7 @@ function volumeRow(volume) {
 /** @param {Path} item */
 function pathRow(item) {
   const { node, path, state, mistake } = item;
-  const shown = STATES[state] ?? html`${mark('warning', 'Not saved')}${below(mistake)}`;
+  const shown = STATES[state] ?? html`${mark('warning', 'Not backed up')}${below(mistake)}`;
   return { node, rank: STATES[state] ? 2 : 0, cells: [html`<span class="name long">${path}</span>${use(item)}`, node, shown, none, none] };
 }
 
@@ -71,7 +71,7 @@ export function losses({ volumes, paths = [], gaps = [], advice }) {
   const nodes = [...new Set(all.flatMap(({ node }) => node ?? []))].sort();
   const rows = nodes.includes(values.server) ? all.filter(({ node }) => node === values.server) : all;
   const rest = rows.length > ROWS_MAX ? `${rows.length - ROWS_MAX} more are in \`pontoon backup status\`.` : '';
-  return chapter('What would be lost', html`${note('With a server, you lose what is not saved, and what has changed since the last backup.')}
+  return chapter('What would be lost', html`${note('If you lose a server, you lose any data that isn’t backed up, plus any changes since the last backup.')}
     ${nodes.length > 1 ? pick('Node', values, 'server', [['', 'All nodes'], ...nodes.map((node) => [node, node])]) : ''}
     ${table(['Data', 'Node', 'State', 'Last backup', 'Last restore'], rows.slice(0, ROWS_MAX).map(({ cells }) => cells))}
     ${[rest, ...gaps, advice].map((text) => (text ? note(prose(text)) : ''))}`);

@@ -14,7 +14,7 @@ import { users } from './users.js';
 
 /** Path, title, view, and whether it takes all permissions. @type {[string, string, () => import('../core/html.js').View, boolean][]} */
 const SECTIONS = [
-  ['', 'Notifications', () => html`${channels()}${silences()}`, false],
+  ['', 'Alerts', () => html`${channels()}${silences()}`, false],
   ['registries', 'Registries', logins, false],
   ['backups', 'Backups', backups, true],
   ['users', 'Users', users, true],
@@ -27,6 +27,6 @@ export function setup() {
   const links = SECTIONS.filter(([path, , , restricted]) => isAllowed || !restricted || path === section)
     .map(([path, title]) => ({ title, link: linkTo(path ? `setup/${path}` : 'setup'), isCurrent: path === section }));
   const content = !isRestricted || isAllowed ? view() : isAllowed === undefined ? loading
-    : empty('Your roles do not include this', 'It takes all permissions in the whole cluster, as the role cluster-admin has them.');
+    : empty('You don’t have access to this page', 'You need full access to the cluster, such as the cluster-admin role.');
   return html`${tabs('Settings', links)}${keyed(section, html`<div class="body" tabindex="0" role="group" aria-label=${title}>${content}</div>`)}`;
 }

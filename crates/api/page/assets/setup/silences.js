@@ -55,9 +55,9 @@ export function silences() {
   const cells = value?.silences.map((silence) => [
     html`<b class="long">${wordsOf(silence)}</b>${silence.isOfCluster ? '' : html`<small>only in the namespace’s channels</small>`}`,
     minute(seconds(silence.until)), silence.user, silence.comment || none,
-    rowButtons(mayEnd(silence) ? actionButton(end(silence, reload), '', `of ${wordsOf(silence)}`) : '')]);
+    rowButtons(mayEnd(silence) ? actionButton(end(silence, reload), '', `for ${wordsOf(silence)}`) : '')]);
   return chapter('Silences', !cells ? awaited(error) : cells.length ? table(['Of', 'Until', 'By', 'Comment', ''], cells)
-    : note('Nothing is silenced. During planned work, a silence keeps a problem out of the channels.'),
+    : note('Nothing is silenced. Add a silence to mute alerts during planned maintenance.'),
   places.length ? actionButton({ ...begin({ namespace: places[0][0] }, reload, places), label: 'Add a silence' }) : '');
 }
 
@@ -80,10 +80,10 @@ function begin({ namespace = '', name = '' }, reload, places) {
   return {
     label: 'Silence', verb: 'Silence', title: places ? 'Add a silence' : `Silence ${name}`,
     body: () => html`${places && beside(pick('Namespace', values, 'namespace', places),
-        field('App, stack, host or node', values, 'name', { hint: 'Empty for everything.' }))}
+        field('App, stack, host or node', values, 'name', { hint: 'Leave empty to silence everything.' }))}
       ${beside(pick('For', values, 'hours', HOURS), field('Comment', values, 'comment'))}
-      ${note(`${mayNotify('update', '') ? 'No channel hears of these problems meanwhile.'
-        : 'The channels of the namespace do not hear of these problems meanwhile; those of the cluster do.'} The page still shows them.`)}`,
+      ${note(`${mayNotify('update', '') ? 'No alerts are sent for these problems during the silence.'
+        : 'This only mutes the namespace’s channels. Cluster-wide channels still get alerts.'} The dashboard still shows the problems.`)}`,
     command: () => `${commandOf('silence', values)}${flags({ for: `${values.hours}h`, comment: values.comment })}`,
     async run() {
       await put(values, 3600 * Number(values.hours), values.comment);
@@ -95,7 +95,7 @@ function begin({ namespace = '', name = '' }, reload, places) {
 
 /** @param {Silence} silence @param {() => void} reload @returns {Action} */
 const end = (silence, reload) => ({
-  label: 'End the silence', title: `End the silence of ${wordsOf(silence)}`,
+  label: 'End the silence', title: `End the silence for ${wordsOf(silence)}`,
   command: () => commandOf('unsilence', silence),
   async run() {
     await put(silence, 0);

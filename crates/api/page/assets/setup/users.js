@@ -20,9 +20,9 @@ import { awaited, copyable, failure, none, saveFile } from '../parts/pieces.js';
 
 /** @type {Record<string, string>} */
 const ROLES = {
-  view: 'Sees apps and their logs, but no Secrets and no stacks.',
-  edit: 'Also changes apps, reads Secrets, and opens terminals.',
-  admin: 'Also gives others permissions.',
+  view: 'Can view apps and logs, but not Secrets or stacks.',
+  edit: 'Can also change apps, read Secrets and open terminals.',
+  admin: 'Can also grant permissions to others.',
   'cluster-admin': 'Can do everything.',
 };
 
@@ -39,7 +39,7 @@ export function users() {
     user.expires ? `until ${minute(seconds(user.expires)).slice(0, 10)}` : none,
     rowButtons(actionButton(newLink(user.name), '', `for ${user.name}`), actionButton(remove(user, reload), '', user.name))]);
   return chapter('Users', cells.length ? table(['User', 'Roles', 'Kubeconfig', ''], cells)
-    : note('Only the administrator has access. An invited user gets a role, a link that signs in here, and a kubeconfig.'),
+    : note('Only the administrator has access. An invited user gets a role, a sign-in link, and a kubeconfig.'),
   actionButton(invite(value.users, reload), 'primary'));
 }
 
@@ -51,7 +51,7 @@ const linkCommand = (name) => `pontoon ui --user ${quote(name)} --valid 3d`;
 
 /** @param {string} name @param {Invitation} invitation */
 const linkView = (name, { url, expires }) =>
-  html`<p>Send this link to ${name}. It signs in once, until ${minute(seconds(expires))}: in a browser, or with <code>pontoon login LINK</code>.</p>${copyable(url, 'link')}`;
+  html`<p>Send this link to ${name}. They can use it once before ${minute(seconds(expires))}, in a browser or with <code>pontoon login LINK</code>.</p>${copyable(url, 'link')}`;
 
 /** @param {User[]} all @param {() => void} reload @returns {Action} */
 function invite(all, reload) {
@@ -64,7 +64,7 @@ function invite(all, reload) {
       const after = new Set([...(before ?? []), roleWords({ name: values.role, namespace: values.namespace })]);
       return html`${field('Name', values, 'name', { isRequired: true, isFirst: true, example: 'eve@example.com' })}
         ${beside(pick('Role', values, 'role', Object.keys(ROLES).map((role) => [role]), ROLES[values.role]), pick('Namespace', values, 'namespace', namespaces))}
-        ${before && html`${note(`${values.name} exists, and keeps the other roles.`)}${difference(before.join('\n'), [...after].join('\n'))}`}`;
+        ${before && html`${note(`${values.name} already exists, and will keep their other roles.`)}${difference(before.join('\n'), [...after].join('\n'))}`}`;
     },
     command: () => `pontoon user add ${quote(values.name || 'NAME')}${flags({ role: values.role, namespace: values.namespace })}\n${linkCommand(values.name || 'NAME')}`,
     async run() {
@@ -85,8 +85,8 @@ function invite(all, reload) {
 
 /** @param {string} name @returns {Action} */
 const newLink = (name) => ({
-  label: 'New link', verb: 'Make a link', title: `A new link for ${name}`,
-  body: () => html`<p>It signs in once as ${name}, within three days.</p>`,
+  label: 'New link', verb: 'Create link', title: `A new link for ${name}`,
+  body: () => html`<p>This one-time link signs in as ${name}, and expires in three days.</p>`,
   command: () => linkCommand(name),
   run: async () => ({ title: `The link for ${name}`, view: linkView(name, await invitation(name)) }),
 });
@@ -94,7 +94,7 @@ const newLink = (name) => ({
 /** @param {User} user @param {() => void} reload @returns {Action} */
 const remove = ({ name }, reload) => ({
   label: 'Remove', title: `Remove ${name}?`, isDangerous: true,
-  body: () => html`<p>This revokes the user’s kubeconfigs, ends the sessions and links, and takes the roles of the invitations away.</p>`,
+  body: () => html`<p>This revokes the user’s kubeconfigs, sessions and sign-in links, and removes the roles they were invited with.</p>`,
   command: () => `pontoon user rm ${quote(name)}`,
   async run() {
     /** @type {{otherBindings: string[]}} */

@@ -51,6 +51,6 @@ export function ownFile({ spec: { version, git } }) {
 
 /** Replaces a file, unless it is no longer what the user has seen. @param {Version} version @param {{path: string, text: string}} seen @param {string} text */
 export function replaceFile(version, seen, text) {
-  if (version.files?.[seen.path] !== seen.text) throw new Error(`Somebody has just changed ${seen.path}. Cancel, and try again.`);
+  if (version.files?.[seen.path] !== seen.text) throw new Error(`Someone else just changed ${seen.path}. Cancel and try again.`);
   version.files[seen.path] = text;
 }

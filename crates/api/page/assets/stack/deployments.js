@@ -53,9 +53,9 @@ function build(stack, withCause) {
   const error = isCurrent ? git.fetchError || git.buildError : '';
   const waits = needsOf(stack).length > 0 && !git?.fetchError;
   const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching')
-    : waits || harmsOf(stack).length ? mark('warning', 'Waits for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
+    : waits || harmsOf(stack).length ? mark('warning', 'Waiting for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
   return section(isCurrent && git.commit ? `Build of commit ${git.commit.slice(0, 12)}` : 'Build',
-    html`<p role="status">${state}</p>${withCause && !waits ? failure(error) : ''}${isCurrent ? output('build-log', 'Log of the build', git.log.text) : ''}`);
+    html`<p role="status">${state}</p>${withCause && !waits ? failure(error) : ''}${isCurrent ? output('build-log', 'Build log', git.log.text) : ''}`);
 }
 
 /** @param {StackDeployment} deployment @param {boolean} withCause */
@@ -91,7 +91,7 @@ export function stackDeployments(open) {
     const { number, user, rollbackTo, version } = deployment.spec;
     const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
     const remarks = [
-      version.stopped ? 'stopped' : Object.keys(version.controls?.adjustment ?? {})[0] ?? (rollbackTo && `back to ${rollbackTo}`), version.commit && `${version.commit.slice(0, 7)} ${version.message ?? ''}`,
+      version.stopped ? 'stopped' : Object.keys(version.controls?.adjustment ?? {})[0] ?? (rollbackTo && `rollback to ${rollbackTo}`), version.commit && `${version.commit.slice(0, 7)} ${version.message ?? ''}`,
       deployment.status?.plan && summaryOf(deployment.status.plan)].filter(Boolean);
     return [
       html`<a class="number" href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>
@@ -101,15 +101,15 @@ export function stackDeployments(open) {
       rowButtons(mayReturn ? actionButton(rollBack(open, deployment), '', `to ${number}`) : '')];
   });
   return html`${approval(open)}${spec.git ? build(open.stack, true) : ''}${chosen && rollout(chosen, true)}
-    ${section('History', all.length ? table(['Number', 'Result', 'Begun', 'By', ''], cells) : note('It has not been deployed yet.'))}`;
+    ${section('History', all.length ? table(['Number', 'Result', 'Started', 'By', ''], cells) : note('No deployments yet.'))}`;
 }
 
 /** @param {OpenStack} open @param {StackDeployment} target @returns {Action} */
 const rollBack = (open, { spec: { number, version } }) => withPlan(open, {
-  label: 'Roll back', title: `Return ${open.name} to deployment ${number}`, isWide: true,
-  body: () => html`<p>It gets the files and images of that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
-    Its domains and the data in its volumes stay as they are.</p>`,
+  label: 'Roll back', title: `Roll back ${open.name} to deployment ${number}`, isWide: true,
+  body: () => html`<p>This restores the files and images from that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
+    Domains and volume data aren’t changed.</p>`,
   command: () => `pontoon rollback ${argumentOf(open)} --to ${number}`,
   write: (options) => deployChange(open, (spec) => Object.assign(spec, { version, rollbackTo: number }), options),
-  done: () => `Going back to deployment ${number}`,
+  done: () => `Rolling back to deployment ${number}`,
 });

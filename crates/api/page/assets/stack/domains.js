@@ -22,7 +22,7 @@ export function stackDomains(open, app) {
     }));
   // The form starts with what this has found.
   outlineOf(open.stack);
-  return domainTable(app ?? stackRef(open), own, open.stack.spec.version.app ? 'From the option --host' : 'From the Compose file',
+  return domainTable(app ?? stackRef(open), own, open.stack.spec.version.app ? 'From the --host option' : 'From the Compose file',
     open.mayEdit ? add(open) : undefined);
 }
 
@@ -40,11 +40,11 @@ function add(open) {
     }
     return html`${hostField(values)}
       ${beside(services.length ? pick('Service', values, 'service', services.map(({ name }) => [name])) : field('Service', values, 'service', { isRequired: true }),
-        field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'Where the program listens.' }))}`;
+        field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'The port your app listens on.' }))}`;
   };
   return withPlan(open, {
     label: 'Add a domain', verb: 'Add and deploy', title: `Add a domain to ${open.name}`, body,
-    command: () => `pontoon stack domain ${argumentOf(open)} ${quote(host() || 'HOST')} ${quote(`${values.service || 'SERVICE'}:${values.port || 'PORT'}`)}`,
+    command: () => `pontoon domain add --stack ${argumentOf(open)} ${quote(host() || 'HOST')} ${quote(`${values.service || 'SERVICE'}:${values.port || 'PORT'}`)}`,
     inputs: () => Boolean(host() && values.service && values.port) && values,
     write: (options) => deployChange(open, ({ version }) => {
       version.domains = { ...version.domains, [host()]: { service: values.service, port: Number(values.port) } };
@@ -55,6 +55,6 @@ function add(open) {
 /** @param {OpenStack} open @param {string} host @returns {Action} */
 const remove = (open, host) => withPlan(open, {
   label: 'Remove', verb: 'Remove and deploy', title: `Remove ${host}?`, isDangerous: true,
-  command: () => `pontoon stack domain ${argumentOf(open)} ${quote(host)} --remove`,
+  command: () => `pontoon domain rm ${quote(host)} --stack ${argumentOf(open)}`,
   write: (options) => deployChange(open, ({ version }) => delete version.domains?.[host], options),
 });

@@ -19,8 +19,8 @@ export function drift(open) {
   const { phase, drift: clauses = [], hasPlainVariables } = open.stack.status ?? {};
   if (isUnderWay(phase) || !(clauses.length || hasPlainVariables)) return '';
   const button = open.mayEdit ? actionButton(deployAgain(open, clauses), 'primary') : '';
-  return clauses.length ? section('Changed since its deployment', listOf(clauses), button)
-    : section('Variables in plain text', note('Whoever may see its services can read their variables. The next deployment moves those into Secrets.'), button);
+  return clauses.length ? section('Changed since the last deployment', listOf(clauses), button)
+    : section('Variables in plain text', note('Anyone who can view these services can read their environment variables. The next deploy moves the variables into Secrets.'), button);
 }
 
 /** Unlike Redeploy, it builds nothing, and a rollback stays one. @param {OpenStack} open @param {string[]} clauses @returns {Action} */
@@ -30,9 +30,9 @@ function deployAgain(open, clauses) {
   const goesBack = Boolean(clauses.length && current && current !== latest);
   return withPlan(open, {
     label: 'Deploy again', title: `Deploy ${open.name} again`,
-    body: () => (clauses.length ? html`<p>This undoes these changes. To keep one, write it in the Compose file instead.</p>${listOf(clauses)}
-      ${goesBack ? html`<p>${mark('warning', `It returns to deployment ${current}, and gives up the version of ${latest}.`)}</p>` : ''}`
-      : html`<p>The tasks that have variables are replaced, as in an update.</p>`),
+    body: () => (clauses.length ? html`<p>This reverts the changes below. To keep a change, add it to the Compose file instead.</p>${listOf(clauses)}
+      ${goesBack ? html`<p>${mark('warning', `This rolls back to deployment ${current} and discards the changes in deployment ${latest}.`)}</p>` : ''}`
+      : html`<p>Replicas with environment variables will be replaced, just like during an update.</p>`),
     command: () => `pontoon stack ${clauses.length ? 'restore' : 'redeploy'} ${argumentOf(open)}`,
     async write(options) {
       const good = clauses.length ? await lastGood(open) : undefined;

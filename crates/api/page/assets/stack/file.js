@@ -24,8 +24,8 @@ export function stackFile(open) {
   const { version, git } = open.stack.spec;
   const paths = filesOf(version);
   if (!paths.length) {
-    return scrolling(empty('It has no Compose file',
-      version.app ? `It has one service, from ${version.app.image ? `the image ${version.app.image}` : 'a Dockerfile'}.` : 'No commit has been built yet.'));
+    return scrolling(empty('No Compose file',
+      version.app ? `This stack has one service, from ${version.app.image ? `the image ${version.app.image}` : 'a Dockerfile'}.` : 'No commit has been built yet.'));
   }
   const chosen = keep(`file of ${idOf(open)}`, () => ({ path: paths.find((its) => drafts.has(draftKey(open, its))) }));
   const path = paths.find((its) => its === chosen.path) ?? paths[0];
@@ -35,7 +35,7 @@ export function stackFile(open) {
     return html`<div class="toolbar">
         <button class="primary" ?disabled=${!isWritable() || draft.text === draft.base} @click=${() => review(open, path, draft)}>Check and save</button>
         <button @click=${() => discard(key)}>Discard</button>
-        ${text === draft.base ? '' : mark('pending', 'It has changed meanwhile. Both changes will be merged.')}
+        ${text === draft.base ? '' : mark('pending', 'This changed while you were editing. Both changes will be merged.')}
       </div>${failure(draft.error)}${editor(path, draft)}`;
   }
   const choose = (/** @type {string} */ other) => {
@@ -58,7 +58,7 @@ async function review(open, path, draft) {
   try {
     const { notices } = await checkVersion(open, { ...version, files: { ...version.files, [path]: text } });
     const warnings = [
-      ...(hasConflict ? ['Somebody has changed the same lines. Saving replaces their version with yours.'] : []),
+      ...(hasConflict ? ['Someone else changed the same lines. Saving replaces their version with yours.'] : []),
       ...(git ? ['The next commit replaces this change.'] : []), ...notices];
     draft.error = undefined;
     ask(withPlan(open, {

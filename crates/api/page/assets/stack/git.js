@@ -27,25 +27,25 @@ const credentialsOf = ({ url, username, password, ca, key, knownHosts }) => (isS
 /** @param {string} namespace @param {Values} values @param {boolean} isChange */
 export function gitFields(namespace, values, isChange) {
   const mayKeep = may('create', secretRef(namespace));
-  const kept = isChange && 'Empty keeps the present one, unless the repository is another.';
+  const kept = isChange && 'Leave empty to keep the current value, unless you change the repository.';
   const url = field('Repository', values, 'url', {
     isRequired: true, isFirst: isChange, pattern: URL_PATTERN, example: 'https://git.example.com/me/shop.git',
-    hint: 'With a Compose file or a Dockerfile. The cluster builds and deploys each new commit. SSH takes git@HOST:PATH.',
+    hint: 'A repository with a Compose file or Dockerfile. Each new commit is built and deployed. For SSH, use git@HOST:PATH.',
   });
-  const branch = field('Branch', values, 'branch', { hint: 'Empty for the default branch.' });
+  const branch = field('Branch', values, 'branch', { hint: 'Leave empty to use the default branch.' });
   const directory = field('Directory in the repository', values, 'directory');
   // One template for both kinds, so that the field of the URL keeps the focus.
   return html`${url}${isSsh(values.url)
     ? html`${branch}${mayKeep ? field('Deploy key', values, 'key', {
         type: 'lines', example: '-----BEGIN OPENSSH PRIVATE KEY-----',
-        hint: kept || 'The private key, without a passphrase. Let its public key only read the repository.',
-      }) : note(`A deploy key is kept in a Secret, and your roles do not include those of ${namespace}.`)}
-      ${more('Directory and server’s key', directory, mayKeep ? field('Keys of the server', values, 'knownHosts', {
-        type: 'lines', hint: kept || 'As in known_hosts. If empty, the cluster trusts the key that it sees first.',
+        hint: kept || 'The private key, without a passphrase. Give the public key read-only access to the repository.',
+      }) : note(`To add a deploy key, you need access to Secrets in ${namespace}.`)}
+      ${more('Directory and host keys', directory, mayKeep ? field('SSH host keys', values, 'knownHosts', {
+        type: 'lines', hint: kept || 'Use the known_hosts format. If empty, the cluster trusts the key that it sees first.',
       }) : '')}`
-    : html`${beside(branch, mayKeep ? field('Token', values, 'password', { type: 'password', hint: kept || 'For a private repository. Use one that can only read.' }) : '')}
-      ${more('Directory, user and certificate', directory, mayKeep ? [field('User of the token', values, 'username', { example: 'git' }),
-        field('Certificate of the server’s own authority', values, 'ca', { type: 'lines' })] : '')}`}`;
+    : html`${beside(branch, mayKeep ? field('Token', values, 'password', { type: 'password', hint: kept || 'For a private repository. Use a read-only token.' }) : '')}
+      ${more('Directory, user and certificate', directory, mayKeep ? [field('Git username', values, 'username', { example: 'git' }),
+        field('Private CA certificate', values, 'ca', { type: 'lines' })] : '')}`}`;
 }
 
 /** @param {StackName} stack @param {Values} values */
@@ -92,13 +92,13 @@ export function changeRepository(open) {
     const { username, password, ca, key, knownHosts } = credentialsOf(its);
     return [its.url, its.branch && `branch ${its.branch}`, its.directory && `directory ${its.directory}`,
       password && 'a new token', username && `user ${username}`, ca && 'a new certificate',
-      key && 'a new deploy key', knownHosts && 'new keys of the server'].filter(Boolean).join('\n');
+      key && 'a new deploy key', knownHosts && 'new SSH host keys'].filter(Boolean).join('\n');
   };
   return {
     label: 'Repository', verb: 'Save and build', title: `Change the repository of ${name}`,
     body: () => html`${gitFields(namespace, values, true)}
       ${difference(lines({ url, branch, directory }), lines(values))}
-      ${note('The plan follows the build. If it finds harm, the commit waits until you press Redeploy and confirm that.')}`,
+      ${note('The plan is created after the build. If it includes a destructive change, the commit waits until you click Redeploy and confirm.')}`,
     command: () => gitCommand(open, values),
     async run() {
       await follow(open, values, 'existing');

@@ -18,18 +18,18 @@ const ROWS_MAX = 500;
 
 /** What each kind allows, an example, and whether that reaches into the nodes. @type {Map<string, [string, string, boolean?]>} */
 const KINDS = new Map([
-  ['domain', ['Serve a host name', '*.example.com']],
+  ['domain', ['Serve a domain', '*.example.com']],
   ['port', ['Open a port on all nodes', '8000-8100']],
-  ['volume', ['Mount a volume that is not its own', 'shop_data:ro']],
-  ['network', ['Join a network that is not its own', 'proxy']],
-  ['secret', ['Read a secret that is not its own', 'db-password']],
-  ['config', ['Read a config that is not its own', 'settings']],
-  ['service', ['Use a service that is not its own', 'shop_web']],
-  ['image', ['Run an image of another stack or namespace', 'stack.local/shop/web']],
-  ['host-path', ['Mount a path of the node', '/srv/media:ro', true]],
-  ['host-port', ['Listen on a port of the node', '53/udp', true]],
-  ['device', ['Use a device of the node', '/dev/dri', true]],
-  ['capability', ['Have a capability of Linux', 'NET_ADMIN', true]],
+  ['volume', ['Mount a volume from outside the stack', 'shop_data:ro']],
+  ['network', ['Join a network from outside the stack', 'proxy']],
+  ['secret', ['Read a secret from outside the stack', 'db-password']],
+  ['config', ['Read a config from outside the stack', 'settings']],
+  ['service', ['Use a service from outside the stack', 'shop_web']],
+  ['image', ['Run an image from another stack or namespace', 'stack.local/shop/web']],
+  ['host-path', ['Bind mount a host path', '/srv/media:ro', true]],
+  ['host-port', ['Listen on a host port', '53/udp', true]],
+  ['device', ['Use a host device', '/dev/dri', true]],
+  ['capability', ['Use a Linux capability', 'NET_ADMIN', true]],
   ['privilege', ['Run with less isolation', 'host-network', true]],
 ]);
 
@@ -44,7 +44,7 @@ const reachesNodes = (grants) => grants.some((grant) => kindOf(grant)?.[2]);
 
 /** @param {string[]} grants */
 const risk = (grants) => (reachesNodes(grants)
-  ? html`<p class="long">${mark('warning', 'This reaches into the nodes. Whoever can change the stack or push to its branch gets that, too.')}</p>` : '');
+  ? html`<p class="long">${mark('warning', 'This grants access to your nodes. Anyone who can change the stack or push to its branch gets the same access.')}</p>` : '');
 
 /** @param {OpenStack} open @param {string[]} grants */
 const grantCommand = (open, grants) => `pontoon stack grant ${argumentOf(open)} ${grants.map(quote).join(' ')}`;
@@ -61,10 +61,10 @@ export function stackGrants(open) {
   const grants = open.stack.spec.grants ?? [];
   const cells = grants.slice(0, ROWS_MAX).map((grant) =>
     [...cellsOf(grant), rowButtons(open.mayEdit ? actionButton(revoke(open, grant), '', grant) : '')]);
-  return html`${approval(open)}${section('Grants', html`${grants.length ? table(['Grant', 'It may', ''], cells) : ''}
+  return html`${approval(open)}${section('Grants', html`${grants.length ? table(['Grant', 'Permission', ''], cells) : ''}
     ${grants.length > ROWS_MAX ? note(`and ${count(grants.length - ROWS_MAX, 'other')}`) : ''}
-    ${note(`${grants.length ? '' : 'It has none. '}A stack uses only its own objects and what it was granted. When you deploy, it gets what it needs
-      if you hold that yourself. A commit that needs more waits for approval.`)}`,
+    ${note(`${grants.length ? '' : 'No grants. '}A stack needs a grant to use outside resources. When you deploy, grants are added automatically
+      if you have those permissions. A commit that needs more waits for approval.`)}`,
   open.mayEdit ? actionButton(add(open)) : '')}`;
 }
 
@@ -74,14 +74,14 @@ export function approval(open) {
   const needs = needsOf(open.stack).filter((need) => !spec.grants?.includes(need));
   if (!needs.length) return '';
   const commit = status?.git?.commit.slice(0, 12) ?? '';
-  return section(`Commit ${commit} waits for approval`, table(['It needs', 'To'], needs.map(cellsOf)),
+  return section(`Commit ${commit} is waiting for approval`, table(['Required grant', 'Permission'], needs.map(cellsOf)),
     open.mayEdit ? actionButton(approve(open, commit, needs), 'primary') : '');
 }
 
 /** It grants what the user has seen, even if a newer commit needs more. @param {OpenStack} open @param {string} commit @param {string[]} needs @returns {Action} */
 const approve = (open, commit, needs) => ({
   label: 'Approve', title: `Approve commit ${commit} of ${open.name}?`, isDangerous: reachesNodes(needs),
-  body: () => html`<p>The commit is deployed, and later ones keep these grants.</p>
+  body: () => html`<p>This deploys the commit. Later commits keep these grants.</p>
     <ul class="names">${needs.map((need) => html`<li><code class="long">${need}</code></li>`)}</ul>${risk(needs)}`,
   command: () => grantCommand(open, needs),
   run: () => changeGrants(open, (grants) => [...grants, ...needs]).then(() => `Approved commit ${commit}`),
@@ -96,7 +96,7 @@ function add(open) {
     body() {
       const [meaning, example] = KINDS.get(values.kind) ?? [];
       return html`${beside(pick('Kind', values, 'kind', [...KINDS.keys()].map((kind) => [kind]), `${meaning}.`),
-        field('Value', values, 'value', { isRequired: true, isFirst: true, pattern: '.*\\S.*', example, hint: '* stands for any.' }))}
+        field('Value', values, 'value', { isRequired: true, isFirst: true, pattern: '.*\\S.*', example, hint: 'Use * as a wildcard.' }))}
         ${values.value && difference('', grant())}${risk([grant()])}`;
     },
     command: () => grantCommand(open, [grant()]),
@@ -107,7 +107,7 @@ function add(open) {
 /** @param {OpenStack} open @param {string} grant @returns {Action} */
 const revoke = (open, grant) => ({
   label: 'Remove', title: `Remove this grant from ${open.name}?`, isDangerous: true,
-  body: () => html`${difference(grant, '')}${note('The cluster refuses this while the stack’s version needs it.')}`,
+  body: () => html`${difference(grant, '')}${note('You can’t remove a grant that the current version needs.')}`,
   command: () => `pontoon stack revoke ${argumentOf(open)} ${quote(grant)}`,
   run: () => changeGrants(open, (grants) => grants.filter((its) => its !== grant)).then(() => `Removed ${grant}`),
 });

@@ -14,7 +14,7 @@ const SUMMARY_CHANGES_MAX = 3;
 
 /** @param {PlannedChange} change */
 const changeLine = ({ action, kind, name, detail, gap }) => html`<li class=${action}><span>${action}</span>
-  <span>${kind} <b>${name}</b> <small>${detail}</small> ${gap ? mark('warning', 'with a gap') : ''}</span></li>`;
+  <span>${kind} <b>${name}</b> <small>${detail}</small> ${gap ? mark('warning', 'with downtime') : ''}</span></li>`;
 
 /** @param {DeploymentPlan} plan */
 export const planView = ({ files, changes }) => html`<ul class="planned long" aria-label="Plan">
@@ -51,7 +51,7 @@ export function propose(write, inputs) {
     return signal.aborted || inputs === false ? null : plannedBy(await write({ isDryRun: true }));
   }, REFRESH_MS);
 
-  const content = inputs === false ? html`<p class="note">It shows when the form is filled in.</p>`
+  const content = inputs === false ? html`<p class="note">Fill in the form to see the plan.</p>`
     : error ? html`<p class="note">${prose(error.message)}</p>`
       : plan === undefined ? loading : plan ? planView(plan) : html`<p class="note">The cluster has no plan for this yet.</p>`;
   return {

@@ -33,7 +33,7 @@ import { stackVariables } from './variables.js';
 /** @import { OpenStack } from './change.js' */
 /** @typedef {Lists['stacks']} StackRow */
 
-const UNSEEN = 'Your roles do not include them.';
+const UNSEEN = 'You don’t have permission to view these.';
 
 /** @param {string} kind @param {StackRow} row */
 const mayList = (kind, { namespace }) => may('list', { kind, namespace, name: '' });
@@ -41,7 +41,7 @@ const mayList = (kind, { namespace }) => may('list', { kind, namespace, name: ''
 /** @param {StackRow} row @returns {{buttons: View, views: Record<string, () => View>}} */
 export function stackParts(row) {
   const { open, isMissing, error } = openStack(row);
-  const waits = () => scrolling(isMissing ? note('It has been deleted.') : awaited(error));
+  const waits = () => scrolling(isMissing ? note('This stack was deleted.') : awaited(error));
   const body = (/** @type {(open: OpenStack) => View} */ view) => () => (open ? scrolling(view(open)) : waits());
   return {
     // Delete has a place of its own, so that it keeps the focus when the others appear.
@@ -69,12 +69,12 @@ function overview(row, open) {
   const { git, version } = open?.stack.spec ?? {};
   const changes = changesOf(row);
   const services = grid({
-    id: 'its-services', label: 'Its services', rowsMax: 10,
+    id: 'its-services', label: 'Stack services', rowsMax: 10,
     columns: [
       { ...nameColumn('Service', (app) => html`<b>${nameOf(app).replace(`${row.name}_`, '')}</b>`), width: 120, grow: 1 },
       ...COLUMNS.apps.filter(({ title }) => ['Status', 'Image'].includes(title))],
     rows: (window) => rowsOf('itsApps', 'apps', { of: row, ...window }),
-    empty: () => note(mayList('Deployment', row) ? 'None runs yet.' : UNSEEN),
+    empty: () => note(mayList('Deployment', row) ? 'No services are running yet.' : UNSEEN),
   });
   return html`${cause(row)}${open && [approval(open), drift(open), progress(open, !row.cause)]}
     ${row.urls.length ? section('Addresses', html`<ul class="long">${row.urls.map((url) => html`<li class="address">${urlLink(url)}</li>`)}</ul>`) : ''}
@@ -95,7 +95,7 @@ function overview(row, open) {
 function volumes(row) {
   const { rows, asked, error } = rowsOf('itsVolumes', 'volumes', { of: row, limit: 100, sort: 'name' });
   if (!mayList('PersistentVolumeClaim', row)) return section('Volumes', note(UNSEEN));
-  if (!rows.length) return asked && !error ? section('Volumes', note('It has none. What its services write ends with their tasks.')) : awaited(error);
+  if (!rows.length) return asked && !error ? section('Volumes', note('No volumes. Files that your services write are lost when a replica is replaced.')) : awaited(error);
   const measure = rows.every((volume) => volume.docker) ? 'Used' : 'Size';
   return section('Volumes', table(['Volume', 'Node', measure, 'Backup', ''], rows.map((volume) => [
     refLink(volume), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size), backupOf(volume.backup),
@@ -113,7 +113,7 @@ function editButtons(open) {
 /** @param {OpenStack} open */
 const redeploy = (open) => withPlan(open, {
   label: 'Redeploy', title: `Deploy ${open.name} again`,
-  body: () => html`<p>The tags of its images are looked up again.</p>`,
+  body: () => html`<p>This checks each image tag for a newer image.</p>`,
   command: () => `pontoon stack redeploy ${argumentOf(open)}`,
   write: (options) => deployChange(open, () => undefined, options),
 });
@@ -136,7 +136,7 @@ function rebuild(open) {
 /** It stops the version that runs, and not a newer one that has failed. @param {OpenStack} open */
 const stop = (open) => withPlan(open, {
   label: 'Stop', title: `Stop ${open.name}?`, isDangerous: true,
-  body: () => html`<p>Its tasks end, and its sites stop answering. It keeps its volumes, variables, domains and history.</p>`,
+  body: () => html`<p>This stops all replicas and takes the stack’s sites offline. Volumes, environment variables, domains and history are kept.</p>`,
   command: () => `pontoon stack stop ${argumentOf(open)}`,
   async write(options) {
     const good = await lastGood(open);
@@ -160,16 +160,16 @@ const start = (open) => withPlan(open, {
 function aboutVolumes(open) {
   if (!open) return 'Only the volumes of previews are erased.';
   const { version, previews } = open.stack.spec;
-  if (version.preview) return 'It is a preview, so its volumes are erased, too.';
+  if (version.preview) return 'This stack is a preview, so its volumes are also erased.';
 
-  const own = 'Its volumes stay, so note any password that their data needs.';
-  return previews ? `${own} Its previews are erased with their volumes.` : own;
+  const own = 'Volumes are kept, so save any passwords you need to access the data.';
+  return previews ? `${own} Previews and their volumes are erased.` : own;
 }
 
 /** @param {StackRow} row @returns {Action} */
 const remove = (row) => ({
   label: 'Delete', title: `Delete ${row.name}?`, isDangerous: true,
-  body: () => html`<p>Its services stop. Its file, variables, deployments and builds are deleted, and this cannot be undone.
+  body: () => html`<p>This stops the stack’s services and deletes its Compose file, environment variables, deployments and builds. This cannot be undone.
     ${aboutVolumes(openStack(row).open)}</p>`,
   command: () => `pontoon stack rm ${argumentOf(row)}`,
   async run() {

@@ -23,13 +23,13 @@ const isUsed = ({ app, files }, name) => Boolean(app) || !files || Object.values
 export function stackVariables(open) {
   const { version } = open.stack.spec;
   const variables = Object.entries(version.variables ?? {}).map(([name, value]) => ({
-    name, value, remark: isUsed(version, name) ? undefined : 'The file does not use it.',
+    name, value, remark: isUsed(version, name) ? undefined : 'Not used in the Compose file.',
     actions: open.mayEdit ? [setVariable(open, name, value), unset(open, name)] : [],
   }));
-  return section(open.service ? `Variables of the stack ${open.name}` : 'Variables',
+  return section(open.service ? `Environment variables for the ${open.name} stack` : 'Environment variables',
     html`${variables.length ? variableTable(idOf(open), variables) : ''}
-      ${note(html`${variables.length ? '' : 'It has none. '}${version.app ? 'The program gets them in its environment.'
-        : html`The Compose file uses them as <code>\${NAME}</code>. Each service shows those that the file itself sets.`} A change deploys the stack, and later deployments keep it.`)}`,
+      ${note(html`${variables.length ? '' : 'No variables yet. '}${version.app ? 'Variables are passed to your app’s environment.'
+        : html`Use variables in your Compose file as <code>\${NAME}</code>. Variables set directly in the file are listed under each service.`} Changes redeploy the stack and are saved for later deploys.`)}`,
     open.mayEdit ? actionButton(setVariable(open)) : '');
 }
 
@@ -44,15 +44,15 @@ export function setVariable(open, name, value) {
     values.service ||= open.service ?? services[0]?.[0];
     if (!isUnused()) return '';
     const text = newText();
-    return html`${file && services.length > 1 ? pick('Service that gets it', values, 'service', services) : ''}
+    return html`${file && services.length > 1 ? pick('Add to service', values, 'service', services) : ''}
       ${file && text ? html`<div><p class="label">${file.path}</p>${difference(file.text, text)}</div>`
-      : html`<p>${mark('warning', `It has no effect until the Compose file uses \${${values.name}}.`)}</p>`}`;
+      : html`<p>${mark('warning', `This variable has no effect until the Compose file uses \${${values.name}}.`)}</p>`}`;
   };
   return withPlan(open, {
     label: name ? 'Change' : 'Add a variable', verb: 'Save and deploy', title: name ? `Change ${name}` : `Add a variable to ${open.name}`,
     body: () => html`${variableFields(values, !name, '[A-Za-z_]\\w*')}${use()}`,
     command: () => (newText() ? `pontoon deploy --name ${argumentOf(open)} --env ${values.name}=VALUE`
-      : `pontoon stack set ${argumentOf(open)} ${quote(values.name || 'NAME')}=VALUE`),
+      : `pontoon env set ${quote(values.name || 'NAME')}=VALUE --stack ${argumentOf(open)}`),
     inputs: () => Boolean(values.name) && values,
     write: (options) => deployChange(open, (spec) => {
       const text = newText();
@@ -69,7 +69,7 @@ function unset(open, name) {
   return withPlan(open, {
     label: 'Remove', verb: 'Remove and deploy', title: `Remove ${name}?`, isDangerous: true,
     body: () => (file && newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : ''),
-    command: () => `${newText() ? `pontoon deploy --name ${argumentOf(open)}\n` : ''}pontoon stack unset ${argumentOf(open)} ${quote(name)}`,
+    command: () => `${newText() ? `pontoon deploy --name ${argumentOf(open)}\n` : ''}pontoon env unset ${quote(name)} --stack ${argumentOf(open)}`,
     write: (options) => deployChange(open, ({ version }) => {
       const text = newText();
       if (file && text) replaceFile(version, file, text);

@@ -24,10 +24,10 @@ function leave() {
 export function account() {
   const { session } = access;
   return html`<div class="sheet">${head(session?.user ?? 'Settings')}
-    ${session && html`<p class="quiet">Signed in at manager ${session.manager}${session.groups.length ? `, in ${session.groups.join(', ')}` : ''}.</p>`}
+    ${session && html`<p class="quiet">Signed in to manager ${session.manager}${session.groups.length ? `, in ${session.groups.join(', ')}` : ''}.</p>`}
     ${setting('Theme', 'theme', ['system', 'light', 'dark'])}
     ${setting('Rows', 'density', ['dense', 'default', 'touch'])}
-    ${setting('Single keys', 'shortcuts', ['on', 'off'])}
+    ${setting('Single-key shortcuts', 'shortcuts', ['on', 'off'])}
     <footer><button @click=${openKeys}>Keyboard</button>${session && html`<button @click=${leave}>Sign out</button>`}</footer>
   </div>`;
 }

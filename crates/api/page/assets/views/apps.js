@@ -51,7 +51,7 @@ function listing(list) {
     rows: (window) => (result = rowsOf('list', list, { ...query, ...window })),
     empty: () => (isFiltered() ? noMatch() : lazy('teach', () => import('./teach.js'), (module) => module.teach(list))),
   });
-  const internal = hasInternal ? toggle('Show the cluster’s own', Boolean(query.internal), (isOn) => set({ internal: isOn ? '1' : '' })) : '';
+  const internal = hasInternal ? toggle('Show system resources', Boolean(query.internal), (isOn) => set({ internal: isOn ? '1' : '' })) : '';
   return html`${toolbar(list, result, selection.size ? selected(selection) : internal)}${rows}`;
 }
 

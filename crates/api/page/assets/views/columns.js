@@ -105,7 +105,7 @@ export const COLUMNS = {
   hosts: [
     { ...name('Host', (row) => html`<b>${row.host || '*'}</b>`), sort: 'host' },
     { ...status, width: 150 },
-    { title: 'Leads to', width: 180, grow: 3, rank: 2, cell: (row) => several(routesOf(row)) },
+    { title: 'Routes to', width: 180, grow: 3, rank: 2, cell: (row) => several(routesOf(row)) },
     { title: 'Certificate', width: 180, grow: 2, rank: 1, cell: certificate },
     { title: 'Namespace', width: 120, grow: 1, rank: 5, sort: 'name', cell: (row) => row.namespace },
     created,
@@ -140,7 +140,7 @@ export const COLUMNS = {
     name('Network'),
     status,
     { title: 'Subnet', width: 150, grow: 2, rank: 1, sort: 'subnet', cell: (row) => several(row.subnet ? [row.subnet] : [], 'mono') },
-    { title: 'Way out', width: 120, rank: 3, cell: (row) => (row.internal ? 'none: internal' : 'yes') },
+    { title: 'Outbound', width: 120, rank: 3, cell: (row) => (row.internal ? 'none: internal' : 'yes') },
     { title: 'Members', width: 92, rank: 2, sort: 'members', isNumber: true, cell: (row) => number(row.members) },
     created,
   ],

@@ -83,7 +83,7 @@ export function custom() {
   if (!wanted) {
     return listing('kinds', undefined, {
       label: 'Custom kinds', columns: KIND_COLUMNS, link: linkOpen,
-      empty: () => empty('No custom resources', 'Operators such as cert-manager add their own kinds. Those that you may list appear here.',
+      empty: () => empty('No custom resources', 'Operators such as cert-manager add their own kinds. The kinds you have access to appear here.',
         command('kubectl get customresourcedefinitions')),
     });
   }
@@ -93,7 +93,7 @@ export function custom() {
       ${kind && `${kind.group}/${kind.version}`}</nav>
     ${listing('custom', kindRef(wanted), {
       label: word, columns: kind ? columnsOf(kind) : [name(word)],
-      empty: () => empty('No objects yet', `There is no ${word}${ns && kind?.namespaced ? ` in ${ns}` : ''}. This lists its fields:`,
+      empty: () => empty('No objects yet', `There is no ${word}${ns && kind?.namespaced ? ` in ${ns}` : ''}. To list its fields, run:`,
         kind ? command(`kubectl explain ${kind.definition}`) : ''),
     })}`;
 }

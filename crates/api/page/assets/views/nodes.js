@@ -27,7 +27,7 @@ const STRIP_COLUMNS = 125;
 export function nodes() {
   if (!link.cluster) return loading;
   if (!link.cluster.nodes) {
-    return empty('Your roles do not include nodes', 'An administrator can add a role that reads them:',
+    return empty('You don’t have access to nodes', 'An administrator can add a role that reads them:',
       command('kubectl create clusterrole node-reader --verb get,list,watch --resource nodes'));
   }
   const { total } = link.cluster.nodes;
@@ -119,8 +119,8 @@ function advice(total) {
   const managers = link.cluster?.managers.length;
   if (total > 1 && managers !== 2) return '';
   const [title, text] = total === 1
-    ? ['Add a node', 'Run this here. It prints the command, with its token, that joins another server.']
-    : ['Add a third manager', 'Two managers stop when either fails, because one is no majority. Three survive the loss of one.'];
+    ? ['Add a node', 'Run this on your server to get the join command and token for another server.']
+    : ['Add a third manager', 'With two managers, you lose quorum if either fails. Three managers can survive one failure.'];
   return html`<article class="card advice"><h2>${title}</h2><p>${text}</p>${command('pontoon join-token manager')}</article>`;
 }
 

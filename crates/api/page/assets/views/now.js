@@ -48,7 +48,7 @@ export function now() {
   if (!cluster || !problems.asked) return loading;
   // Everybody whom the issuer knows can sign in.
   if (!cluster.nodes && !cluster.namespaces.length && !problems.total && !problems.error) {
-    return empty('Your roles show nothing here', 'An administrator can give you one, for example to read most objects:',
+    return empty('You don’t have access to anything here', 'Ask an administrator for a role. For example, this gives you read access to most objects:',
       command(`kubectl create clusterrolebinding NAME --clusterrole view --user ${quote(access.session?.user ?? '')}`));
   }
   const total = problems.total + checks.length;
@@ -65,8 +65,8 @@ export function now() {
         id: 'problems', label: 'Problems', columns: COLUMNS, rowsMax: 10, height: isNarrow() ? 74 : rowHeight() + 24,
         rows: () => ({ ...whole(rows, problems.asked), error: problems.error }), empty: calm,
       })}
-      ${total > rows.length ? html`<p class="note">These are the ${rows.length} worst.
-        <a href=${linkTo('apps')}>Apps</a> and <a href=${linkTo('nodes')}>Nodes</a> have all.</p>` : ''}
+      ${total > rows.length ? html`<p class="note">Showing the ${rows.length} most severe problems.
+        <a href=${linkTo('apps')}>Apps</a> and <a href=${linkTo('nodes')}>Nodes</a> show the rest.</p>` : ''}
       ${cluster.backups && !namespace ? backupsOfCluster(cluster.backups) : ''}
     </section>
     <section class="changes" aria-labelledby="changes-title">

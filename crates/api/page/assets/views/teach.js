@@ -10,16 +10,16 @@ import { command, empty, tell } from '../parts/pieces.js';
 import { openDeploy } from './overlays.js';
 
 const LESSONS = {
-  hosts: ['No hosts yet', 'Every node serves the hosts of Ingresses over HTTPS. Give an app a host:',
+  hosts: ['No hosts yet', 'Every node serves your domains over HTTPS. To deploy an app with a domain, run:',
     'pontoon deploy --image nginx --name blog --port 80 --host blog.example.com'],
   services: ['No services yet', 'A service gives the pods of an app one name and address:',
     'kubectl expose deployment hello --port 80 --target-port 8080'],
-  volumes: ['No volumes yet', 'The named volumes of Docker and Compose appear here, and so do PersistentVolumeClaims. With this annotation, other nodes keep copies of one:',
+  volumes: ['No volumes yet', 'Named Docker and Compose volumes appear here, along with PersistentVolumeClaims. To keep snapshots on other nodes, add this annotation:',
     'kubectl annotate pvc NAME pontoon.io/copies=every=1h,nodes=1,keep=3'],
   networks: ['No networks yet', 'All pods share one network. Swarm services and Compose files can have their own:',
     'docker network create --driver overlay backend'],
   configs: ['No configs yet', 'ConfigMaps and Secrets hold the settings and files of apps:',
-    'kubectl create configmap settings --from-literal colour=blue'],
+    'kubectl create configmap settings --from-literal color=blue'],
 };
 
 /** @param {'apps' | 'stacks' | 'pods' | keyof typeof LESSONS} list */
@@ -28,7 +28,7 @@ export function teach(list) {
   if (list === 'stacks') {
     const button = html`<button class="primary" ?disabled=${!isWritable()} @click=${openDeploy}>Deploy a stack</button>`;
     return empty('No stacks yet',
-      'A stack is an application that the cluster keeps, with its Compose file, variables, domains and deployments.',
+      'A stack is a deployed app, with its Compose file, environment variables, domains and deployments.',
       command(`pontoon deploy --template postgres${inNamespace(namespace)}`), may('create', stackRef({ namespace })) ? button : '');
   }
   if (list !== 'apps' && list !== 'pods') {
@@ -39,7 +39,7 @@ export function teach(list) {
   const buttons = html`<div class="buttons">
     <button class="primary" title=${line} ?disabled=${!isWritable()} @click=${() => runHello(namespace)}>Run hello</button>
     <button ?disabled=${!isWritable()} @click=${openDeploy}>Deploy your own</button></div>`;
-  return empty('Nothing runs here yet', 'Start six copies of a small web server. Its image is built in, so it needs no registry.',
+  return empty('Nothing runs here yet', 'Start six replicas of a small web server. Its image is built in, so it needs no registry.',
     command(line), may('create', { kind: 'Deployment', namespace, name: '' }) ? buttons : '');
 }
 
@@ -65,7 +65,7 @@ async function runHello(namespace) {
       await request(`${pathOf({ kind: json.kind, namespace, name: '' })}?fieldManager=pontoon-ui`, { method: 'POST', json });
     }
     go(linkOpen({ kind: 'Deployment', namespace, name: 'hello' }));
-    tell('hello starts. Delete one of its pods, and watch another take its place.');
+    tell('Starting hello. Delete one of its pods, and watch another take its place.');
   } catch (error) {
     tell(asError(error).message);
   }

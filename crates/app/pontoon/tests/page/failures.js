@@ -46,9 +46,9 @@ export async function onePressGoesOnAtAnotherManager(page) {
   await page.goto(new URL('/ui/apps?q=orders', page.url()).href);
   await sees(rows(page), 'shop/orders');
   await powerOff('a');
-  await sees(page.locator('.banner'), /Cut off from manager a\.\s+This is how things were at \d/);
+  await sees(page.locator('.banner'), /Disconnected from manager a\.\s+Showing data from \d/);
   await audit(page, 'cut off');
-  await page.getByRole('link', { name: 'Go on at b' }).click();
+  await page.getByRole('link', { name: 'Switch to b' }).click();
   await page.locator('.pulse[title="Manager b"]').filter({ hasText: 'Live' }).waitFor();
   await sees(rows(page), 'shop/orders');
   assert.equal(await page.getByLabel('Filter apps').inputValue(), 'orders');

@@ -35,7 +35,7 @@ async function deployAComposeFile(page) {
   await page.locator('#deploy:enabled').waitFor({ state: 'attached' });
   await page.keyboard.press('d');
   await fill(page, { 'Compose file or manifest': NOTES });
-  await enter(page.getByRole('textbox', { name: 'Variables' }), 'GREETING=hello');
+  await enter(page.getByRole('textbox', { name: 'Environment variables' }), 'GREETING=hello');
   await press(button(page, 'Check'));
   await sees(plan(dialog(page)), /add\s+service notes_worker/);
   await audit(page, 'the checked file');
@@ -57,7 +57,7 @@ async function changeAVariable(page) {
   await press(button(page, 'Change GREETING'));
   await fill(page, { Value: 'good $day' });
   await sees(plan(dialog(page)), /change\s+variable GREETING/);
-  await sees(dialog(page), 'pontoon stack set notes GREETING=VALUE');
+  await sees(dialog(page), 'pontoon env set GREETING=VALUE --stack notes');
   await audit(page, 'a changed variable');
   await submit(page, 'Save and deploy');
   await readTheLog(page, 'the greeting is good $day');
@@ -87,7 +87,7 @@ async function rollBack(page) {
 async function addADomain(page) {
   await showTab(page, 'Domains');
   await press(button(page, 'Add a domain'));
-  await fill(page, { 'Host name': 'notes.example.com', Service: 'web', Port: '8080' });
+  await fill(page, { Domain: 'notes.example.com', Service: 'web', Port: '8080' });
   await sees(plan(dialog(page)), /add\s+domain notes.example.com/);
   await submit(page, 'Add and deploy');
   await sees(details(page).getByRole('row').filter({ hasText: 'notes.example.com' }), /HTTPS.*notes_web:8080/s);
@@ -138,7 +138,7 @@ async function backUpAndRestore(page) {
   await sees(dialog(page), 'This replaces all data in notes_data');
   await audit(page, 'the restore');
   await submit(page, 'Restore');
-  await sees(details(page), /Copies\s*It has none.*Replaced data/s);
+  await sees(details(page), /Snapshots\s*No snapshots.*Replaced data/s);
   await inAShell(page, 'cat /data/a', /^first/);
 }
 
@@ -160,7 +160,7 @@ export async function aPhoneRunsAStack() {
   // Its volume stays, and a template's new password would not fit that.
   await page.keyboard.press('d');
   await press(button(page, 'Template'));
-  await fill(page, { 'Name of the stack': 'notes' });
+  await fill(page, { 'Stack name': 'notes' });
   await page.keyboard.press('Enter');
   await sees(dialog(page).getByRole('alert'), 'The volume notes_data exists');
 }
@@ -175,7 +175,7 @@ export async function aPhoneChangesAnAppAndASecret() {
   await submit(page, 'Save');
   await showTab(page, 'Domains');
   await press(button(page, 'Add a domain'));
-  await fill(page, { 'Host name': 'search.example.com', Port: '8080' });
+  await fill(page, { Domain: 'search.example.com', Port: '8080' });
   await submit(page, 'Add');
   await sees(details(page).getByRole('row').filter({ hasText: 'search.example.com' }), /search:8080.*left/s);
   await press(button(page, 'Remove search.example.com'));

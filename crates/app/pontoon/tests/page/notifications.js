@@ -37,13 +37,13 @@ export async function aChannelIsTestedAndAProblemSilenced(page) {
   await confirm(page, 'Silence');
   await sees(details(page), 'Silenced until');
   await visit(page, 'setup');
-  await button(page, 'End the silence of shop/payments').waitFor();
+  await button(page, 'End the silence for shop/payments').waitFor();
   await audit(page, 'a channel and a silence');
-  await button(page, 'End the silence of shop/payments').click();
+  await button(page, 'End the silence for shop/payments').click();
   await confirm(page, 'End the silence');
   await button(page, 'Remove webhook').click();
   await confirm(page, 'Remove');
-  await sees(page, /Nobody is told.*Nothing is silenced/s);
+  await sees(page, /No alerts are set up.*Nothing is silenced/s);
 }
 
 /** @param {Page} page */

@@ -22,7 +22,7 @@ export async function aLinkSignsInOnce() {
 
   const second = await freshPage();
   await second.goto(link);
-  await sees(second, 'This link does not sign in');
+  await sees(second, 'This sign-in link didn’t work');
   await sees(second.locator('.command'), 'pontoon ui');
   await audit(second, 'the refusal');
 }
@@ -59,7 +59,7 @@ export async function aCrashLoopLeadsToItsLastLines(page) {
   await visit(page, '');
   await rows(page).filter({ hasText: 'shop/payments' }).click();
   await sees(details(page).locator('pre'), 'FATAL password authentication failed');
-  await details(page).getByRole('link', { name: 'Whole log' }).click();
+  await details(page).getByRole('link', { name: 'Full log' }).click();
   await sees(page.getByRole('log'), 'FATAL password authentication failed');
 }
 
@@ -93,9 +93,9 @@ export async function aBadImageIsRolledBack(page) {
   await page.keyboard.press('/');
   await page.getByRole('combobox', { name: 'Search everything' }).fill('cart:7');
   await page.getByRole('option').filter({ hasText: 'Deployment' }).click();
-  await button(details(page), 'Return cart to hello').click();
+  await button(details(page), 'Roll back cart to hello').click();
   await sees(page.getByRole('dialog'), 'kubectl rollout undo deployment/cart -n shop');
-  await confirm(page, 'Return cart to hello');
+  await confirm(page, 'Roll back cart to hello');
   assert.equal((await get('deployment cart -n shop')).spec.template.spec.containers[0].image, 'pontoon.local/hello');
 
   await button(details(page), 'Scale').click();

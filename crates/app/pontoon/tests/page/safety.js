@@ -127,11 +127,11 @@ export async function anAddressAloneDoesNothing(page) {
   await until('a shell opens', () => sockets.length);
 
   await visit(page, 'catalog/keys?open=Key//../status/leader');
-  await sees(details(page), 'cannot be used in the page');
+  await sees(details(page), 'doesn’t support names');
 
   const link = await pontoon('ui', '--read-only');
   await page.goto(link);
-  await button(page, /^Stay /).click();
+  await button(page, /^Continue as /).click();
   assert.equal(await statusOf(page, SECRET), 200);
   await page.goto(link);
   await button(page, 'Use the link').click();

@@ -47,7 +47,7 @@ async function fillDeploy(page, source, texts) {
 
 /** @param {Page} page */
 export async function anImageBecomesAStack(page) {
-  await fillDeploy(page, 'Image', { Image: 'pontoon.local/hello', 'Name of the stack': 'site', 'Host name': 'site.example.com', Port: '8080', Variables: 'MODE=live' });
+  await fillDeploy(page, 'Image', { Image: 'pontoon.local/hello', 'Stack name': 'site', Domain: 'site.example.com', Port: '8080', 'Environment variables': 'MODE=live' });
   await audit(page, 'the form of an image');
   await confirm(page, 'Deploy');
   await details(page).getByRole('link', { name: 'https://site.example.com' }).waitFor();
@@ -87,7 +87,7 @@ export async function anImageBecomesAStack(page) {
 
 /** @param {Page} page */
 export async function aTemplateGetsItsPassword(page) {
-  await fillDeploy(page, 'Template', { 'Name of the stack': 'cache' });
+  await fillDeploy(page, 'Template', { 'Stack name': 'cache' });
   await page.getByRole('radio', { name: /^Redis/ }).check();
   await sees(page.getByRole('dialog'), 'pontoon deploy --template redis --name cache');
   await audit(page, 'the templates');
@@ -96,9 +96,9 @@ export async function aTemplateGetsItsPassword(page) {
   await button(page, /^Show /).first().click();
   await sees(details(page).locator('td code'), /^[\da-f]{32}$/);
 
-  await fillDeploy(page, 'Template', { 'Name of the stack': 'cache' });
+  await fillDeploy(page, 'Template', { 'Stack name': 'cache' });
   await button(page.getByRole('dialog'), 'Deploy').click();
-  await sees(page.getByRole('alert'), 'The stack cache exists already');
+  await sees(page.getByRole('alert'), 'The stack cache already exists');
   await kubectl('delete stack cache --wait=false');
 }
 
@@ -160,7 +160,7 @@ async function pasteAManifest(page) {
 /** @param {Page} page */
 async function keepALogin(page) {
   await visit(page, 'setup/registries');
-  await button(page, 'Add a login').click();
+  await button(page, 'Add credentials').click();
   await fillDialog(page, { Registry: 'registry.test:5000/team', User: '<b>robot</b>', 'Token or password': 'hunter2' });
   await confirm(page, 'Save');
   await sees(page.getByRole('row'), /registry.test:5000\/team\s*<b>robot<\/b>.*tom/s);
@@ -169,7 +169,7 @@ async function keepALogin(page) {
   assert.equal(await page.evaluate(async () => (await fetch('/logins/team')).status), 401, 'the cookie alone');
   await button(page, 'Remove registry.test:5000/team').click();
   await confirm(page, 'Remove');
-  await sees(page, 'It has none');
+  await sees(page, 'No credentials yet');
 }
 
 /** @param {Page} page */
@@ -181,7 +181,7 @@ async function changeGrants(page) {
   await confirm(page, 'Add');
   await button(page, 'Remove domain=*.team.test').click();
   await confirm(page, 'Remove');
-  await sees(details(page), 'It has none');
+  await sees(details(page), 'No grants');
 
   await button(page, 'Add a grant').click();
   await page.getByLabel('Kind').selectOption('host-path');
@@ -196,7 +196,7 @@ async function approveACommit(page) {
   const url = `${await repository('board', { 'compose.yaml': `${BOARD}    ports: ["8391:8080"]\n` })}/board.git`;
   await fillDeploy(page, 'Git', { Repository: 'git@git.test:board.git', 'Deploy key': 'not sent' });
   await sees(page.getByRole('dialog'), '-n team --git-key-file FILE');
-  await fillDialog(page, { Repository: url, 'Name of the stack': 'wall', Variables: 'PASSWORD=x' });
+  await fillDialog(page, { Repository: url, 'Stack name': 'wall', 'Environment variables': 'PASSWORD=x' });
   await confirm(page, 'Deploy');
   await sees(details(page), /Running\s*Deployment 1/);
   await sees(details(page), /Message\s*change/);
@@ -222,7 +222,7 @@ export async function aTeamDeploysInItsNamespace() {
   await keepALogin(page);
 
   await fillDeploy(page, 'File', { 'Compose file or manifest': BOARD });
-  await page.getByRole('textbox', { name: 'Variables' }).fill('PASSWORD=secret');
+  await page.getByRole('textbox', { name: 'Environment variables' }).fill('PASSWORD=secret');
   await sees(page.getByRole('dialog'), 'pontoon deploy --name board -n team');
   await button(page, 'Check').click();
   await confirm(page, 'Deploy 1 service');

@@ -29,7 +29,7 @@ export async function theLogOfAnAppStaysWhereOneReads(page) {
   const place = () => log.evaluate((element) => `${element.scrollTop} ${element.firstElementChild?.textContent}`);
   await until('the log is scrolled up', async () => {
     await log.evaluate((element) => element.scrollBy(0, -600));
-    return button(page, /To the end|new line/).isVisible();
+    return button(page, /Jump to latest|new line/).isVisible();
   });
   const more = button(page, /new line/);
   const [before, count] = [await more.waitFor().then(place), await more.innerText()];
@@ -62,7 +62,7 @@ export async function aTerminalFollowsItsWindow(page) {
   await knowsItsSize();
   await type('busybox top -n 1; exit 7');
   await sees(lines, /Load\saverage/);
-  await sees(details(page), 'Ended with exit code 7');
+  await sees(details(page), 'Finished with exit code 7');
   await page.setViewportSize(WIDE);
 
   await visit(page, 'apps?open=Deployment/shop/web&tab=terminal');
@@ -70,7 +70,7 @@ export async function aTerminalFollowsItsWindow(page) {
   await page.getByLabel('This image has no shell').fill('/pontoon hello get http://127.0.0.1:8080/');
   await button(page, 'Run').click();
   await sees(lines, 'web-');
-  await sees(details(page), 'Ended with exit code 0');
+  await sees(details(page), 'Finished with exit code 0');
   await audit(page, 'the terminal');
 }
 
@@ -101,7 +101,7 @@ export async function anEditSurvivesAnothersChange(page) {
   await replace('value: green', 'value: red');
   await kubectl('set env deployment/edited -n shop COLOUR=black');
   await button(page, 'Check and save').click();
-  await sees(page.getByRole('dialog'), 'Somebody has changed the same lines');
+  await sees(page.getByRole('dialog'), 'Someone else changed the same lines');
   await sees(page.getByRole('dialog').locator('.removed'), 'value: black');
   await confirm(page, 'Cancel');
   assert.match(await field.inputValue(), /value: red/);
@@ -184,7 +184,7 @@ export async function aChangedKeyIsNotOverwritten(page) {
   await page.getByRole('dialog').waitFor();
   await consul('kv/config/web/timeout?flags=18446744073709551615', '60');
   await button(page.getByRole('dialog'), 'Save').click();
-  await sees(page.getByRole('dialog'), 'nothing was written');
+  await sees(page.getByRole('dialog'), 'your change wasn’t saved');
   assert.equal(await consul('kv/config/web/timeout?raw'), '60');
   await confirm(page, 'Cancel');
   await button(details(page), 'Replace their value').click();
@@ -218,7 +218,7 @@ export async function aComposeFileIsPastedIntoANamespace(page) {
   await button(page, 'Deploy').click();
   await page.getByRole('textbox', { name: 'Compose file or manifest' })
     .fill('name: wiki\nservices:\n  front:\n    image: pontoon.local/hello\n    deploy:\n      replicas: ${COPIES}\n');
-  await page.getByRole('textbox', { name: 'Variables' }).fill('COPIES=2');
+  await page.getByRole('textbox', { name: 'Environment variables' }).fill('COPIES=2');
   await button(page, 'Check').click();
   await button(page, /^Deploy \d/).waitFor();
   await audit(page, 'the checked file');
@@ -226,7 +226,7 @@ export async function aComposeFileIsPastedIntoANamespace(page) {
   await sees(details(page).locator('header'), 'shop/wiki');
   await details(page).getByRole('link', { name: 'front' }).first().click();
   await sees(details(page), /Swarm service\s*2\/2 running/);
-  await sees(details(page), 'Tasks');
+  await sees(details(page), 'Replicas');
   await button(details(page), 'Scale').click();
   await sees(page.getByRole('dialog'), 'docker service scale shop_wiki_front=2');
   await confirm(page, 'Cancel');
