@@ -41,7 +41,7 @@ pub struct Exec {
 pub struct PortForward {
     /// Service, app or pod to forward to
     pub name: String,
-    /// TCP port to forward. Use LOCAL:PORT for a different local port, or 0:PORT to pick a free port
+    /// TCP port to forward. Use LOCAL:PORT for a different local port, or 0:PORT for any free port
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
     pub ports: (u16, u16),
     /// Namespace
