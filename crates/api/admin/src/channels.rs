@@ -8,6 +8,9 @@ use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use pontoon_admin_types::services::alerts::{
+    ChannelId, ChannelList, ListedChannel, NewSilence, Silence, SilenceList,
+};
 use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_http::{Body, UrlQuery};
@@ -17,15 +20,14 @@ use pontoon_model::status::Status;
 use pontoon_model::validate::name::dns_label;
 use pontoon_notify::channel::{CHANNELS_MAX, Channel, ChannelData, SECRET_PREFIX, StoredChannel};
 use pontoon_notify::records::Records;
-use pontoon_notify::silence::Silence;
 use pontoon_page::sessions::page_url;
 use pontoon_store::Read;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use crate::caller::Caller;
+use crate::history::response::variant_name;
 
 const SILENCE_SECONDS_MAX: u32 = 365 * 86_400;
 const TEXT_BYTES_MAX: usize = 256;
@@ -61,7 +63,7 @@ pub(crate) async fn serve(
         (&Method::DELETE, []) => own.delete().await?,
         _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     }
-    Ok(json!({"namespace": namespace, "name": name}))
+    Ok(json!(ChannelId { namespace: namespace.to_owned(), name: name.to_owned() }))
 }
 
 async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
@@ -78,18 +80,22 @@ async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
     let describe = |StoredChannel { namespace, name, uid, channel }| {
         let (outbox, valid) =
             (outboxes.iter().find(|it| it.uid == uid), Result::as_ref(&channel).ok());
-        let mut value = json!({
-            "namespace": namespace, "name": name, "invalid": Result::as_ref(&channel).err(),
-            "type": valid.map(|it: &Channel| it.kind), "target": valid.map(Channel::target),
-            "logs": valid.is_some_and(|it| it.sends_logs),
-            "deployments": valid.is_some_and(|channel| channel.sends_deployments),
-            "refused": valid.zip(outbox).and_then(|(channel, outbox)| channel.describe_refusals(&outbox.refused)),
-            "lastSent": outbox.and_then(|it| it.last_sent), "failure": outbox.and_then(|it| it.failure.as_ref()),
-        });
-        value.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
-        value
+        ListedChannel {
+            namespace,
+            name,
+            invalid: Result::as_ref(&channel).err().cloned(),
+            kind: valid.map(|channel: &Channel| variant_name(channel.kind)),
+            target: valid.map(Channel::target),
+            logs: valid.is_some_and(|channel| channel.sends_logs),
+            deployments: valid.is_some_and(|channel| channel.sends_deployments),
+            refused: valid
+                .zip(outbox)
+                .and_then(|(channel, outbox)| channel.describe_refusals(&outbox.refused)),
+            last_sent: outbox.and_then(|outbox| outbox.last_sent),
+            failure: outbox.and_then(|outbox| outbox.failure.clone()),
+        }
     };
-    Ok(json!({ "channels": Vec::from_iter(all.into_iter().map(describe)) }))
+    Ok(json!(ChannelList { channels: all.into_iter().map(describe).collect() }))
 }
 
 struct OneChannel<'r> {
@@ -206,17 +212,7 @@ impl OneChannel<'_> {
 pub(crate) async fn silences(caller: Caller<'_>) -> Result<Value, RpcError> {
     let mut all = Records::new(&caller.manager.store).silences(caller.manager.best_read()).await?;
     all.retain(|it| caller.may("list", PODS, it.namespace.as_deref().unwrap_or_default()));
-    Ok(json!({ "silences": all }))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NewSilence {
-    namespace: Option<String>,
-    name: Option<String>,
-    /// 0 ends the silence.
-    seconds: u32,
-    comment: Option<String>,
+    Ok(json!(SilenceList { silences: all }))
 }
 
 pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value, RpcError> {

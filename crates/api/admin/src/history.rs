@@ -1,18 +1,21 @@
 //! The history of problems and changes, on managers. A user gets what they could see on the page.
 
+pub(crate) mod response;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use pontoon_admin_types::services::history::{ChangeList, ListedProblem, ProblemList};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
-use pontoon_index::problem::{Change, Problem, Subject};
+use pontoon_index::problem::{Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{INGRESSES, SECRETS, SERVICES, STACK_DEPLOYMENTS};
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_notify::incident::{Incident, Incidents};
 use pontoon_notify::records::Records;
+use pontoon_notify::silence::covers;
 use pontoon_store::Read;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::caller::Caller;
@@ -43,10 +46,9 @@ impl<'q> Selection<'q> {
             && self.may_see(subject, needs, at)
     }
 
-    /// Removes what the user may not see, and what only the leader needs.
+    /// Removes what the user may not see.
     fn redact(&self, problem: &mut Problem) {
         problem.changes.retain(|change| self.may_see(&change.subject, &change.needs, change.at));
-        problem.changes.iter_mut().for_each(|change| change.needs.clear());
         problem
             .deployment
             .take_if(|_| !self.caller.may("list", STACK_DEPLOYMENTS, &problem.subject.namespace));
@@ -54,8 +56,6 @@ impl<'q> Selection<'q> {
         if !(may_list(INGRESSES) && may_list(SERVICES)) {
             problem.sites.clear();
         }
-        problem.needs.clear();
-        problem.is_sampled = false;
     }
 
     fn may_see(&self, subject: &Subject, needs: &[String], at: Timestamp) -> bool {
@@ -87,12 +87,13 @@ pub(crate) async fn problems(caller: Caller<'_>, query: &UrlQuery) -> Result<Val
     for Listed { incident, silenced_until, .. } in &mut all {
         let applying =
             silences.iter().filter(|silence| silence.is_of_cluster || !has_cluster_channels);
-        let covering = applying
-            .filter(|silence| incident.is_open() && silence.covers(&incident.problem.subject, now));
+        let covering = applying.filter(|silence| {
+            incident.is_open() && covers(silence, &incident.problem.subject, now)
+        });
         *silenced_until = covering.map(|silence| silence.until).max();
         selection.redact(&mut incident.problem);
     }
-    Ok(json!({ "problems": all, "warning": warning }))
+    Ok(json!(ProblemList { problems: all.into_iter().map(ListedProblem::from).collect(), warning }))
 }
 
 /// Whether a new problem soon gets its incident, given a quorum.
@@ -103,15 +104,10 @@ fn is_history_written(manager: &Manager) -> bool {
 }
 
 /// An entry of the list of problems.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
 pub(crate) struct Listed {
-    #[serde(flatten)]
     incident: Incident,
     /// Whether the problem is gone, and its all-clear waits for it to stay away.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_recovering: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     silenced_until: Option<Timestamp>,
 }
 
@@ -156,7 +152,7 @@ pub(crate) async fn changes(caller: Caller<'_>, query: &UrlQuery) -> Result<Valu
         records.changes(selection.since.unwrap_or_default(), caller.manager.best_read()).await?;
 
     let selected = all.into_iter().rev().filter(|it| selection.has(&it.subject, &it.needs, it.at));
-    Ok(json!({ "changes": Vec::from_iter(selected.map(|it| Change { needs: Vec::new(), ..it })) }))
+    Ok(json!(ChangeList { changes: selected.map(response::change).collect() }))
 }
 
 #[cfg(test)]

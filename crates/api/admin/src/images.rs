@@ -7,6 +7,10 @@ use futures::{FutureExt, TryStreamExt};
 use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use pontoon_admin_types::services::images::{
+    AddedImages, ImageList, ListedImage, PullRequest, PulledImage, RemovedImage,
+};
+use pontoon_admin_types::services::progress::ProgressLine;
 use pontoon_cluster::rpc::{RpcError, error_chain, read_json};
 use pontoon_distribution::changes::{self, ChangedImage, ImageChangeError};
 use pontoon_http::{Body, UrlQuery};
@@ -14,7 +18,6 @@ use pontoon_image::{
     ImageError, ImageReference, ImportChanges, Keychain, Progress, ProgressEvent,
     RegistryCredentials, Removed,
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
@@ -27,32 +30,27 @@ use crate::lines::stream_lines;
 const PROGRESS_BUFFER: usize = 64;
 
 /// Lists the images of this node.
-pub(crate) fn list(daemon: &Arc<dyn Daemon>) -> Value {
-    let images: Vec<Value> = daemon
-        .image_node()
-        .images()
-        .store
-        .list()
-        .iter()
-        .map(|image| {
-            json!({
-                "reference": image.reference.to_string(),
-                "digest": image.digest.to_string(),
-                "size": image.size,
-                "created": image.created.as_deref().map(round_to_seconds),
-                "platform": image.platform,
-            })
-        })
-        .collect();
-    json!({ "images": images })
+pub(crate) fn list(daemon: &Arc<dyn Daemon>) -> ImageList {
+    let stored = daemon.image_node().images().store.list();
+    let images = stored.into_iter().map(|image| ListedImage {
+        reference: image.reference.to_string(),
+        digest: image.digest.to_string(),
+        size: image.size,
+        created: image.created.as_deref().map(round_to_seconds),
+        platform: image.platform,
+    });
+    ImageList { images: images.collect() }
 }
 
 /// Loads an archive, and publishes its images.
-pub(crate) async fn load(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
+pub(crate) async fn load(
+    daemon: &Arc<dyn Daemon>,
+    body: Incoming,
+) -> Result<AddedImages, RpcError> {
     let loaded = changes::load(daemon.image_node(), reader(body), Progress::none()).await;
     let (references, warning) = loaded.map_err(change_error)?;
     let references: Vec<String> = references.iter().map(ImageReference::to_string).collect();
-    Ok(json!({ "references": references, "warning": warning }))
+    Ok(AddedImages { references, digest: None, warning })
 }
 
 /// Exports images as an archive.
@@ -69,7 +67,10 @@ pub(crate) async fn save(
 }
 
 /// Tags an image.
-pub(crate) async fn tag(daemon: &Arc<dyn Daemon>, query: &UrlQuery) -> Result<Value, RpcError> {
+pub(crate) async fn tag(
+    daemon: &Arc<dyn Daemon>,
+    query: &UrlQuery,
+) -> Result<AddedImages, RpcError> {
     let name = |key| parse(query.first(key).map_or("", String::as_str));
     let (source, target) = (name("source")?, name("target")?);
     let tagged = changes::tag(daemon.image_node(), &source, &target).await.map_err(change_error)?;
@@ -81,7 +82,7 @@ pub(crate) async fn import(
     daemon: &Arc<dyn Daemon>,
     query: &UrlQuery,
     body: Incoming,
-) -> Result<Value, RpcError> {
+) -> Result<AddedImages, RpcError> {
     let reference = reference(query)?;
     let changes = ImportChanges {
         entrypoint: query.all("entrypoint").cloned().collect(),
@@ -96,30 +97,23 @@ pub(crate) async fn import(
     Ok(view(&reference, &imported.map_err(change_error)?))
 }
 
-fn view(reference: &ImageReference, changed: &ChangedImage) -> Value {
-    json!({
-        "references": [reference.to_string()],
-        "digest": changed.image.digest.to_string(),
-        "warning": changed.warning,
-    })
+fn view(reference: &ImageReference, changed: &ChangedImage) -> AddedImages {
+    AddedImages {
+        references: vec![reference.to_string()],
+        digest: Some(changed.image.digest.to_string()),
+        warning: changed.warning.clone(),
+    }
 }
 
 /// Removes an image from this node and, on a manager, from the cluster's list.
-pub(crate) async fn remove(daemon: &Arc<dyn Daemon>, query: &UrlQuery) -> Result<Value, RpcError> {
+pub(crate) async fn remove(
+    daemon: &Arc<dyn Daemon>,
+    query: &UrlQuery,
+) -> Result<RemovedImage, RpcError> {
     let reference = reference(query)?;
     let Removed { blobs, layers, bytes } =
         changes::remove(daemon.image_node(), &reference).await.map_err(change_error)?;
-    Ok(json!({
-        "reference": reference.to_string(), "blobs": blobs, "layers": layers, "bytes": bytes,
-    }))
-}
-
-/// Registry credentials. They are in the body, because paths are logged. Without credentials, the
-/// body is `null`.
-#[derive(Deserialize)]
-struct PullRequest {
-    username: String,
-    password: String,
+    Ok(RemovedImage { reference: reference.to_string(), blobs, layers, bytes })
 }
 
 /// The credentials for the registry of a fully qualified name.
@@ -151,14 +145,18 @@ pub(crate) async fn pull(
         let events = output.clone();
         let progress = Progress::new(move |event: ProgressEvent| {
             // A slow client may miss progress events.
-            drop(events.try_send(json!({ "progress": describe(&event) })));
+            let line = ProgressLine { progress: Some(describe(&event)), error: None };
+            drop(events.try_send(json!(line)));
         });
         let pulled =
             changes::pull(daemon.image_node(), member.as_ref(), &reference, &keychain, progress)
                 .await;
         let last = match pulled {
-            Ok(image) => json!({ "digest": image.digest.to_string(), "progress": "done" }),
-            Err(error) => json!({ "error": error_chain(&error) }),
+            Ok(image) => json!(PulledImage {
+                digest: Some(image.digest.to_string()),
+                progress: "done".to_owned()
+            }),
+            Err(error) => json!(ProgressLine { progress: None, error: Some(error_chain(&error)) }),
         };
         // The client may have disconnected; the image is pulled anyway.
         drop(output.send(last).await);

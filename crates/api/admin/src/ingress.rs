@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pontoon_admin_types::services::ingress::{HostCertificate, HostList, ListedHost, ListedRoute};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::ingress::{self, HostSummary};
@@ -15,7 +16,7 @@ use crate::listeners;
 use crate::member::Manager;
 
 /// Lists the hosts.
-pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<HostList, RpcError> {
     let member = daemon.member().await?;
     let manager = member.manager()?;
     let mut hosts = hosts_with_problems(&manager.view.read());
@@ -26,13 +27,32 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let unread = Vec::from_iter(unread.into_iter().map(|workload| {
         format!("{}/{}", workload.namespace.unwrap_or_default(), workload.name.unwrap_or_default())
     }));
-    Ok(json!({
-        "hosts": hosts,
-        "unserved": unserved,
-        "gatewayBackends": gateway_backends,
-        "unreadTraefikLabels": unread,
-        "warning": manager.quorum.problem(),
-    }))
+    Ok(HostList {
+        hosts: hosts.into_iter().map(listed_host).collect(),
+        unserved,
+        gateway_backends: gateway_backends.into_iter().collect(),
+        unread_traefik_labels: unread,
+        warning: manager.quorum.problem(),
+    })
+}
+
+fn listed_host(HostSummary { host, routes, certificate, problems }: HostSummary) -> ListedHost {
+    let routes = routes.into_iter().map(|route| ListedRoute {
+        path: route.path,
+        ingress: route.ingress,
+        backend: route.backend,
+        endpoints: route.endpoints,
+    });
+    let certificate = certificate.map(|certificate| HostCertificate {
+        secret: certificate.secret,
+        names: certificate.names,
+        issuer: certificate.issuer,
+        self_signed: certificate.self_signed,
+        not_before: certificate.not_before,
+        not_after: certificate.not_after,
+        problem: certificate.problem,
+    });
+    ListedHost { host, routes: routes.collect(), certificate, problems }
 }
 
 fn hosts_with_problems(cache: &Cache) -> Vec<HostSummary> {

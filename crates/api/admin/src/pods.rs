@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_admin_types::services::history::PodReason;
 use pontoon_apiserver::{ListOptions, Objects};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::pod_reason::{findings, first_line};
@@ -27,7 +28,7 @@ pub(crate) async fn reason(
     if reason.is_none() && !in_status.is_empty() && caller.may("list", EVENTS, namespace) {
         reason = first_line(&findings(&pod, &warnings(objects, &pod, now).await?, now));
     }
-    Ok(json!({ "reason": reason }))
+    Ok(json!(PodReason { reason }))
 }
 
 async fn warnings(objects: &Objects, pod: &Pod, now: i64) -> Result<Warnings, RpcError> {

@@ -13,6 +13,7 @@ use futures::{FutureExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
 use jiff::Timestamp;
+use pontoon_admin_types::services::history::ListedProblem;
 use pontoon_cache::{ClusterSettings, Key};
 use pontoon_diagnosis::cause::{Ailment, Reach};
 use pontoon_diagnosis::node::{Conditions, of_ailment};
@@ -90,9 +91,10 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
     let problems = index.problems().await;
     let sentence = cause.sentence();
 
-    let listed =
-        json!(history::merge(&Incidents::new(), problems.as_deref(), false, Timestamp::UNIX_EPOCH));
-    assert_eq!(listed[0]["cause"], sentence, "`problems` lacks {cause:?}");
+    let mut listed =
+        history::merge(&Incidents::new(), problems.as_deref(), false, Timestamp::UNIX_EPOCH);
+    let listed = ListedProblem::from(listed.remove(0));
+    assert_eq!(listed.cause, sentence, "`problems` lacks {cause:?}");
 
     let mut shown = json!({"node": "a"});
     status::add_diagnosis(&mut shown, &Conditions::default(), problems);
@@ -112,7 +114,7 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
 
     let metrics =
         pontoon_metrics::series::text(move |out| pontoon_index::write_metrics(&index, out));
-    let labels = format!("topic={},severity={}", listed[0]["topic"], listed[0]["severity"]);
+    let labels = format!("topic={:?},severity={:?}", listed.topic, listed.severity);
     assert!(
         metrics.contains(&format!("pontoon_problems{{{labels}}} 1")),
         "the metrics lack {cause:?}: {metrics}"

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use http::{Method, Response};
 use jiff::Timestamp;
+use pontoon_admin_types::services::users::{
+    AddedUser, ListedUser, NewUser, RemovedUser, UserList, UserRole,
+};
 use pontoon_api_kube::kubeconfig;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, WriteOptions};
 use pontoon_cluster::admins::{
@@ -19,7 +22,6 @@ use pontoon_model::object::Object;
 use pontoon_model::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, Resource};
 use pontoon_page::sessions::end_sessions;
 use pontoon_store::Read;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
@@ -41,20 +43,6 @@ pub(crate) async fn serve(
         _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     };
     Ok(rpc::json(&value))
-}
-
-/// The options of `pontoon user add`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewUser {
-    name: String,
-    group: Option<String>,
-    /// A ClusterRole.
-    role: Option<String>,
-    /// Where the user has the role; `None` is the whole cluster.
-    namespace: Option<String>,
-    /// The server of the kubeconfig's current context, see [`kubeconfig::host_of`].
-    server: Option<String>,
 }
 
 /// Creates a kubeconfig for a user, and binds the user to a role. An existing user keeps the other
@@ -83,7 +71,8 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
     let other_groups = other_groups(&certificates, &user, Timestamp::now().as_second());
     let config = issue(&manager.records, membership.addresses().public, &user).await?;
     let config = kubeconfig::with_contexts(&config, &host, managers, api_port, namespace)?;
-    Ok(json!({ "user": user.name, "kubeconfig": config, "otherGroups": other_groups }))
+    let other_groups = other_groups.into_iter().map(str::to_owned).collect();
+    Ok(json!(AddedUser { user: user.name, kubeconfig: config, other_groups }))
 }
 
 /// The groups that only other certificates of the user have. Without them, the new kubeconfig can
@@ -203,13 +192,16 @@ fn describe(certificates: &AdminCertificates, bindings: &[UserBinding], now: i64
         let is_bound = |binding: &&UserBinding| {
             binding.names(name) || groups.iter().any(|group| binding.has_subject("Group", group))
         };
-        let role =
-            |binding: &UserBinding| json!({ "name": binding.role, "namespace": binding.namespace });
-        let roles: Vec<Value> = bindings.iter().filter(is_bound).map(role).collect();
+        let role = |binding: &UserBinding| UserRole {
+            name: binding.role.clone(),
+            namespace: binding.namespace.clone(),
+        };
+        let roles = bindings.iter().filter(is_bound).map(role).collect();
         let expires = expires.and_then(|second| Timestamp::from_second(second).ok());
-        json!({ "name": name, "groups": groups, "roles": roles, "expires": expires })
+        let groups = groups.into_iter().map(str::to_owned).collect();
+        ListedUser { name: name.to_owned(), groups, roles, expires }
     });
-    json!({ "users": users.collect::<Vec<Value>>() })
+    json!(UserList { users: users.collect() })
 }
 
 /// Revokes the user's certificates, which closes their connections, ends the user's sessions, and
@@ -243,7 +235,7 @@ async fn remove(daemon: &Arc<dyn Daemon>, name: &str) -> Result<Value, RpcError>
         }
     }
     let others: Vec<String> = others.iter().map(ToString::to_string).collect();
-    Ok(json!({ "user": name, "otherBindings": others }))
+    Ok(json!(RemovedUser { user: name.to_owned(), other_bindings: others }))
 }
 
 /// A RoleBinding or ClusterRoleBinding.

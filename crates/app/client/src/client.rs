@@ -26,9 +26,10 @@ use futures::FutureExt;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use pontoon_admin_types::services::progress::ProgressLine;
 use pontoon_http::{Body, BoxedStream, client, full};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::advice::ssh_advice;
@@ -419,6 +420,7 @@ pub async fn error_for_status(response: Response<Incoming>) -> anyhow::Result<Re
 pub async fn follow_progress(response: Response<Incoming>) -> anyhow::Result<Value> {
     let spinner = spinner("");
     let (mut body, mut buffer, mut last_line) = (response.into_body(), Vec::new(), Value::Null);
+    let mut error = None;
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.context("read the daemon's response")?.into_data() {
             buffer.extend_from_slice(&data);
@@ -426,12 +428,15 @@ pub async fn follow_progress(response: Response<Incoming>) -> anyhow::Result<Val
         while let Some(end) = buffer.iter().position(|b| *b == b'\n') {
             let line: Vec<u8> = buffer.drain(..=end).collect();
             last_line = serde_json::from_slice(&line).context("read the daemon's response")?;
-            if let Some(progress) = last_line["progress"].as_str() {
-                spinner.set_message(progress.to_owned());
+            let line =
+                ProgressLine::deserialize(&last_line).context("read the daemon's response")?;
+            error = line.error;
+            if let Some(progress) = line.progress {
+                spinner.set_message(progress);
             }
         }
     }
-    if let Some(error) = last_line["error"].as_str() {
+    if let Some(error) = error {
         bail!("{error}");
     }
     Ok(last_line)

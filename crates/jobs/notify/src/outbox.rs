@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_admin_types::services::alerts::Failure;
 use pontoon_diagnosis::cause::Topic;
 use pontoon_diagnosis::words::text;
 use pontoon_model::stack::Stack;
 use serde::{Deserialize, Serialize};
 
 use crate::incident::{Incident, Incidents, Outcome};
-use crate::silence::Silence;
+use crate::silence::{Silence, covers};
 
 /// The most incidents in a message.
 const BATCH_MAX: usize = 100;
@@ -40,13 +41,6 @@ pub struct Outbox {
 
 /// The answers of a mail server, by address.
 pub type Refusals = BTreeMap<String, String>;
-
-/// Why the last attempt has failed, and since when all have.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    pub since: Timestamp,
-    pub message: String,
-}
 
 /// Who reads a channel.
 #[derive(Clone, Copy, Default)]
@@ -78,7 +72,7 @@ impl Audience<'_> {
     ) -> bool {
         let mut silences =
             silences.iter().filter(|it| it.is_of_cluster || self.namespace.is_some());
-        silences.any(|silence| silence.covers(&incident.problem.subject, now))
+        silences.any(|silence| covers(silence, &incident.problem.subject, now))
             || incident.ancestors(all).any(|parent| self.sees(parent))
     }
 }

@@ -1,6 +1,7 @@
 //! What a client shows of templates and stacks, and cannot work out itself.
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use pontoon_admin_types::services::projects::{StackProblems, TemplateList};
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::stack::findings;
@@ -29,13 +30,13 @@ pub(super) async fn problems(caller: &Caller) -> Result<Value, RpcError> {
         }
     };
 
-    let mut problems = json!({});
+    let mut problems = StackProblems::new();
     for stack in &stacks {
         let StackName { namespace, name } = StackName::of(stack);
-        problems[namespace][name] =
-            findings(stack).iter().map(|finding| finding.cause.sentence()).collect();
+        let sentences = findings(stack).iter().map(|finding| finding.cause.sentence()).collect();
+        problems.entry(namespace).or_default().insert(name, sentences);
     }
-    Ok(problems)
+    Ok(json!(problems))
 }
 
 /// The built-in templates, and the added ones if the user may list their ConfigMaps.
@@ -50,5 +51,5 @@ pub(super) async fn templates(caller: &Caller) -> Result<Value, RpcError> {
 
     let templates = off_runtime(move || Ok(pontoon_compose::templates(&sources))).await;
     let templates = templates.map_err(Status::internal)?;
-    Ok(json!({"templates": templates, "isComplete": is_complete}))
+    Ok(json!(TemplateList { templates, is_complete: Some(is_complete) }))
 }

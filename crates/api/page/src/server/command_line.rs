@@ -3,6 +3,7 @@
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_admin_types::services::dashboard::{Credentials, LoginRequest, LoginServer};
 use pontoon_http::Body;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
@@ -21,7 +22,9 @@ impl PageServer {
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Status> {
         let answer = match *request.method() {
-            Method::GET => json!({"product": "pontoon", "ca": self.backend.ca()}),
+            Method::GET => {
+                json!(LoginServer { product: "pontoon".to_owned(), ca: self.backend.ca() })
+            }
             Method::POST => self.redeem(connection, request.into_body()).await?,
             _ => return Err(respond::method_not_allowed(request.method(), LOGIN_PATH)),
         };
@@ -30,10 +33,10 @@ impl PageServer {
 
     async fn redeem(&self, connection: &PageConnection, body: Incoming) -> Result<Value, Status> {
         let body = read(body, SIGN_IN_BYTES_MAX).await?;
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let usage = || Status::bad_request("the body must be {\"once\": SECRET}");
+        let usage = |_| Status::bad_request("the body must be {\"once\": SECRET}");
+        let LoginRequest { once } = serde_json::from_slice(&body).map_err(usage)?;
         // Tickets are refused: any session can make them, and would outlast its sign-out.
-        let session = self.sessions.use_link(body["once"].as_str().ok_or_else(usage)?).await?;
+        let session = self.sessions.use_link(&once).await?;
         (connection.on_signed_in)();
 
         let (record, ledger) = (&session.record, &session.ledger);
@@ -50,16 +53,16 @@ impl PageServer {
         });
         let (certificate, certificate_key) = issued.unzip();
         let managers = self.backend.managers(ledger);
-        Ok(json!({
-            "user": record.grant.user,
-            "expires": Timestamp::from_second(record.ends).ok(),
-            "cookie": format!("{}={}", self.cookie_name, ledger.cookie(&session.id)),
+        Ok(json!(Credentials {
+            user: record.grant.user.clone(),
+            expires: Timestamp::from_second(record.ends).ok(),
+            cookie: format!("{}={}", self.cookie_name, ledger.cookie(&session.id)),
             // The command line does not run all day to renew its key.
-            "sessionKey": ledger.key_until(&session.id, record.ends),
-            "certificate": certificate,
-            "certificateKey": certificate_key,
-            "apiPort": self.backend.api_port(),
-            "managers": Vec::from_iter(managers.iter().map(|(_, address)| address.ip())),
+            session_key: ledger.key_until(&session.id, record.ends),
+            certificate,
+            certificate_key,
+            api_port: self.backend.api_port(),
+            managers: managers.iter().map(|(_, address)| address.ip().to_string()).collect(),
         }))
     }
 }

@@ -1,0 +1,78 @@
+//! The hostnames that the cluster serves, and their certificates.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The response to `GET /ingress`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HostList {
+    pub hosts: Vec<ListedHost>,
+    /// The Ingresses that Pontoon doesn't serve, as `NAMESPACE/NAME`.
+    pub unserved: Vec<String>,
+    /// The namespace, Service and port of each Gateway API backend.
+    pub gateway_backends: Vec<(String, String, u16)>,
+    /// The workloads whose Traefik labels are ignored, as `NAMESPACE/NAME`.
+    pub unread_traefik_labels: Vec<String>,
+    pub warning: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ListedHost {
+    /// `*` for rules without a host.
+    pub host: String,
+    pub routes: Vec<ListedRoute>,
+    pub certificate: Option<HostCertificate>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ListedRoute {
+    pub path: String,
+    /// `NAMESPACE/NAME`, or `NAMESPACE/KIND/NAME` for a Gateway API route.
+    pub ingress: String,
+    /// `SERVICE:PORT`.
+    pub backend: String,
+    /// The number of ready endpoints. `None` for an ExternalName, and without a backend.
+    pub endpoints: Option<usize>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HostCertificate {
+    /// `NAMESPACE/NAME`.
+    pub secret: String,
+    pub names: Vec<String>,
+    pub issuer: String,
+    pub self_signed: bool,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+    /// Why the CA didn't issue or renew the certificate.
+    pub problem: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::services::assert_round_trip;
+
+    #[test]
+    fn released_fields_keep_their_names() {
+        assert_round_trip::<HostList>(json!({
+            "hosts": [{
+                "host": "a", "certificate": null, "problems": [],
+                "routes": [{"path": "/", "ingress": "a/b", "backend": "c:80", "endpoints": null}],
+            }],
+            "unserved": [], "gatewayBackends": [["a", "b", 80]], "unreadTraefikLabels": [],
+            "warning": null,
+        }));
+        assert_round_trip::<HostCertificate>(json!({
+            "secret": "a/b", "names": ["a"], "issuer": "c", "selfSigned": false, "problem": null,
+            "notBefore": "2026-01-02T03:04:05Z", "notAfter": "2026-01-02T03:04:05Z",
+        }));
+    }
+}

@@ -1,0 +1,97 @@
+//! Users and their roles.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST /users`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewUser {
+    pub name: String,
+    pub group: Option<String>,
+    /// A ClusterRole.
+    pub role: Option<String>,
+    /// Where the user has the role; `None` is the whole cluster.
+    pub namespace: Option<String>,
+    /// The server of the kubeconfig's current context.
+    pub server: Option<String>,
+}
+
+/// The response to `POST /users`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AddedUser {
+    pub user: String,
+    pub kubeconfig: String,
+    /// The groups that only the user's other certificates have.
+    pub other_groups: Vec<String>,
+}
+
+/// The response to `DELETE /users/NAME`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RemovedUser {
+    pub user: String,
+    /// The role bindings that remain, because `pontoon user add` didn't create them.
+    pub other_bindings: Vec<String>,
+}
+
+/// The response to `GET /users`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UserList {
+    pub users: Vec<ListedUser>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ListedUser {
+    pub name: String,
+    pub groups: Vec<String>,
+    pub roles: Vec<UserRole>,
+    /// When the user's last certificate expires. `None` if there is no valid certificate.
+    pub expires: Option<Timestamp>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UserRole {
+    pub name: String,
+    /// `None` is the whole cluster.
+    pub namespace: Option<String>,
+}
+
+/// `view`, or `view in shop` for a namespace.
+impl std::fmt::Display for UserRole {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.namespace {
+            Some(namespace) => write!(f, "{} in {namespace}", self.name),
+            None => f.write_str(&self.name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::services::assert_round_trip;
+
+    #[test]
+    fn released_fields_keep_their_names() {
+        assert_round_trip::<NewUser>(json!({
+            "name": "eve", "group": null, "role": "view", "namespace": null, "server": null,
+        }));
+        assert_round_trip::<AddedUser>(json!({
+            "user": "eve", "kubeconfig": "a", "otherGroups": [],
+        }));
+        assert_round_trip::<RemovedUser>(json!({"user": "eve", "otherBindings": []}));
+        assert_round_trip::<UserList>(json!({
+            "users": [{
+                "name": "eve", "groups": [], "expires": null,
+                "roles": [{"name": "view", "namespace": null}],
+            }],
+        }));
+    }
+}
