@@ -182,7 +182,8 @@ impl StackGuard {
             return Ok(());
         }
         let why = format!(
-            "{what} are served once all managers have run a version that supports them for an hour"
+            "{what} are available one hour after all managers are upgraded to a version that \
+             supports them"
         );
         Err(Status::forbidden(STACKS, &name.name, &why))
     }

@@ -157,8 +157,9 @@ impl Turns {
         let fetches = kinds.iter().filter(|kind| fetching.contains(kind)).count();
         if kinds.len() > ORDERS_MAX || fetches > FETCHES_MAX || all.len() >= TOTAL_MAX {
             let message = format!(
-                "a manager reads {TOTAL_MAX} projects at a time, and {ORDERS_MAX} projects or \
-                 {FETCHES_MAX} repositories for one user; try again when another command has ended"
+                "too many deploys at once: a manager reads {TOTAL_MAX} projects at a time, and \
+                 {ORDERS_MAX} projects or {FETCHES_MAX} repositories per user; try again when \
+                 another command has finished"
             );
             return Err(RpcError::new(StatusCode::TOO_MANY_REQUESTS, message));
         }

@@ -83,12 +83,13 @@ impl OneOffTasks {
     ) -> Result<String, RpcError> {
         if !(1..=COMMAND_BYTES_MAX).contains(&command.command.join(" ").len()) {
             return Err(RpcError::bad_request(format!(
-                "a command has 1 to {COMMAND_BYTES_MAX} bytes"
+                "the command must be 1 to {COMMAND_BYTES_MAX} bytes long"
             )));
         }
         if self.host.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
             return Err(RpcError::forbidden(
-                "`exec --new` works once all managers have run a version that supports it for an hour",
+                "`exec --new` is available one hour after all managers are upgraded to a version \
+                 that supports it",
             ));
         }
 
@@ -124,7 +125,8 @@ impl OneOffTasks {
         let pods =
             cache.dependents(&service.meta().uid).filter_map(|(_, entry)| entry.get::<Pod>());
         if pods.filter(|pod| is_one_off(pod)).count() >= TASKS_MAX {
-            let why = format!("{name} has {TASKS_MAX} one-off tasks; wait until one has ended");
+            let why =
+                format!("{name} already has {TASKS_MAX} one-off tasks; wait for one to finish");
             return Err(RpcError::conflict(why));
         }
 

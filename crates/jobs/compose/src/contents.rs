@@ -61,7 +61,8 @@ fn hide_config(
     notices: &mut Vec<String>,
 ) {
     if !config.is_hidden(scope) {
-        let why = "the role `view` can read the variables in a config with a `name`; use a secret";
+        let why = "users with the `view` role can read the variables in a config with a `name`; \
+                   use a secret instead";
         return notices.push(field.message(why));
     }
 

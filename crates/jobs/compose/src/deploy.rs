@@ -108,7 +108,7 @@ pub fn deploy<'d>(
                 engine.delete(&format!("/services/{}", id(&service))).await?;
                 report(StackEvent::Done(format!("removed service {name}")));
             } else {
-                let why = "is not in the files; --remove-orphans removes it";
+                let why = "is not in the Compose files; remove it with --remove-orphans";
                 report(StackEvent::Notice(format!("the service {name} {why}")));
             }
         }
@@ -196,7 +196,8 @@ impl Deployment<'_> {
             let name = object["Spec"]["Name"].as_str().unwrap_or_default().to_owned();
             if let Some(content) = contents.iter().find(|content| content.name == name) {
                 if object["Spec"]["Labels"][STACK_LABEL] != json!(self.stack.name) {
-                    let why = "exists already, and not in this stack; `external: true` in the file uses it";
+                    let why = "already exists outside this stack; to use it, set `external: true` \
+                               in the Compose file";
                     return Err(self.stack.error(kind, &name, format!("the {kind} {name} {why}")));
                 }
                 let path = format!("/{kind}s/{}/update?version={}", id(&object), version(&object));
@@ -281,7 +282,7 @@ impl Deployment<'_> {
     /// Adds the IDs of secrets and configs, which the API requires in addition to their names.
     fn fill_in_ids(&self, spec: &mut AppService) -> ComposeResult<()> {
         let id = |kind, name: &String| {
-            let why = format!("the {kind} {name} is external, and not found: create it first");
+            let why = format!("the external {kind} {name} was not found: create it first");
             self.ids.get(&(kind, name.clone())).cloned().ok_or_else(|| ComposeError::new(why))
         };
         for secret in &mut spec.container.config.secrets {
@@ -311,7 +312,7 @@ impl Deployment<'_> {
                 }
                 // Images that were loaded have no digest.
                 if !image.contains('@') && same.container_spec.image.contains('@') {
-                    let why = format!("{image} stays at its former digest: {why}");
+                    let why = format!("{image} keeps its previous digest: {why}");
                     (self.report)(StackEvent::Notice(why));
                 }
                 return;
@@ -355,7 +356,7 @@ impl Deployment<'_> {
                 Some(self.stack.error(
                     "service",
                     name,
-                    format!("the service {name} does not run: {why}"),
+                    format!("the service {name} is not running: {why}"),
                 ))
             });
             if let Some(failed) = failed {
@@ -371,7 +372,10 @@ impl Deployment<'_> {
             }
             let waiting = waiting.join(", ");
             if start.elapsed() >= timeout {
-                let why = format!("not everything runs after {} s: {waiting}", timeout.as_secs());
+                let why = format!(
+                    "some services are still not running after {} s: {waiting}",
+                    timeout.as_secs()
+                );
                 return Err(self.stack.error("service", first, why));
             }
             (self.report)(StackEvent::Waiting(waiting));
@@ -389,9 +393,8 @@ impl Deployment<'_> {
         tasks.retain(|task| self.earlier_failures.iter().all(|failed| id(failed) != id(task)));
         let progress = |name: &String| {
             let service = services.iter().find(|service| service["Spec"]["Name"] == json!(name));
-            let service = service.ok_or_else(|| {
-                ComposeError::new(format!("somebody has removed the service {name}"))
-            })?;
+            let service = service
+                .ok_or_else(|| ComposeError::new(format!("someone removed the service {name}")))?;
             let own = |task: &&Value| task["ServiceID"] == service["ID"];
             let tasks: Vec<&Value> = tasks.iter().filter(own).collect();
             let update = &service["UpdateStatus"];
@@ -442,7 +445,7 @@ pub fn remove<'d>(
             return Err(ComposeError::new(why));
         }
         if is_empty {
-            let why = "has nothing here; --project-name and --file name another one";
+            let why = "is not deployed here; choose another project with --project-name or --file";
             report(StackEvent::Notice(format!("{name} {why}")));
         }
         Ok(())

@@ -60,7 +60,7 @@ impl VariableFile {
     /// Sets a variable, if it has a value. Comments can be in any encoding, but values cannot.
     fn set(&mut self, name: &str, value: Option<String>) -> Result<(), String> {
         if value.as_ref().is_some_and(|value| value.contains(NOT_UTF_8)) {
-            return Err(format!("the value of {name} is not text in UTF-8: save the file so"));
+            return Err(format!("the value of {name} is not valid UTF-8; save the file as UTF-8"));
         }
         self.uncounted_bytes = value.as_ref().map_or(0, String::len);
         self.variables.extend(value.map(|value| (name.to_owned(), value)));
@@ -76,7 +76,7 @@ fn raw_statement<'t>(
 ) -> Result<&'t str, String> {
     let (name, value) = pair(text.lines().next().unwrap_or_default());
     if name.is_empty() || name.contains([' ', '\t', NOT_UTF_8]) {
-        return Err(format!("{name:?} is not the name of a variable"));
+        return Err(format!("{name:?} is not a valid environment variable name"));
     }
     file.set(name, value.map(str::to_owned).or_else(|| find(name)))?;
     Ok(after_line(text))
@@ -97,7 +97,7 @@ fn statement<'t>(
     let name = name.trim();
     let is_allowed = |c: char| c.is_alphanumeric() || "_.-[]".contains(c);
     if name.is_empty() || !name.chars().all(is_allowed) {
-        return Err(format!("{name:?} is not the name of a variable"));
+        return Err(format!("{name:?} is not a valid environment variable name"));
     }
     let Some(rest) = rest.strip_prefix(['=', ':']) else {
         file.set(name, find(name))?;
@@ -269,7 +269,7 @@ A=2"#;
             ("A=1\nnot a name=2", "line 2: \"not a name\""),
             ("=1", "line 1"),
             ("A=1\n\nB=\"x", "no closing \""),
-            ("# \0\nA=1 # \0\nB=\0", "line 3: the value of B is not text in UTF-8"),
+            ("# \0\nA=1 # \0\nB=\0", "line 3: the value of B is not valid UTF-8"),
         ] {
             let error = parse(text, VariableFormat::Usual).unwrap_err();
             assert!(error.contains(message), "{error}");

@@ -73,7 +73,7 @@ impl DockerEngine {
         match self.get(&path).await? {
             Value::Array(items) => Ok(items),
             Value::Null => Ok(Vec::new()),
-            _ => Err(ComposeError::new(format!("the engine's answer to {path} is not a list"))),
+            _ => Err(ComposeError::new(format!("the engine's response to {path} is not a list"))),
         }
     }
 
@@ -128,7 +128,7 @@ impl DockerEngine {
         };
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
         let (response, connection) =
-            answer.map_err(|_| failure(&"the engine does not answer"))??;
+            answer.map_err(|_| failure(&"the engine is not responding"))??;
         let status = response.status();
         if status.is_success() {
             return Ok((response, connection));
@@ -138,7 +138,7 @@ impl DockerEngine {
         let bytes = read(response).await?;
         let message = serde_json::from_slice::<Value>(&bytes).ok();
         let message = message.and_then(|value| Some(value["message"].as_str()?.to_owned()));
-        let message = message.unwrap_or_else(|| format!("the engine answers {status}"));
+        let message = message.unwrap_or_else(|| format!("the engine returned {status}"));
         let error = ComposeError::new(message);
         Err(if is_loaded_image { error.about_loaded_image() } else { error })
     }
@@ -147,7 +147,7 @@ impl DockerEngine {
 async fn read(response: Response<Incoming>) -> ComposeResult<Bytes> {
     let body = client::read_body_within(response.into_body(), ANSWER_BYTES_MAX, REQUEST_TIMEOUT);
     body.await.map_err(|error| match error {
-        BodyError::TimedOut => ComposeError::new("the engine's answer does not end"),
+        BodyError::TimedOut => ComposeError::new("the engine's response did not finish"),
         error => ComposeError::new(error),
     })
 }

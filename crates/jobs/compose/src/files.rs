@@ -199,7 +199,7 @@ impl<'l> FileLoader<'l> {
         };
         let text = self.text(path)?;
         if let Some(line) = text.lines().position(|line| line.contains(NOT_UTF_8)) {
-            let why = "is not text in UTF-8: save the file so";
+            let why = "is not valid UTF-8; save the file as UTF-8";
             return Err(ComposeError::new(format!("{name}:{}: {why}", line + 1)));
         }
         let documents = yaml::documents(&name, directory, &text)?;
@@ -373,7 +373,7 @@ pub(crate) mod tests {
         for wrong in [&b"\xfc"[..], b"\xff\xfea", b"\xff\xfe\0\xd8"] {
             let files = FilesInMemory(BTreeMap::from([("/a".into(), wrong.to_vec())]));
             let error = loader(&files).raw(Path::new("/a"), Path::new("/")).unwrap_err();
-            assert_eq!(error.to_string(), "/a:1: is not text in UTF-8: save the file so");
+            assert_eq!(error.to_string(), "/a:1: is not valid UTF-8; save the file as UTF-8");
         }
     }
 

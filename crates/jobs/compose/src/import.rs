@@ -177,12 +177,12 @@ impl SwarmSource {
         let info = swarm.get("/info").await?;
         let (here, there) = (engine.get("/info").await?, &info["Swarm"]);
         if there["ControlAvailable"] != json!(true) {
-            let why = "the engine is not a manager of a Swarm; name the socket of one";
+            let why = "the engine is not a Swarm manager; pass the socket of a manager";
             return Err(ComposeError::new(why));
         }
         let cluster = &there["Cluster"];
         if cluster["ID"].is_string() && cluster["ID"] == here["Swarm"]["Cluster"]["ID"] {
-            return Err(ComposeError::new("the socket is that of this cluster, not of a Swarm"));
+            return Err(ComposeError::new("the socket belongs to this cluster, not to a Swarm"));
         }
         let filter = match &options.stack {
             Some(stack) => json!({"label": [format!("{STACK_LABEL}={stack}")]}),
@@ -367,7 +367,9 @@ fn notices(spec: &Value) -> Vec<String> {
         notices.push(format!("the volume {volume} is empty here: copy its data"));
     }
     if texts(mounts, Some("Source")).iter().any(|source| source == DOCKER_SOCKET) {
-        notices.push(format!("{DOCKER_SOCKET} is that of the Swarm while Docker runs on the node"));
+        notices.push(format!(
+            "{DOCKER_SOCKET} still points to the Swarm while Docker runs on the node"
+        ));
     }
     notices
 }

@@ -68,8 +68,8 @@ pub fn has_compose_file(
             None => "the top directory".to_owned(),
         };
         ComposeError::new(format!(
-            "{directory} has neither a compose.yaml nor a Dockerfile, nor a Node, Python, Go or \
-             static project; name a file with --file or --dockerfile, or an image with --image"
+            "{directory} has no compose.yaml or Dockerfile, and isn't a Node, Python, Go or \
+             static project; choose a file with --file or --dockerfile, or an image with --image"
         ))
     })
 }
@@ -101,7 +101,7 @@ pub fn snapshot(
     earlier: &StackVersion,
 ) -> Result<(App, StackVersion), ComposeError> {
     if options.files.iter().any(|path| path == Path::new(STDIN)) {
-        return Err(ComposeError::new("a stack cannot be kept from the standard input"));
+        return Err(ComposeError::new("a stack cannot be deployed from standard input"));
     }
     let files: &dyn ProjectFiles = &PreviewFiles::of(files, options, earlier);
     let options = &with_earlier_shell(options, files, earlier);
@@ -156,7 +156,8 @@ pub fn snapshot(
     }
     if !is_whole(&kept) {
         return Err(ComposeError::new(
-            "a service uses a file or a variable of a build's secret; give it a secret of its own",
+            "a service uses the same file or variable as a build secret; give the service its own \
+             secret",
         ));
     }
 
@@ -229,8 +230,8 @@ fn is_app(
     if had_file && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err())
     {
         return Err(ComposeError::new(
-            "the last deployment had a Compose file, which is missing; name it with --file, or run \
-             `pontoon dockerfile --write` to deploy a single service",
+            "the last deployment had a Compose file, which is missing; pass it with --file, or \
+             run `pontoon dockerfile --write` to deploy a single service",
         ));
     }
     Ok(true)

@@ -80,8 +80,9 @@ fn read_driver(
         "" | "default" => {}
         // That is the default of Compose, and an overlay network does the same across nodes.
         "bridge" if scope.loader.has_compose_semantics() => {}
-        "bridge" => notices
-            .push(field.message("has no effect: the network connects the tasks of all nodes")),
+        "bridge" => {
+            notices.push(field.message("has no effect: the network connects replicas on all nodes"))
+        }
         other => return Ok(other.to_owned()),
     }
     Ok(DRIVER_OVERLAY.to_owned())

@@ -190,7 +190,7 @@ fn find(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> ComposeResult<
             let first = paths.remove(0);
             let used = loader.shown(&first);
             let notice = |path: &PathBuf| {
-                format!("{} is ignored, because {used} is there", loader.shown(path))
+                format!("{} is ignored, because {used} takes precedence", loader.shown(path))
             };
             let ignored = Vec::from_iter(paths.iter().map(notice));
             loader.notices.extend(ignored);
@@ -199,7 +199,7 @@ fn find(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> ComposeResult<
         return Ok(files);
     }
     Err(ComposeError::new(format!(
-        "compose.yaml not found in {} and above; name the file with -f",
+        "compose.yaml not found in {} or its parent directories; choose a file with -f",
         options.directory.display()
     )))
 }
@@ -248,7 +248,8 @@ pub(crate) fn checked(name: &str) -> ComposeResult<String> {
         return Ok(name.to_owned());
     }
     Err(ComposeError::new(format!(
-        "{name:?} cannot name a project; choose --project-name from lower-case letters, digits, `_` and `-`"
+        "{name:?} is not a valid project name; set --project-name using lowercase letters, \
+         digits, `_` and `-`"
     )))
 }
 

@@ -325,7 +325,7 @@ fn read_dependencies(
         if let Some(restart) = fields.take("restart")
             && restart.flag()?
         {
-            let why = "has no effect: `docker service update --force` restarts a service";
+            let why = "has no effect: use `pontoon restart` to restart a service";
             notices.push(restart.message(why));
         }
         fields.finish(&[], notices)?;

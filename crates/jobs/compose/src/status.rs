@@ -225,7 +225,7 @@ fn take_frame(buffer: &mut BytesMut) -> ComposeResult<Option<(u8, Vec<u8>)>> {
     let [kind, _, _, _, length @ ..] = *header;
     let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
     if length > FRAME_BYTES_MAX {
-        return Err(ComposeError::new("the engine has sent something else than a log"));
+        return Err(ComposeError::new("the engine's response is not a log stream"));
     }
     let Some(data) = data.get(..length).map(<[u8]>::to_vec) else { return Ok(None) };
     buffer.advance(HEADER_BYTES + length);

@@ -62,7 +62,10 @@ impl ComposeVariables {
 
 /// What to say about a variable that is not set.
 pub(crate) fn unset_notice(name: &str) -> String {
-    format!("the variable {name} is not set, and is empty here; write `$$` for a dollar sign")
+    format!(
+        "the variable {name} is not set, so it defaults to an empty string; write `$$` for a \
+         dollar sign"
+    )
 }
 
 /// Expands variables in strings, and records those that are not set.

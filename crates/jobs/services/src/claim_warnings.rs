@@ -33,8 +33,8 @@ pub(crate) fn claim_warnings(cache: &Cache, namespace: &str, spec: &AppService) 
 fn shared(spec: &AppService, mount: &TaskMount, claim: &PersistentVolumeClaim) -> Option<String> {
     let sharing = Sharing::of(claim.spec.as_ref()?.access_modes.as_ref());
     let has_several = spec.mode.tasks_at_once().is_some_and(|tasks| tasks > 1);
-    let warning = "all replicas write to the same files, which corrupts a database; give that one \
-                   replica";
+    let warning = "all replicas write to the same files, which corrupts a database; run databases \
+                   with one replica";
     (has_several && !mount.read_only && sharing == Sharing::Node).then(|| warning.to_owned())
 }
 
@@ -44,7 +44,7 @@ fn larger(mount: &TaskMount, claim: &PersistentVolumeClaim) -> Option<String> {
 
     let warning = format!("it keeps the size {}", quantity::format_bytes(present));
     Some(match volume_name(claim) {
-        Some(_) => format!("{warning}, because a volume never shrinks"),
+        Some(_) => format!("{warning}, because volumes can't shrink"),
         None => format!(
             "{warning}; it has no data yet, so run `kubectl delete pvc {}`, and deploy again",
             object_name(&mount.source)

@@ -78,8 +78,8 @@ fn check(
     let (name, driver) = (&mount.source, mount.storage_class().unwrap_or_default());
     if access.objects.store().protocol() < STORAGE_PROTOCOL {
         return Err(DockerError::unsupported(format!(
-            "the volume driver {driver:?} is served once all managers have run a version that \
-             supports StorageClasses as drivers for an hour"
+            "the volume driver {driver:?} is available one hour after all managers are upgraded \
+             to a version that supports StorageClasses as drivers"
         )));
     }
 

@@ -104,9 +104,9 @@ pub fn advice_to_move(
 pub fn describe_new_driver(volume: &Mounted) -> String {
     let (name, path) = (volume.name(), volume.path());
     format!(
-        "would start without its data at {path}, because another driver makes {name} another \
-         volume; leave the driver as it is, or save the data with `pontoon volume export {name} \
-         --file FILE`, accept this, and load it with `pontoon volume restore {name} FILE`"
+        "would start without its data at {path}, because changing the driver makes {name} a new \
+         volume; keep the current driver, or export the data with `pontoon volume export {name} \
+         --file FILE`, accept this change, and run `pontoon volume restore {name} FILE`"
     )
 }
 
@@ -190,7 +190,7 @@ impl Change<'_> {
 
             let text = format!(
                 "would start without its data at {path}, which stays in the volume {name}; keep \
-                 that mount, or first mount its successor at another path, and copy the files"
+                 that mount, or first mount the new volume at another path, and copy the files"
             );
             (!is_meant).then_some((name, text))
         };

@@ -140,7 +140,7 @@ pub(crate) fn update(
     });
     check_room(&new, cache)?;
     if new.kind != old.kind {
-        return refused("a schedule cannot be added or removed; create the service anew");
+        return refused("a schedule cannot be added or removed; recreate the service");
     }
     let has_credentials = has_credentials && !credentials::is_referred(&found.workload, new.kind)?;
     // The Service may have been deleted by a user, or a manager has stopped while it replaced it.

@@ -76,8 +76,8 @@ fn warning(cache: &Cache, (number, is_udp): PublicPort, pods: &[&Arc<Pod>]) -> O
     };
     let protocol = if is_udp { "udp" } else { "tcp" };
     Some(format!(
-        "port {number}/{protocol} is in use by {} on node {node}{others}: there, clients do not \
-         reach the service",
+        "port {number}/{protocol} is in use by {} on node {node}{others}, so clients can't reach \
+         the service there",
         describe_pod(cache, first)
     ))
 }

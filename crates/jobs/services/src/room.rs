@@ -56,7 +56,10 @@ pub(crate) fn check_room(objects: &ServiceObjects, cache: &Cache) -> DockerResul
             // With room for as many again.
             let prefix = 32_u32.saturating_sub((2 * needs).next_power_of_two().ilog2()).max(9);
             return Err(invalid(format!(
-                "the network {} has {has} addresses, and its services and their tasks need {needs}; create it anew with a larger subnet: `--subnet 0.0.0.0/{prefix}` is any free one, in a stack `ipam: {{config: [{{subnet: 0.0.0.0/{prefix}}}]}}`",
+                "the network {} has {has} addresses, and its services and their tasks need \
+                 {needs}; recreate it with a larger subnet: to pick any free subnet, use \
+                 `--subnet 0.0.0.0/{prefix}`, or in a stack `ipam: {{config: [{{subnet: \
+                 0.0.0.0/{prefix}}}]}}`",
                 shown_name(entry.meta())
             )));
         }

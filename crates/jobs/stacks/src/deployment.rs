@@ -353,7 +353,7 @@ impl Run<'_> {
 
         let made = copies.make(host, self.earlier, report).await?;
         self.status.send_modify(|status| status.copies = Some(made));
-        self.save().await.map_err(|status| format!("record the copies: {}", status.message))
+        self.save().await.map_err(|status| format!("record the snapshots: {}", status.message))
     }
 
     async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
@@ -387,9 +387,9 @@ impl Run<'_> {
         let is_hidden = self.hides_variables
             && (was_hidden || rollout::forget_revisions(&account, &desired, report).await);
         if !self.hides_variables && !self.deployment.spec.version.variables.is_empty() {
-            let until =
-                "until all managers have run a version that keeps them in Secrets for an hour";
-            report(StackEvent::Notice(format!("the variables are in plain text {until}")));
+            let until = "until one hour after all managers are upgraded to a version that stores \
+                         them in Secrets";
+            report(StackEvent::Notice(format!("environment variables are in plain text {until}")));
         }
 
         let urls = services.iter().flat_map(|service| self.urls(service)).collect();
@@ -409,11 +409,11 @@ impl Run<'_> {
         }
         let Some(good) = history::current(self.earlier) else { return DeploymentPhase::Failed };
         let number = good.spec.number;
-        report(StackEvent::Done(format!("going back to deployment {number}")));
+        report(StackEvent::Done(format!("rolling back to deployment {number}")));
         if self.status.borrow().copies.as_ref().is_some_and(|copies| !copies.is_empty()) {
             report(StackEvent::Notice(format!(
-                "the volumes keep what the steps have changed; `pontoon rollback {} --to {number} \
-                 --restore-data` undoes that, and all later writes",
+                "changes that pre-deploy commands made to volumes were kept; to undo them and all \
+                 later writes, run `pontoon rollback {} --to {number} --restore-data`",
                 self.keeper.name.argument()
             )));
         }
@@ -436,7 +436,7 @@ impl Run<'_> {
         };
         let Err(why) = restore.await else { return DeploymentPhase::RolledBack };
         self.status.send_modify(|status| {
-            status.cause += &format!("\ndeployment {number} does not run either: {why}")
+            status.cause += &format!("\nthe rollback to deployment {number} also failed: {why}")
         });
         DeploymentPhase::Failed
     }

@@ -236,7 +236,7 @@ async fn deploy(
             Some(Err(message)) => {
                 return Err(Setback { message, retry_in: builder.retry_in, is_of_build: true });
             }
-            None => builder.note("\na newer commit has cancelled this build"),
+            None => builder.note("\na newer commit canceled this build"),
         }
         keeper.retry(|| withdraw_consent(keeper, git)).await;
     };

@@ -159,8 +159,8 @@ async fn read_configs(
             Some(config) => drop(configs.insert(name, config)),
             None if !names.contains(&name) => {}
             None => report(StackEvent::Notice(format!(
-                "cannot read the image {name}: its pull may fail, and a VOLUME of it that has no \
-                 volume yet starts empty"
+                "cannot read the image {name}: pulling it may fail, and any VOLUME that has no \
+                 volume yet will start empty"
             ))),
         }
     }
@@ -219,7 +219,7 @@ fn pin_service(
             }
             (Some(Lookup::Refused(why) | Lookup::Unknown(why)), Some(former)) => {
                 notices.extend(
-                    (*former != name).then(|| format!("{name} stays at its former digest: {why}")),
+                    (*former != name).then(|| format!("{name} keeps its previous digest: {why}")),
                 );
                 Some(former.clone())
             }
@@ -305,13 +305,14 @@ async fn look_up(
             Ok(image) => Lookup::Found(image),
             Err(error @ ImageError::NotInRegistry { .. }) => Lookup::Refused(error.to_string()),
             Err(error @ ImageError::Denied { .. }) => Lookup::Refused(format!(
-                "{error}; check the name, and store a login that may pull it with `pontoon registry login`"
+                "{error}; check the image name, or add registry credentials with `pontoon \
+                 registry login`"
             )),
             Err(error) => Lookup::Unknown(error.to_string()),
         }
     };
     let lookup = timeout_at(deadline.min(Instant::now() + LOOKUP_TIMEOUT), lookup).await;
-    (name, lookup.unwrap_or_else(|_| Lookup::Unknown("its registry does not answer".to_owned())))
+    (name, lookup.unwrap_or_else(|_| Lookup::Unknown("the registry is not responding".to_owned())))
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub(crate) fn check_needs(needs: &Grants) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "a preview has only its own objects, and cannot use {refused}; remove that from the files"
+        "previews are isolated, and cannot use {refused}; remove that from the Compose files"
     ))
 }
 
@@ -61,7 +61,9 @@ fn leave_out_scheduled(desired: &mut DesiredStack) {
     let mut names = BTreeSet::new();
     for service in scheduled {
         desired.declared.remove(&service.spec.name);
-        desired.notices.push(format!("{} has a schedule, so no preview runs it", service.name));
+        desired
+            .notices
+            .push(format!("{} is a scheduled job, so it doesn't run in previews", service.name));
         names.insert(service.name);
     }
 

@@ -156,7 +156,7 @@ impl Keeper {
                     tracing::warn!(
                         stack = self.name.label(),
                         error = status.message,
-                        "cannot keep a stack"
+                        "cannot reconcile a stack"
                     )
                 }
             }

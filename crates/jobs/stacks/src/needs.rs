@@ -65,7 +65,7 @@ impl ImageNames {
 #[must_use]
 pub fn advice(stack: &StackName, missing: &Grants) -> String {
     let command = format!("pontoon stack grant {} {}", stack.argument(), grant::arguments(missing));
-    format!("it uses what the stack was not granted; if that is intended, run `{command}`")
+    format!("it needs grants that the stack doesn't have; to allow them, run `{command}`")
 }
 
 /// The workloads with the label of a stack.

@@ -203,7 +203,8 @@ impl Round<'_> {
 
             let own = StackName::of(&stack);
             if !keeper.host.reader.takeover_needs(&own).is_empty() {
-                status.refusal = format!("services of a stack {} exist; remove them", own.name);
+                status.refusal =
+                    format!("a stack named {} already has services; remove them first", own.name);
             } else if note_refusal(keeper.objects().create_as(&stack).await, status)? {
                 changes.seen.insert(mark);
             }

@@ -40,7 +40,10 @@ pub async fn off_runtime<T: Send + 'static>(
 /// Why a new stack cannot have Compose semantics.
 #[derive(Debug, thiserror::Error)]
 pub enum NeedsSwarm {
-    #[error("Compose semantics need all nodes to be upgraded, and the managers for an hour")]
+    #[error(
+        "Compose semantics are available once all nodes are upgraded, and one hour after the last \
+         manager upgrade"
+    )]
     Upgrade,
     /// They may be writing to the paths that would be copied to volumes.
     #[error("it adopts running Swarm services; to get Compose semantics, remove those first")]

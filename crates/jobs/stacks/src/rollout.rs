@@ -53,7 +53,10 @@ impl Rollout<'_> {
     /// earlier leader has begun does not run twice.
     pub(crate) async fn run_steps(&self) -> Result<(), String> {
         for step in &self.desired.steps {
-            (self.report)(StackEvent::Done(format!("running the step before {}", step.name)));
+            (self.report)(StackEvent::Done(format!(
+                "running the pre-deploy command for {}",
+                step.name
+            )));
             let mut services = needed_by(self.desired, step);
             services.push(step);
             self.deploy(&services, Duration::ZERO).await?;

@@ -104,7 +104,9 @@ pub(crate) fn silent_ports(desired: &DesiredStack, cache: &Cache) -> Vec<String>
     };
     let warning = |service: &DesiredService| {
         let name = &service.spec.name;
-        format!("{name} has no ready task, so its port does not answer; see `pontoon problems`")
+        format!(
+            "{name} has no ready replicas, so its port is not responding; see `pontoon problems`"
+        )
     };
     desired.services.iter().filter(is_silent).map(warning).collect()
 }
@@ -177,13 +179,14 @@ async fn probe(
     let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let stream = stream.map_err(|why| Obstacle::Unknown(format!("reach {address}: {why}")))?;
     let status = match tokio::time::timeout(PATIENCE, get(stream, route)).await {
-        Ok(status) => status.map_err(|why| Obstacle::Unknown(format!("ask {address}: {why}")))?,
+        Ok(status) => status
+            .map_err(|why| Obstacle::Unknown(format!("send a request to {address}: {why}")))?,
         Err(_) if service.has_health_check || service.expected != Expected::WorkingApp => {
             return Ok(());
         }
         Err(_) => {
             return Err(Obstacle::Fault(format!(
-                "does not answer within {} s",
+                "did not respond within {} s",
                 PATIENCE.as_secs()
             )));
         }

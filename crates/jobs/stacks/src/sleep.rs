@@ -134,9 +134,10 @@ impl<'v> IdleWatcher<'v> {
             Err(status) if status.is_not_found() => Err("no deployment has succeeded".to_owned()),
             Err(status) => return Err(status),
             Ok(current) if current.spec.version.stopped => Err("it is stopped".to_owned()),
-            Ok(current) if current.status.plan.is_none() => {
-                Err(obstacles::needs_deployment(&keeper.name, "an older release has deployed it"))
-            }
+            Ok(current) if current.status.plan.is_none() => Err(obstacles::needs_deployment(
+                &keeper.name,
+                "it was deployed by an older release",
+            )),
             Ok(current) => {
                 let inputs = DeploymentInputs { hides_variables: true, ..Default::default() };
                 StackReader::desired(&keeper.name, &current.spec.version, inputs).await

@@ -209,7 +209,8 @@ impl Source<'_> {
                 .for_each(|notice| builder.note(&format!("warning: {notice}")));
             if !wanted.build.tags.is_empty() {
                 builder.note(&format!(
-                    "warning: the `tags` of {service} have no effect: a stack names its builds"
+                    "warning: the `tags` of {service} have no effect: stacks tag their images \
+                     automatically"
                 ));
             }
 

@@ -148,7 +148,7 @@ impl SourceTree {
         let ignored = path.join(".dockerignore");
         if place.join(".dockerignore").is_symlink() && self.locate(&ignored).is_err() {
             return Err(format!(
-                "{} is a symlink to no file of the repository",
+                "{} is a symlink that doesn't point to a file in the repository",
                 self.shown(&ignored)
             ));
         }

@@ -151,7 +151,7 @@ impl Handoff<'_> {
                 })
         };
         if !wait_until(timeout.max(REPORT_TIMEOUT), has_stopped).await {
-            return removed.and(Err("the stack's tasks have not stopped".to_owned()));
+            return removed.and(Err("the stack's replicas have not stopped".to_owned()));
         }
 
         let mut result = Ok(());

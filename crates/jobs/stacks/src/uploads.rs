@@ -79,10 +79,13 @@ fn overwritten(
             let is_plain = rest.components().all(|it| matches!(it, Component::Normal(_)));
             is_plain.then(|| (path.key.clone(), rest.display().to_string()))
         };
-        let (key, rest) = paths.iter().rev().find_map(inside).filter(|_| !text.is_empty()).ok_or_else(|| {
-            format!("--overwrite {text}: no service writes to this path; name it as the Compose file \
-                 does")
-        })?;
+        let (key, rest) =
+            paths.iter().rev().find_map(inside).filter(|_| !text.is_empty()).ok_or_else(|| {
+                format!(
+                    "--overwrite {text}: no service writes to this path; use the path as it \
+                     appears in the Compose file"
+                )
+            })?;
         all.entry(key).or_default().push(rest);
     }
     Ok(all)
@@ -98,7 +101,7 @@ pub(crate) async fn receive(
 ) -> Result<(), String> {
     let mut overwritten = overwritten(paths, &options.overwrite)?;
     if !paths.is_empty() && !options.may_upload {
-        return Err(format!("you may not deploy the stack {}", source.stack.name));
+        return Err(format!("you don't have permission to deploy the stack {}", source.stack.name));
     }
     for path in paths {
         let overwrite = overwritten.remove(&path.key).unwrap_or_default();

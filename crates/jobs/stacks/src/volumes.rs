@@ -61,7 +61,7 @@ pub(crate) fn complete(
             continue;
         };
         let why = format!(
-            "the unnamed volumes of {} keep their data only once the node {node} is upgraded",
+            "the anonymous volumes of {} won't keep their data until the node {node} is upgraded",
             service.name
         );
         let effect = found.map(|found| effect(&found, &original, cache));

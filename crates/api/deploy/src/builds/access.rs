@@ -30,7 +30,7 @@ impl BuildTarget {
 
         let namespace = query.first("namespace").map_or(NAMESPACE_DEFAULT, String::as_str);
         if !dns_label(namespace).is_empty() {
-            return Err(format!("{namespace:?} is not the name of a namespace"));
+            return Err(format!("{namespace:?} is not a valid namespace name"));
         }
         Ok(Self { namespace: namespace.to_owned(), stack: stack.to_owned() })
     }
@@ -151,7 +151,7 @@ mod tests {
         for uri in ["/builds/web?namespace=", "/builds/web?namespace=a.b", "/builds?namespace=a/b"]
         {
             let why = BuildTarget::of(&uri.parse().unwrap()).unwrap_err();
-            assert!(why.ends_with("is not the name of a namespace"), "{why}");
+            assert!(why.ends_with("is not a valid namespace name"), "{why}");
         }
     }
 

@@ -79,8 +79,8 @@ fn inherit(old: &StackVersion, new: &mut StackVersion) -> Result<(), String> {
     let changes_build = |app: &AppSettings| !(app.dockerfile.is_empty() && app.target.is_empty());
     if !old.build_args.is_empty() || old.app.iter().any(changes_build) {
         return Err(
-            "it keeps --build-arg, --dockerfile or --target, which this client is too old \
-            to build with; upgrade the client"
+            "it uses --build-arg, --dockerfile or --target, which this client is too old to build \
+             with; upgrade the client"
                 .to_owned(),
         );
     }

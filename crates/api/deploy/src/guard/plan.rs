@@ -61,7 +61,7 @@ fn check_harms(stack: &Stack, plan: &DeploymentPlan, accepted: &str) -> Result<(
 
     let ids = Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(",");
     let advice =
-        format!("If that is meant, add --yes, or the annotation {ANNOTATION_ACCEPT}: {ids}");
+        format!("To deploy anyway, add --yes, or the annotation {ANNOTATION_ACCEPT}: {ids}");
     Err(Status::forbidden(STACKS, &StackName::of(stack).name, &refusal(&harms, &advice)))
 }
 

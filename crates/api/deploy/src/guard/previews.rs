@@ -23,7 +23,8 @@ impl StackGuard {
             keep_preview(old, new).map_err(refused)?;
         } else if new.preview().is_some() {
             let parent = self.check_parent(caller, new).await?;
-            let parent = parent.ok_or_else(|| refused("its parent is not found".to_owned()))?;
+            let parent =
+                parent.ok_or_else(|| refused("its parent stack was not found".to_owned()))?;
             let siblings = read_previews(&self.objects, &StackName::of(&parent)).await?;
             *new = self.new_preview(new, &parent, &siblings).map_err(refused)?;
         }
@@ -68,8 +69,8 @@ impl StackGuard {
         };
         if siblings.iter().filter(is_staying).count() >= settings.limit() {
             return Err(format!(
-                "its parent has reached its limit of previews, {}; remove one, or run `{command} \
-                 --limit COUNT`",
+                "the parent stack has reached its preview limit of {}; remove a preview, or run \
+                 `{command} --limit COUNT`",
                 settings.limit()
             ));
         }
@@ -87,7 +88,7 @@ impl StackGuard {
             ));
         }
         if !self.reader.takeover_needs(&own).is_empty() {
-            return Err("services with its name exist; remove them first".to_owned());
+            return Err("services with this name already exist; remove them first".to_owned());
         }
         Ok(stack)
     }
@@ -128,7 +129,9 @@ fn settle_settings(old: Option<&Stack>, new: &mut Stack) -> Result<(), String> {
 
     if spec.git.is_none() && !settings.branches.is_empty() && settings.branches != before.branches {
         let advice = "deploy it with --git, or use `pontoon deploy --preview NAME`";
-        return Err(format!("it follows no repository, so it has no branches; {advice}"));
+        return Err(format!(
+            "it doesn't deploy from a Git repository, so it has no branches; {advice}"
+        ));
     }
     let sources = [&spec.version.variables, &spec.version.environment, &spec.version.build_args];
     let mut added = settings.inherit.difference(&before.inherit);

@@ -140,9 +140,7 @@ impl Change<'_> {
             Some(_) => format!("`pontoon stack grant {} {refused}`", self.name.argument()),
             None => "`pontoon deploy`, or `pontoon stack grant` once the stack exists".to_owned(),
         };
-        Err(format!(
-            "it needs the grants {refused}; somebody who holds them can give them with {command}"
-        ))
+        Err(format!("it needs the grants {refused}; ask a user who has them to run {command}"))
     }
 
     fn annotation(&self, name: &str) -> Option<&str> {

@@ -31,7 +31,7 @@ pub(super) fn stack_of(uri: &Uri) -> Result<StackName, RpcError> {
 
     let is_all = namespace.is_empty() && name.is_empty();
     if !is_all && !dns_label(namespace).is_empty() {
-        return Err(RpcError::bad_request(format!("{namespace:?} is not the name of a namespace")));
+        return Err(RpcError::bad_request(format!("{namespace:?} is not a valid namespace name")));
     }
     Ok(StackName::new(namespace, name))
 }

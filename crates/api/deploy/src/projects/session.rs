@@ -30,7 +30,10 @@ pub(super) struct Session {
 /// Reads an order, or a part of it.
 pub(super) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
     serde_json::from_value(value).map_err(|why| {
-        format!("the manager cannot read the order ({why}); if it is older, see `pontoon upgrade`")
+        format!(
+            "the manager cannot read the request ({why}); if it runs an older version, see \
+             `pontoon upgrade`"
+        )
     })
 }
 

@@ -34,7 +34,7 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     let sites = Vec::from_iter(of_kind(VariableKind::Host).map(|site| site.name.clone()));
     if hosts.len() > sites.len() {
         return Err(format!(
-            "the template {name} takes {} hosts; `pontoon stack domain` adds others",
+            "the template {name} takes {} hosts; add more with `pontoon domain add`",
             sites.len()
         ));
     }
@@ -43,7 +43,7 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     let is_same = present.any(|other| other.title == template.title);
     if !is_same && (earlier.has_source() || git.is_some()) {
         return Err(format!(
-            "the stack {} runs something else; choose another name with --name",
+            "the stack {} already runs a different app; choose another name with --name",
             stack.name
         ));
     }
@@ -53,8 +53,8 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
         .find(|password| !is_same && !earlier.variables.contains_key(&password.name));
     if let Some((volume, TemplateVariable { name, .. })) = old_volume.zip(missing) {
         return Err(format!(
-            "the volume {volume} exists, and a new password would not open its data; give the old \
-             one with --env {name}=…, or choose another --name"
+            "the volume {volume} already exists, and a new password would not work with its data; \
+             pass the old password with --env {name}=…, or choose another --name"
         ));
     }
 
@@ -84,7 +84,7 @@ pub(super) async fn read_source(
         session.client.note(&note);
     }
     match texts.is_empty() {
-        true => Err("found no file NAME.yaml with a section x-template".to_owned()),
+        true => Err("no NAME.yaml file with an x-template section was found".to_owned()),
         false => Ok(texts),
     }
 }
@@ -114,7 +114,7 @@ fn read_directory(
                     bytes += text.len();
                     texts.insert(name.to_owned(), text.to_owned());
                 } else {
-                    notes.push(format!("skipped {file}, which has no section x-template"));
+                    notes.push(format!("skipped {file}, which has no x-template section"));
                 }
             }
         }

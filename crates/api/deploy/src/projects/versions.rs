@@ -35,7 +35,7 @@ pub(super) async fn of_project(
         // Whoever can push the branch would get the variables of the directory and of the shell.
         if preview.is_of_branch {
             return Err(format!(
-                "{} follows a branch; push a commit, or use --preview",
+                "{} deploys from a Git branch; push a commit, or use --preview",
                 stack.name
             ));
         }
@@ -83,7 +83,10 @@ pub(super) async fn scan(session: Session, order: ScanOrder) -> Result<ProjectSc
 /// to whoever can push.
 async fn files_of_parent(session: &Session, name: StackName) -> Result<Vec<PathBuf>, String> {
     if !session.caller.may("update", STACKS, &name.namespace, &name.name) {
-        return Err(format!("a preview needs the right to update its parent {}", name.name));
+        return Err(format!(
+            "to deploy a preview, you need permission to update its parent {}",
+            name.name
+        ));
     }
 
     let parent = session.caller.host.objects.get_as::<Stack>(Some(&name.namespace), &name.name);
@@ -106,7 +109,7 @@ async fn check_kind(source: &Source<'_>, has_app_options: bool) -> Result<(), St
 
 pub(super) async fn of_commit(session: Session, order: CommitOrder) -> Result<Value, String> {
     let StackSpec { git, version: earlier, .. } = parse(order.spec)?;
-    let git = git.ok_or("the order names no repository")?;
+    let git = git.ok_or("the request doesn't specify a repository")?;
     let request = git_request(&git, order.credentials, order.host_key);
     let (commit, checkout) = session.fetch(request).await?;
 

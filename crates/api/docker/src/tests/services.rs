@@ -370,8 +370,8 @@ async fn clients_are_warned_of_ports_that_containers_have() {
     let ports = [8080, 8081].map(|port| json!({"TargetPort": 80, "PublishedPort": port}));
     service["EndpointSpec"] = json!({"Ports": ports});
     let (_, answer) = node.send(Method::POST, "/services/create", &service).await;
-    let expected = "port 8080/tcp is in use by container web on node n1: there, clients do not \
-                    reach the service";
+    let expected = "port 8080/tcp is in use by container web on node n1, so clients can't reach \
+                    the service there";
     assert_eq!(answer["Warnings"], json!([expected]));
     let service = node.host.objects.get(SERVICES, Some("default"), "shop").await.unwrap();
     let labels = service.value().unwrap()["spec"]["selector"].take();

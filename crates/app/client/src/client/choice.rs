@@ -103,10 +103,11 @@ impl ClusterSources {
             ensure!(
                 !is_logged_in || self.owns_node,
                 "the project has `x-context: {name}`, but this computer has no such context; run \
-                 `pontoon login USER@SERVER --name {name}`, or name another with --context"
+                 `pontoon login USER@SERVER --name {name}`, or choose another with --context"
             );
             output::note(&format!(
-                "warning: the project's `x-context: {name}` names no context here"
+                "warning: the project's `x-context: {name}` doesn't match any context on this \
+                 computer"
             ));
         }
 
@@ -115,7 +116,7 @@ impl ClusterSources {
         }
         if is_logged_in && self.listed.is_none() {
             let Some(name) = own.current() else {
-                bail!("no context is the current one; choose it with `pontoon context use NAME`");
+                bail!("no context is selected; choose one with `pontoon context use NAME`");
             };
             return own.get(name).map(Some);
         }

@@ -64,9 +64,9 @@ impl Connection {
         // A manager is asked, too: TLS 1.3 refuses a client's certificate after the handshake.
         let answer = tokio::time::timeout(CONNECT_TIMEOUT, anonymous.answers_as_pontoon()).await;
         ensure!(
-            answer.context("the server does not answer")?? || is_manager,
-            "it does not answer as a Pontoon cluster, so nothing was sent; run `pontoon login \
-             USER@SERVER`, or name another cluster with --context"
+            answer.context("the server is not responding")?? || is_manager,
+            "it doesn't look like a Pontoon cluster, so nothing was sent; run `pontoon login \
+             USER@SERVER`, or choose another cluster with --context"
         );
         Ok(Self { credentials, ..anonymous })
     }
@@ -75,7 +75,7 @@ impl Connection {
         let path = if matches!(self.route, Route::Page(_)) { LOGIN_PATH } else { "/version" };
         let response = self.send(Request::get(path).body(full(""))?).await?;
         let status = response.status();
-        ensure!(!status.is_server_error(), "the server answers {status}");
+        ensure!(!status.is_server_error(), "the server returned {status}");
 
         let body = client::read_body(response.into_body(), VERSION_BYTES_MAX).await;
         let answer: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();

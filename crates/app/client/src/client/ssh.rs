@@ -63,7 +63,7 @@ impl SshHost {
 pub(crate) fn spawn(command: &mut Command) -> anyhow::Result<Child> {
     command.spawn().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => anyhow!(
-            "ssh is not installed; install OpenSSH's client, or log in with the link of an invitation"
+            "ssh is not installed; install the OpenSSH client, or log in with an invitation link"
         ),
         _ => anyhow::Error::new(error).context("run ssh"),
     })

@@ -111,8 +111,9 @@ fn mentions_of(order: &BuildOrder) -> Mentions {
 /// If a name is invalid.
 pub fn parse_names(names: &[String]) -> anyhow::Result<Vec<ImageReference>> {
     let parse = |name: &String| {
-        name.parse()
-            .with_context(|| format!("{name:?} cannot name an image; choose another with --tag"))
+        name.parse().with_context(|| {
+            format!("{name:?} is not a valid image name; choose another with --tag")
+        })
     };
     names.iter().map(parse).collect()
 }
@@ -130,8 +131,9 @@ fn read_secret((id, source): (String, SecretSource)) -> anyhow::Result<(String, 
         SecretSource::File(path) => std::fs::read(&path)
             .with_context(|| format!("read the secret {id} from {}", path.display()))?,
         SecretSource::Variable(name) => {
-            let value = std::env::var_os(&name)
-                .with_context(|| format!("the variable {name} of the secret {id} is not set"))?;
+            let value = std::env::var_os(&name).with_context(|| {
+                format!("the environment variable {name} for the secret {id} is not set")
+            })?;
             value.into_encoded_bytes()
         }
     };

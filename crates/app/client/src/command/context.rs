@@ -49,7 +49,8 @@ pub(super) fn warn_if_overridden(current: &str) {
         }
     } else if std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty()) {
         output::note(&format!(
-            "warning: $KUBECONFIG comes before the current context; unset it, or add --context {current}"
+            "warning: $KUBECONFIG overrides the current context; unset it, or add --context \
+             {current}"
         ));
     }
 }

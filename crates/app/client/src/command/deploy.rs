@@ -124,7 +124,11 @@ async fn lacks_namespace(cluster: &DaemonClient, name: &str) -> bool {
 
 async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::Result<()> {
     let name = client.namespace;
-    ensure!(!is_dry_run, "a dry run needs its namespace; run `kubectl create namespace {name}`");
+    ensure!(
+        !is_dry_run,
+        "a dry run needs an existing namespace; deploy without --dry-run to create it, or run \
+         `kubectl create namespace {name}`"
+    );
     let created = client.cluster.post(NAMESPACES, &json!({"metadata": {"name": name}})).await;
     created.with_context(|| format!("create the namespace {name}"))?;
     output::note(&format!("created namespace {name}"));
@@ -177,7 +181,7 @@ async fn send(
     let present = client.find_whole().await?.unwrap_or_default();
     if let Some(git) = &present.known.spec.git {
         output::note(&format!(
-            "warning: {} follows {}, whose next commit replaces this version",
+            "warning: {} deploys from {}, so the next commit replaces this version",
             client.name, git.url
         ));
     }
@@ -185,7 +189,7 @@ async fn send(
     let version = make_version(client, files, &present, options).await;
     if version.is_err() && options.preview.is_some() && !present.known.spec.version.has_source() {
         let stack = client.id().argument();
-        output::note(&format!("the preview stays empty; `pontoon stack rm {stack}` removes it"));
+        output::note(&format!("the preview is empty; remove it with `pontoon stack rm {stack}`"));
     }
 
     let version = version?;
@@ -195,7 +199,7 @@ async fn send(
         let was_preview = options.preview.is_some() || present.known.preview().is_some();
         ensure!(
             !was_preview || stack.preview().is_some(),
-            "the preview {} has ended meanwhile; nothing was deployed",
+            "the preview {} was removed in the meantime; nothing was deployed",
             client.name
         );
 
@@ -231,7 +235,8 @@ async fn make_version(
     if image.is_some() && options.app.image.is_none() {
         ensure!(
             resolver::directory_stack(client.cluster, client.namespace).await?.is_none(),
-            "{} runs an image, and this directory has a project; add `.` to deploy that, or --image",
+            "{} runs a prebuilt image, but this directory has a project; add `.` to deploy the \
+             project, or use --image",
             client.name
         );
     }
@@ -273,17 +278,18 @@ fn check_version(
     ensure!(
         !version.builds.is_empty()
             || (options.build_arg.is_empty() && options.app.target.is_none()),
-        "--build-arg and --target are for builds, and {stack} builds nothing"
+        "--build-arg and --target only apply to builds, and {stack} builds nothing"
     );
 
     ensure!(
         !options.compose_semantics || version.semantics == Semantics::Compose,
-        "{stack} cannot get --compose-semantics yet; nothing has changed"
+        "{stack} cannot switch to --compose-semantics yet; nothing has changed"
     );
 
     for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {
         output::note(&format!(
-            "{name} is not set here, and keeps its value; `--reset shell` forgets that"
+            "{name} is not set in your shell, so it keeps its previous value; use `--reset shell` \
+             to clear it"
         ));
     }
     Ok(())

@@ -32,7 +32,9 @@ pub(super) async fn run(global: &Global, mut options: DockerfileOptions) -> anyh
         OutputFormat::Json | OutputFormat::Yaml => output::print_document(global.output, &result),
         OutputFormat::Table | OutputFormat::Wide => {
             Stdout.write_all(generated.dockerfile.as_bytes())?;
-            output::note("keep it with --write, which adds the list that leaves out .env and .git");
+            output::note(
+                "save it with --write, which also adds an ignore file that excludes .env and .git",
+            );
             Ok(())
         }
     }
@@ -59,7 +61,11 @@ async fn generate(
 fn write(directory: &Path, generated: &GeneratedDockerfile) -> anyhow::Result<[PathBuf; 2]> {
     let paths = ["Dockerfile.dockerignore", "Dockerfile"].map(|name| directory.join(name));
     for path in paths.iter().rev().chain([&directory.join("dockerfile")]) {
-        ensure!(path.symlink_metadata().is_err(), "{} exists; remove it first", path.display());
+        ensure!(
+            path.symlink_metadata().is_err(),
+            "{} already exists; remove it first",
+            path.display()
+        );
     }
 
     for (path, text) in paths.iter().zip([&generated.ignored, &generated.dockerfile]) {

@@ -121,7 +121,7 @@ pub(super) async fn open(
             let status: Value = serde_json::from_slice(body).unwrap_or_default();
             match status["message"].as_str() {
                 Some(message) => bail!("{message}"),
-                None => bail!("the cluster answered {}", response.status()),
+                None => bail!("the cluster returned {}", response.status()),
             }
         }
         Err(error) => Err(error).context("connect to the pod"),

@@ -29,7 +29,10 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
         && let Some(sidecar) = &service.sidecar
     {
         if options.new {
-            bail!("--new cannot start the sidecar {} alone; leave the option out", options.pod);
+            bail!(
+                "--new cannot start the sidecar {} alone; run the command without --new",
+                options.pod
+            );
         }
         options.container.get_or_insert_with(|| sidecar.clone());
     }

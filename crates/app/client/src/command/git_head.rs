@@ -36,7 +36,8 @@ pub(super) fn read(directory: &Path) -> Option<GitHead> {
     let git = |arguments: &[&str]| run_git(directory, arguments);
     let Some(inside) = git(&["rev-parse", "--show-prefix"]) else {
         output::note(
-            "warning: `git` is missing or refuses this repository, so the deployment names no commit",
+            "warning: `git` is missing or can't read this repository, so no commit is recorded \
+             for this deployment",
         );
         return None;
     };

@@ -145,8 +145,8 @@ impl ApplicationLogs<'_> {
     fn note_limit(&self) {
         let name = &self.application.name;
         output::note(&format!(
-            "{name} has more than {STREAMS_MAX} logs, and only that many are shown; name a pod, or \
-             a container with --container"
+            "{name} has too many containers, so only {STREAMS_MAX} logs are shown; choose a pod, \
+             or a container with --container"
         ));
     }
 
@@ -155,7 +155,7 @@ impl ApplicationLogs<'_> {
         let mut sources = sources::list(self.application, self.client, self.options).await?;
         if sources.is_empty() {
             let name = &self.application.name;
-            bail!("{name} has no such log yet; `pontoon ps` shows the state of its pods");
+            bail!("{name} has no matching logs yet; check its status with `pontoon ps`");
         }
         if sources.len() > STREAMS_MAX {
             self.note_limit();

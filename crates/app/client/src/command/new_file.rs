@@ -22,10 +22,10 @@ impl NewFile {
     /// When there is a file or directory of this name, or another command is writing it.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
         if path.is_dir() {
-            bail!("{} is a directory; give the name of a file in it", path.display());
+            bail!("{} is a directory; specify a file name", path.display());
         }
         refuse_to_overwrite(path)?;
-        let mut name = path.file_name().context("give a file name")?.to_owned();
+        let mut name = path.file_name().context("specify a file name")?.to_owned();
         name.push(".partial");
         let partial = path.with_file_name(name);
         let action = || format!("write {}", partial.display());
@@ -38,7 +38,7 @@ impl NewFile {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 bail!(
-                    "another command is writing {}; wait for it, or give another name",
+                    "another command is writing {}; wait for it to finish, or choose another name",
                     partial.display()
                 );
             }
@@ -84,7 +84,7 @@ fn refuse_to_overwrite(file: &Path) -> anyhow::Result<()> {
 
 /// The error for a target that exists.
 fn exists_error(file: &Path) -> anyhow::Error {
-    anyhow!("{} exists; give another name, or remove it first", file.display())
+    anyhow!("{} exists; choose another name, or remove it first", file.display())
 }
 
 /// Renames a file without overwriting another one.

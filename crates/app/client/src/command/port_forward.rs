@@ -37,8 +37,8 @@ pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result
     let (name, (local, port)) = (options.name.clone(), options.ports);
     let address = SocketAddr::new(options.address, local);
     let listener = TcpListener::bind(address).await;
-    let listener =
-        listener.with_context(|| format!("listen on {address}; 0:{port} takes a free port"))?;
+    let listener = listener
+        .with_context(|| format!("listen on {address}; use 0:{port} to pick a free port"))?;
 
     let client = DaemonClient::choose(global, &options.cluster).await?;
     let target = Target::find(&client, &options.namespace, &name).await?;
@@ -82,7 +82,7 @@ impl Forwarder {
         if let Err(error) = forwarded.await {
             // A reset, so that the program does not take what it has got for all.
             stream.set_zero_linger().ok();
-            output::note(&format!("a connection has failed: {error:#}"));
+            output::note(&format!("connection failed: {error:#}"));
         }
     }
 

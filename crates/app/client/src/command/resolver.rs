@@ -71,7 +71,7 @@ impl Application {
             && let Some(stack) = directory_stack(client, namespace).await?
             && let Some(other) = short_name::of_stack(others, &stack)
         {
-            bail!("{name} can be {} or {}; name one of these", found.name, other.title());
+            bail!("{name} could mean {} or {}; specify which one", found.name, other.title());
         }
         Ok(Some(found))
     }
@@ -127,7 +127,7 @@ impl Application {
         let mut found =
             Vec::from_iter(workloads.filter_map(|workload| Self::of_workload(namespace, workload)));
         if let [first, second, ..] = &found[..] {
-            bail!("{name} can be {} or {}; name one of these", first.name, second.name);
+            bail!("{name} could mean {} or {}; specify which one", first.name, second.name);
         }
         if !found.is_empty() || !["", "stack"].contains(&kind) {
             return Ok(found.pop());
@@ -184,7 +184,7 @@ impl Application {
         if client.get(&path).await.is_ok_and(|found| found["status"]["asleepSince"].is_string()) {
             let (name, argument) = (&stack.name, stack.argument());
             output::note(&format!(
-                "{name} is asleep; `pontoon logs {argument} --since 1d` shows its earlier lines"
+                "{name} is asleep; run `pontoon logs {argument} --since 1d` to see earlier logs"
             ));
         }
     }
@@ -205,7 +205,7 @@ impl Application {
         self.workloads.retain(|workload| workload.resource.kind != JOBS.kind);
         let only = self.workloads.pop().filter(|_| self.workloads.is_empty());
         only.and_then(|workload| Self::of_workload(&self.namespace, workload))
-            .with_context(|| format!("name one of the services of {}: {names}", self.name))
+            .with_context(|| format!("choose a service in {}: {names}", self.name))
     }
 }
 

@@ -74,9 +74,12 @@ async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Resu
     let unfollow = |spec: &mut StackSpec| {
         ensure!(
             spec.version.has_source(),
-            "{name} has never been built; `pontoon stack rm {argument}` removes it"
+            "{name} has never been built; remove it with `pontoon stack rm {argument}`"
         );
-        spec.git.take().map(drop).with_context(|| format!("{name} follows no branch"))
+        spec.git
+            .take()
+            .map(drop)
+            .with_context(|| format!("{name} doesn't deploy from a Git branch"))
     };
     change(client, unfollow).await?;
     output::print_result(
@@ -93,7 +96,7 @@ async fn restore(deployer: Deployer<'_>) -> anyhow::Result<()> {
     let current = client.deployment(stack.status.current).await?;
     let current = current.with_context(|| format!("no deployment of {name} has succeeded"))?;
     if current.spec.version != stack.spec.version {
-        output::note(&format!("giving up the version of deployment {}", stack.status.latest));
+        output::note(&format!("discarding the changes from deployment {}", stack.status.latest));
     }
     go_back(deployer, &current, true).await
 }
@@ -187,8 +190,8 @@ async fn deploy_change(
         let mut domains = stack.spec.version.domains.keys();
         match domains.find(|host| text.contains(&format!("the site {host}"))) {
             Some(host) => anyhow!(
-                "{text}\nThe stack keeps the domain, so later deployments may fail, too; \
-                 `pontoon stack domain {} {host} --remove` removes it.",
+                "{text}\nThe stack keeps the domain, so later deployments may also fail. To \
+                 remove it, run `pontoon domain rm --stack {} {host}`.",
                 client.id().argument()
             ),
             None => error,
@@ -206,7 +209,8 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
     let commit = NextCommit { deployer, present, git, credentials: &[].into() };
     let Some(accepted) = commit.review(|_| {}).await? else { return Ok(()) };
     let again = |stack: &mut Stack| {
-        let git = stack.spec.git.as_mut().context("the stack follows no branch now")?;
+        let git =
+            stack.spec.git.as_mut().context("the stack no longer deploys from a Git branch")?;
         git.request = new_request();
         accept(stack, &accepted);
         Ok(())
@@ -221,7 +225,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
         Some(name) => name,
         None => project::current_stack(cluster, namespace)
             .await
-            .context("name the stack, or run this in its directory")?,
+            .context("specify the stack name, or run this in your project's directory")?,
     };
     let client = StackClient { cluster, namespace, name: &name };
     let (stack, history) = (client.get().await?, client.history().await?);
@@ -237,23 +241,24 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
             .find(|deployment| deployment.spec.number == number)
             .with_context(|| format!("deployment {number} not found; {advice}"))?,
         None if !options.exact && has_only_lasting_changes(&history) => bail!(
-            "the last deployment has changed only domains or options that a rollback keeps; add \
-             --exact to undo that, or --to NUMBER for an earlier version"
+            "the last deployment only changed domains or options that a rollback keeps; add \
+             --exact to undo those changes, or --to NUMBER for an earlier version"
         ),
-        None => rollback_target(&history, options.exact)
-            .with_context(|| format!("{name} has no other version that has worked; {advice}"))?,
+        None => rollback_target(&history, options.exact).with_context(|| {
+            format!("{name} has no other successful version to roll back to; {advice}")
+        })?,
     };
     let number = target.spec.number;
     ensure!(
         target.status.phase == DeploymentPhase::Succeeded,
-        "deployment {number} has not succeeded; {advice}"
+        "deployment {number} did not succeed; {advice}"
     );
 
     let migration = options.restore_data.map(|chosen| data::choose(&history, number, chosen));
     let migration = migration.transpose()?;
 
     let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
-    output::note(&format!("going back to deployment {number}{until}"));
+    output::note(&format!("rolling back to deployment {number}{until}"));
     note_reverted(&stack.spec.version, &target.spec.version);
 
     let deployer = Deployer::new(client, options.plan, global.output);
@@ -272,8 +277,8 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
     for (name, value) in &present.environment {
         if target.environment.get(name) != Some(value) && !present.variables.contains_key(name) {
             output::note(&format!(
-                "warning: {name} came from a shell, and goes back, too; `pontoon stack set` gives \
-                 it a value that stays"
+                "warning: {name} came from a shell, so it is also rolled back; use `pontoon env \
+                 set` to keep a value across rollbacks"
             ));
         }
     }
@@ -284,7 +289,9 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
         ("--profile", &present.profiles, &target.profiles),
     ] {
         if present != target {
-            output::note(&format!("warning: {option} goes back, too, also for later deployments"));
+            output::note(&format!(
+                "warning: {option} is also rolled back, which affects later deployments too"
+            ));
         }
     }
 }

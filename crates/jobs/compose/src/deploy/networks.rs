@@ -24,7 +24,7 @@ pub(super) async fn create(
     let message = |name: &str, why: &str| format!("the network {name} {why}");
     let mut external = stack.external_networks.iter();
     if let Some(name) = external.find(|name| !existing.contains_key(name.as_str())) {
-        let why = message(name, "is external, and not found: create it first");
+        let why = message(name, "is marked as external, but was not found: create it first");
         return Err(stack.error("network", name, why));
     }
     let nodes = match stack.services.iter().any(|service| service.spec.mode.is_global()) {
@@ -42,13 +42,16 @@ pub(super) async fn create(
                 report(StackEvent::Done(format!("created network {name}")));
             }
             Some(network) if stack_of(network) != Some(&stack.name) => {
-                let why = message(name, "exists already; `external: true` in the file uses it");
+                let why = message(
+                    name,
+                    "already exists; to use it, set `external: true` in the Compose file",
+                );
                 return Err(stack.error("network", name, why));
             }
             Some(network) if !has_settings(network, request) => {
                 notice(message(
                     name,
-                    "keeps its former settings: they change when it is created anew",
+                    "keeps its previous settings; recreate it to apply the new ones",
                 ));
             }
             Some(_) => {}

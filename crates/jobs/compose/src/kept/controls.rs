@@ -18,7 +18,7 @@ pub enum AdjustmentError {
     UnknownService { name: String, services: String },
     #[error("the stack has several services ({0}); choose one with SERVICE=COUNT")]
     SeveralServices(String),
-    #[error("{name} is a sidecar of {host}; name {host} instead")]
+    #[error("{name} is a sidecar of {host}; use {host} instead")]
     Sidecar { name: String, host: String },
     #[error("{service} can't be scaled, because {reason}")]
     NotScalable { service: String, reason: &'static str },

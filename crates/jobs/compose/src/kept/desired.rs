@@ -215,8 +215,10 @@ fn own_objects(
     for request in &stack.networks {
         let name = &request.name;
         if builtin::is_reserved(name) {
-            let why =
-                format!("the network {name} exists already; `external: true` in the file uses it");
+            let why = format!(
+                "the network {name} already exists; to use it, set `external: true` in the \
+                 Compose file"
+            );
             return Err(stack.error("network", name, why));
         }
 

@@ -11,10 +11,10 @@ use crate::service::StackService;
 pub(super) fn add(stack: &mut App, domains: &BTreeMap<String, DomainTarget>) -> ComposeResult<()> {
     for (host, DomainTarget { service, port }) in domains {
         let wrong = |why: &str| {
-            let undo = format!("`pontoon stack domain {} {host} --remove` removes it", stack.name);
+            let undo = format!("remove it with `pontoon domain rm --stack {} {host}`", stack.name);
             ComposeError::new(format!(
-                "the domain {host} leads to the service {service}, {why}; if the stack has this \
-                 domain already, {undo}"
+                "the domain {host} points to the service {service}, {why}; if you already added \
+                 this domain, {undo}"
             ))
         };
         let has_site = |other: &&StackService| {
@@ -22,7 +22,7 @@ pub(super) fn add(stack: &mut App, domains: &BTreeMap<String, DomainTarget>) -> 
                 && other.spec.routes.iter().any(|it| it.host == *host && it.path == "/")
         };
         if let Some(other) = stack.services.iter().find(has_site) {
-            return Err(wrong(&format!("but the file gives it to {}", other.name)));
+            return Err(wrong(&format!("but the Compose file assigns it to {}", other.name)));
         }
 
         // A sidecar has the network of its host.
@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(sites("a.test", "web", 80).unwrap(), "a.test→web:80");
         for (host, service, why) in [
             ("b.test", "gone", "which the stack does not have"),
-            ("a.test", "db", "but the file gives it to web"),
+            ("a.test", "db", "but the Compose file assigns it to web"),
             ("a.test", "web", "leads to the ports 80 and 81"),
         ] {
             let error = sites(host, service, 81).unwrap_err();

@@ -107,8 +107,8 @@ impl KeptProject {
 
         if variables.is_empty() && !loader.fills_unset_variables {
             return Err(entry.error(format!(
-                "{shown} is missing; add it, or give its variables to the stack with --env or \
-                 `pontoon stack set`"
+                "{shown} is missing; add it, or set its environment variables with --env or \
+                 `pontoon env set`"
             )));
         }
         self.replaced_files.borrow_mut().insert(relative(&path, &self.directory));
@@ -129,8 +129,8 @@ pub(super) fn check_none_is_lost(stack: &App, earlier: &StackVersion) -> Compose
         lost.retain(|name| !earlier.variables.contains_key(name));
         if !lost.is_empty() {
             return Err(ComposeError::new(format!(
-                "{} is missing, from which the last deployment had {}; add the file, or give those \
-                 to the stack with --env",
+                "{} is missing, and the last deployment read {} from it; add the file, or set \
+                 those variables with --env",
                 file.display(),
                 lost.join(", ")
             )));
@@ -188,7 +188,7 @@ mod tests {
         for (entry, earlier, why) in [
             (".env", StackVersion::default(), ": .env is missing"),
             ("../web/.env", with_variables(), "add ../web/.env.example"),
-            (".env", had_file, "the last deployment had C;"),
+            (".env", had_file, "the last deployment read C from it;"),
         ] {
             let error = project(&file(entry), &[], &earlier).unwrap_err();
             assert!(error.contains(why), "{error}");

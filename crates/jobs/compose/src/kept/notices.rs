@@ -57,8 +57,8 @@ fn visible_secrets(version: &StackVersion, services: &[DesiredService]) -> Vec<S
         let text = json!(service.spec.to_docker()).to_string();
         for (name, _) in secrets.iter().filter(|(_, value)| text.contains(value.as_str())) {
             notices.push(format!(
-                "{}: the role `view` can read the value of {name}: only `environment`, commands, \
-                 health checks, secrets and configs hide a variable",
+                "{}: users with the `view` role can read the value of {name}: variables are only \
+                 hidden in `environment`, commands, health checks, secrets and configs",
                 service.place
             ));
         }

@@ -26,7 +26,7 @@ pub(super) fn check_shell(version: &StackVersion) -> ComposeResult<()> {
         return Ok(());
     }
     Err(ComposeError::new(format!(
-        "a preview gets no variable of your shell unless it is named: {names}; pass each with \
+        "previews don't inherit environment variables from your shell: {names}; pass each with \
          --env NAME or --env NAME=VALUE"
     )))
 }
@@ -92,8 +92,8 @@ impl<'p> PreviewFiles<'p> {
 impl ProjectFiles for PreviewFiles<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         if self.is_hidden(path) {
-            let why = "a preview does not get its parent's variables and secrets; name a file of \
-                       variables with --env-file, or replace a secret in a second Compose file";
+            let why = "a preview does not get its parent's variables and secrets; pass an env \
+                       file with --env-file, or override the secret in a second Compose file";
             return Err(io::Error::new(ErrorKind::NotFound, why));
         }
         self.files.read(path)

@@ -88,11 +88,14 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     let Some(port) = app.port.or(plain) else {
         let is_site = !app.hosts.is_empty() || app.published_port.is_some();
         if is_site && !app.image.is_empty() {
-            return Err(ComposeError::new("the program's port is unknown; name it with --port"));
+            return Err(ComposeError::new(
+                "can't detect which port your app listens on; set it with --port",
+            ));
         }
         if is_site && exposed.is_some() {
             return Err(ComposeError::new(
-                "the program's port is unknown; name it with --port, or with EXPOSE in the Dockerfile",
+                "can't detect which port your app listens on; set it with --port, or with EXPOSE \
+                 in the Dockerfile",
             ));
         }
         return Ok(service);

@@ -119,7 +119,8 @@ fn is_published(
         Err(_) if address.is_empty() => Ok(true),
         Ok(address) if address.is_unspecified() => Ok(true),
         Ok(address) if address.is_loopback() => {
-            let why = "is not published: it would be open to others; use `kubectl port-forward`";
+            let why = "is not published: it would be reachable from other machines; use `pontoon \
+                       port-forward`";
             context.notices.push(item.message(why));
             Ok(false)
         }

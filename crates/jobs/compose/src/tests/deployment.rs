@@ -102,7 +102,8 @@ async fn a_stack_is_updated_and_removed() {
         changes.into_iter().map(|(method, path, _)| format!("{method} {path}")).collect()
     };
     assert_eq!(paths(mock.take_changes()), ["POST /services/blog_db/update"]);
-    let orphan = "the service blog_app is not in the files; --remove-orphans removes it";
+    let orphan =
+        "the service blog_app is not in the Compose files; remove it with --remove-orphans";
     assert!(events.contains(&StackEvent::Notice(orphan.to_owned())), "{events:?}");
     remove(&engine, "blog", &|_| {}).await.unwrap();
     let deleted = ["services/blog_app", "services/blog_db", "networks/blog_default"];
@@ -124,7 +125,8 @@ async fn networks_are_used_as_they_are_or_not_at_all() {
     };
     write("one", "external: true, name: public");
     let error = try_run(&engine, directory.path(), "one").await.0.unwrap_err().to_string();
-    let why = "one.yaml:2: networks.default: the network public is external, and not found";
+    let why =
+        "one.yaml:2: networks.default: the network public is marked as external, but was not found";
     assert!(error.contains(why), "{error}");
     assert!(mock.take_changes().is_empty());
     let is_notice = |event: &StackEvent| matches!(event, StackEvent::Notice(_));
@@ -140,7 +142,7 @@ async fn networks_are_used_as_they_are_or_not_at_all() {
     }
     write("two", "name: one_default");
     let error = try_run(&engine, directory.path(), "two").await.0.unwrap_err().to_string();
-    assert!(error.contains("one_default exists already"), "{error}");
+    assert!(error.contains("one_default already exists"), "{error}");
 }
 
 #[tokio::test]
@@ -227,7 +229,7 @@ async fn secrets_and_configs_of_others_are_not_replaced() {
         );
         std::fs::write(directory.path().join("p.yaml"), text).unwrap();
         let error = try_run(&engine, directory.path(), "p").await.0.unwrap_err().to_string();
-        assert!(error.contains(&format!("{name} exists already")), "{error}");
+        assert!(error.contains(&format!("{name} already exists")), "{error}");
         let is_changed = |(_, path, _): &EngineChange| path.starts_with(&format!("/{kind}s/"));
         assert!(!mock.take_changes().iter().any(is_changed));
     }
@@ -247,7 +249,7 @@ async fn images_stay_while_their_registry_does_not_answer() {
     });
     engine.post("/services/create", &service).await.unwrap();
     let events = run(&engine, directory.path(), "p").await;
-    let notice = "x/a:1 stays at its former digest: not found";
+    let notice = "x/a:1 keeps its previous digest: not found";
     assert!(events.contains(&StackEvent::Notice(notice.to_owned())), "{events:?}");
     let (_, _, updated) = mock.take_changes().pop().unwrap();
     assert_eq!(updated["TaskTemplate"]["ContainerSpec"]["Image"], image);

@@ -51,8 +51,9 @@ async fn authorized_request(keeper: &Keeper, git: &GitSource) -> Result<GitReque
     let parent = keeper.objects().get_as::<Stack>(keeper.namespace(), &parent).await;
     let Stack { spec, status, .. } = parent.map_err(Setback::of_secret)?;
     let followed = spec.git.filter(|followed| followed.url == git.url);
-    let followed =
-        followed.ok_or_else(|| Setback::own("its parent has left the repository".to_owned()))?;
+    let followed = followed.ok_or_else(|| {
+        Setback::own("its parent stack no longer deploys from this repository".to_owned())
+    })?;
 
     let request = git_request(git, read_secret(keeper, &followed).await?, status.host_key);
     let is_private = request.login.is_some() || !request.ssh_key.is_empty();

@@ -36,7 +36,7 @@ impl Publication<'_> {
         let Self { keeper, git, .. } = *self;
         let mut stack = keeper.newest().await?;
         if stack.spec.git.as_ref() != Some(git) {
-            return Ok(Err("the stack follows another branch now".to_owned()));
+            return Ok(Err("the stack now deploys from another branch".to_owned()));
         }
         let version = match self.version_after(&stack.spec.version) {
             Ok(version) => version,
@@ -117,7 +117,7 @@ impl Publication<'_> {
         }
 
         let command = format!("pontoon stack redeploy {} --yes", self.keeper.name.argument());
-        let why = refusal(&harms, &format!("If that is meant, run `{command}`."));
+        let why = refusal(&harms, &format!("To deploy anyway, run `{command}`."));
         self.status.send_if_modified(|status| {
             status.harms = harms;
             false

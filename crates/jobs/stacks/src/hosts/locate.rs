@@ -365,8 +365,8 @@ impl Locator<'_> {
             .iter()
             .find(|path| !self.nodes_with(path, |it| it.has_data).is_disjoint(&others))?;
         Some(format!(
-            "{service} gets {path} of node {}, but {} has files there, too; `deploy.placement` \
-             chooses the node",
+            "{service} uses {path} on node {}, but {} also has files there; choose the node with \
+             `deploy.placement`",
             list(&pin.nodes),
             list(&others)
         ))

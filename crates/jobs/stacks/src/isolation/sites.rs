@@ -40,8 +40,8 @@ pub(super) fn rename(desired: &mut DesiredStack, preview: &Preview) -> Result<Ve
     }
 
     if urls.is_empty() {
-        let advice = "it publishes no port, so give a service a host name with `x-ports`";
-        desired.notices.push(format!("the preview has no site: {advice}"));
+        let advice = "previews don't publish ports, so give a service a hostname with `x-ports`";
+        desired.notices.push(format!("the preview has no URL: {advice}"));
     }
     Ok(urls)
 }

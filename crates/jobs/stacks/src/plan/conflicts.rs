@@ -200,8 +200,8 @@ impl Neighbours<'_> {
         let mut rivals = rivals.filter(|ingress| has_route(ingress) && !has_lost(ingress));
         let holder = rivals.find_map(|ingress| self.holder_of_site(ingress))?;
         let message = format!(
-            "the site {} belongs to {holder}; choose another host, or to update a stack, give its \
-             name with --name",
+            "the site {} belongs to {holder}; choose another host, or pass --name to update an \
+             existing stack",
             site_name(route)
         );
         Some(Harm::conflict(format!("domain={}", route.host), message))
@@ -245,7 +245,8 @@ impl Neighbours<'_> {
                 .filter_map(|port| wanted.remove(&port))
             {
                 let message = format!(
-                    "on the node {node}, {SOMEBODY_ELSE} has port {name} and keeps it; choose another"
+                    "on node {node}, {SOMEBODY_ELSE} is already using port {name}; choose another \
+                     port"
                 );
                 harms.push(Harm::new(format!("port={name}"), message));
             }
@@ -285,7 +286,8 @@ impl Neighbours<'_> {
                 .filter_map(|port| wanted.remove(&port))
             {
                 let message = format!(
-                    "on the node {node}, {SOMEBODY_ELSE} has the port of {name}; choose another"
+                    "on node {node}, {SOMEBODY_ELSE} is already using the port of {name}; choose \
+                     another port"
                 );
                 harms.push(Harm::new(format!("port={name}"), message));
             }
@@ -314,10 +316,11 @@ impl Neighbours<'_> {
 
         let advice = match name.as_str() {
             HTTP_PORT => format!(
-                "use a host name in its place, with `x-ports: [\"HOST:{}/https\"]` or --host",
+                "use a hostname instead, with `x-ports: [\"HOST:{}/https\"]` or --host",
                 port.target_port
             ),
-            _ => "remove it: the proxy serves HTTPS for the host names in `x-ports`".to_owned(),
+            _ => "remove it: the proxy already serves HTTPS for the hostnames in `x-ports`"
+                .to_owned(),
         };
         let message = format!(
             "port {name} serves the sites of other applications, which would go down; {advice}"

@@ -36,7 +36,7 @@ pub(super) fn changes(
             Some((old, found)) => {
                 update(old, service, effect(&found, &service.spec, cache), &rewritten).or_else(
                     || {
-                        let again = || line(PlannedAction::Run, name, "has failed, and runs again");
+                        let again = || line(PlannedAction::Run, name, "failed, and will run again");
                         needs_restart(service, namespace, cache).then(again)
                     },
                 )
@@ -51,9 +51,9 @@ pub(super) fn changes(
     }
     for (name, spec) in others {
         if desired.declared.contains(name) {
-            changes.push(line(PlannedAction::Keep, name, "is left out, and stays as it is"));
+            changes.push(line(PlannedAction::Keep, name, "skipped, and left unchanged"));
         } else if let Some(successor) = successors.get(name) {
-            let detail = format!("makes way for {successor}");
+            let detail = format!("replaced by {successor}");
             changes.push(PlannedChange { gap: true, ..line(PlannedAction::Remove, name, &detail) });
         } else if !spec.is_step() {
             changes.push(line(PlannedAction::Remove, name, ""));

@@ -66,7 +66,7 @@ fn origins(transition: &Transition<'_>) -> Option<(String, String)> {
 
 pub(super) fn change(transition: &Transition<'_>) -> Option<PlannedChange> {
     let (old, new) = origins(transition)?;
-    let detail = format!("in place of {old}");
+    let detail = format!("instead of {old}");
     Some(PlannedChange::new(PlannedAction::Change, PlannedKind::Source, &new, &detail))
 }
 
@@ -98,8 +98,8 @@ pub(super) fn takeover(transition: &Transition<'_>, domains: &[PlannedChange]) -
         )
     } else if old.origin.is_none() && new.origin.is_some() {
         format!(
-            "this would take down {site}, and the stack {stack} does not know which project it is \
-             from; if that is another, choose another --name"
+            "this would take down {site}, and the stack {stack} may belong to a different \
+             project; if it does, choose another --name"
         )
     } else {
         return None;

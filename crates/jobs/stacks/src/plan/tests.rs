@@ -53,7 +53,7 @@ fn it_names_what_changes_and_nothing_else() {
         (web, "web: {image: a, environment: [A=1]}", "Change shop_web variables; Add A"),
         (web, "web: {image: a, x-pre_deploy: {command: a}}", "Run shop_web before the rollout"),
         (db, &db.replace("image: a", "image: b"), "Change shop_db image (gap)"),
-        (db, &db.replace("db", "sql"), "Add shop_sql; Remove shop_db makes way for shop_sql (gap)"),
+        (db, &db.replace("db", "sql"), "Add shop_sql; Remove shop_db replaced by shop_sql (gap)"),
         (&format!("{db}, {}", db.replace("db", "tool")), db, "Remove shop_tool"),
         (db, &db.replace("a,", "a, scale: 2,"), "Change shop_db from 1 to 2 replicas"),
         (

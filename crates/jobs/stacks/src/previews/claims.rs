@@ -141,7 +141,7 @@ impl Provision<'_> {
 
         let allows = parent.spec.previews.as_ref().is_some_and(|settings| settings.copy_volumes);
         if !allows || !is_owned_by(&self.stack.metadata, &parent) {
-            let advice = "remove this preview, and the next starts empty";
+            let advice = "remove this preview and deploy it again to start with empty volumes";
             return Err(format!("{} no longer lets previews copy volumes; {advice}", name.name));
         }
         if parent.status.current == 0 {
@@ -159,7 +159,7 @@ impl Provision<'_> {
         let sources = originals::find(self.desired, &wanted, &name.name, &services)?;
         for volume in volumes.iter().filter(|volume| !sources.contains_key(&volume.name())) {
             let why = match originals::has_opted_out(volume) {
-                true => "its label asks for that".to_owned(),
+                true => "a label turns off copying".to_owned(),
                 false => format!("{} has no such volume", name.name),
             };
             (self.report)(StackEvent::Notice(format!("{} starts empty: {why}", volume.name())));

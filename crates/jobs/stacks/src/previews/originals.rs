@@ -13,7 +13,7 @@ const LABEL_COPY: &str = "pontoon.preview-copy";
 const LABEL_SERVICE: &str = "com.docker.compose.service";
 
 pub(super) fn opt_out() -> String {
-    format!("with the label {LABEL_COPY}=false, a volume starts empty")
+    format!("to start with an empty volume, set the label {LABEL_COPY}=false")
 }
 
 pub(crate) fn has_opted_out(volume: &Mounted) -> bool {
@@ -53,7 +53,7 @@ pub(super) fn find(
             ),
             _ => continue,
         };
-        return Err(format!("{name} gets no copy: {why}; {}", opt_out()));
+        return Err(format!("{name} is not copied: {why}; {}", opt_out()));
     }
     Ok(originals)
 }

@@ -74,7 +74,7 @@ impl Rollout<'_> {
                 }
             };
             let ended = tokio::time::timeout(self.timeout, ended).await;
-            ended.map_err(|_| format!("{}: the tasks of {name} do not end", service.place))?;
+            ended.map_err(|_| format!("{}: the replicas of {name} did not stop", service.place))?;
         }
         Ok(())
     }

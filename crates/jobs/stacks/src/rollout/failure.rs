@@ -26,9 +26,9 @@ pub(super) async fn describe(
     let port = service.spec.options.ready_port.filter(|port| *port != 0);
     let mut what = match (has_failed(&task.status), port) {
         (true, _) if error.ends_with(UNHEALTHY_SUFFIX) => {
-            "has failed its health check; a slow start needs `start_period`".to_owned()
+            "failed its health check; if it starts slowly, set `start_period`".to_owned()
         }
-        (true, _) => format!("has failed: {}", error.trim_start_matches("task: ")),
+        (true, _) => format!("failed: {}", error.trim_start_matches("task: ")),
         (false, Some(port)) => format!(
             "is not ready after {seconds} s: it must accept connections at 0.0.0.0:{port}, and \
              pass its health check if it has one"
@@ -43,7 +43,7 @@ pub(super) async fn describe(
     if !lines.is_empty() {
         what += &format!(", after printing:\n{}", lines.join("\n"));
     }
-    let subject = if service.spec.is_step() { "the step before" } else { "the service" };
+    let subject = if service.spec.is_step() { "the pre-deploy command for" } else { "the service" };
     format!("{subject} {} {what}", service.name)
 }
 

@@ -58,8 +58,8 @@ pub(crate) fn check_external(
             };
             let (place, kind) = (&service.place, kind.name());
             return Err(format!(
-                "{place}: the {kind} {name} is external, and not found: create it first, as with \
-                 `{command}`"
+                "{place}: the external {kind} {name} was not found: create it first, for example \
+                 with `{command}`"
             ));
         }
     }
@@ -85,7 +85,8 @@ pub(super) async fn write(
             *kind == ReferenceKind::Network && !has_settings(&present, object)
         }) {
             report(StackEvent::Notice(format!(
-                "{place}: the network {name} keeps its former settings: they change when it is created anew"
+                "{place}: the network {name} keeps its previous settings; recreate it to apply \
+                 the new ones"
             )));
         }
     }
@@ -119,7 +120,8 @@ async fn attempt(account: &Account<'_>, object: &DesiredObject) -> DockerResult<
             if present.meta().labels.get(LABEL_DOCKER_STACK) != Some(&account.stack.label()) =>
         {
             return Err(DockerError::conflict(format!(
-                "the {} {name} exists already, and not in this stack; `external: true` in the file uses it",
+                "the {} {name} already exists outside this stack; to use it, set `external: true` \
+                 in the Compose file",
                 kind.name()
             )));
         }

@@ -147,8 +147,10 @@ impl<'w> Watch<'w> {
             }
             if let Some((first, _)) = late.first().filter(|_| now >= deadline) {
                 let seconds = self.rollout.timeout.as_secs();
-                let why =
-                    format!("{}: not everything runs after {seconds} s: {waiting}", first.place);
+                let why = format!(
+                    "{}: some services are still not running after {seconds} s: {waiting}",
+                    first.place
+                );
                 return Err(self.explain(why).await);
             }
 
@@ -201,7 +203,7 @@ impl<'w> Watch<'w> {
         for service in awaited {
             let (progress, name) = (self.progress(service)?, &service.spec.name);
             if let Some(why) = &progress.failure {
-                return Err(format!("{}: the service {name} does not run: {why}", service.place));
+                return Err(format!("{}: the service {name} is not running: {why}", service.place));
             }
             if !progress.meets(condition) {
                 late.push((*service, format!("{name} {}", progress.describe())));
@@ -215,7 +217,7 @@ impl<'w> Watch<'w> {
         let found = self
             .rollout
             .present(service)
-            .ok_or_else(|| format!("somebody has removed the service {name}"))?;
+            .ok_or_else(|| format!("someone removed the service {name}"))?;
         let is_of_this_rollout = |update: &UpdateStatus| {
             matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted)
                 || self.earlier_updates.get(name.as_str()) != Some(update)

@@ -72,7 +72,7 @@ async fn idle_on(host: &StackHost, node: &str, path: &str) -> Result<Option<Dura
     let answer = host.volumes.dialer.get::<Option<Duration>>(node, path, ANSWER_TIMEOUT).await;
     let idle = answer.map_err(|error| match error.status {
         UNKNOWN_PATH => format!("the node {node} is too old to wake it; see `pontoon upgrade`"),
-        _ => format!("the node {node} does not say whether it has requests; see `pontoon status`"),
+        _ => format!("the node {node} is not reporting its traffic; see `pontoon status`"),
     })?;
 
     // Its proxy may be restarting.

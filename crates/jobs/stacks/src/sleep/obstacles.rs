@@ -27,7 +27,7 @@ use super::nodes::services_of;
 use super::steps::pods;
 use crate::needs::workloads_of;
 
-const PUBLISHES: &str = "publishes a port, whose connections would not wake it";
+const PUBLISHES: &str = "publishes a port, and connections to a port can't wake the stack";
 
 pub(super) fn needs_deployment(stack: &StackName, why: &str) -> String {
     format!("{why}; run `pontoon stack redeploy {}`", stack.argument())
@@ -85,7 +85,7 @@ pub(super) fn check(desired: &DesiredStack, cache: &Cache) -> Result<(), String>
     };
     match services.iter().any(has_site) {
         true => Ok(()),
-        false => Err("it has no site whose requests would wake it".to_owned()),
+        false => Err("it has no domain, so no request could wake it".to_owned()),
     }
 }
 
@@ -130,12 +130,12 @@ impl RunningService<'_> {
             || self.found.workload.get::<Deployment>().is_none()
             || self.pods.iter().any(|pod| pod.has_ended_for_good());
         if runs_once {
-            return self.active_pods().next().map(|_| "runs once, and has not ended yet");
+            return self.active_pods().next().map(|_| "is a job that hasn't finished yet");
         }
 
         // Sleep would hide the problem.
         let ready = self.active_pods().filter(|pod| pod.is_ready()).count() as u64;
-        (Some(ready) < self.spec.mode.tasks_at_once()).then_some("has a task that is not ready")
+        (Some(ready) < self.spec.mode.tasks_at_once()).then_some("has a replica that is not ready")
     }
 
     fn data_at_risk(&self) -> Option<String> {
@@ -166,7 +166,9 @@ impl RunningService<'_> {
         let mut claims = self.active_pods().flat_map(|pod| claim_names(pod));
         let claim =
             claims.find(|claim| is_saved_only_in_use(self.cache, &self.stack.namespace, claim))?;
-        Some(format!("has the volume {claim}, which can be backed up only while a task runs"))
+        Some(format!(
+            "has the volume {claim}, which can be backed up only while a replica is running"
+        ))
     }
 
     /// `own` has the names of the stack's workloads.
@@ -182,7 +184,7 @@ impl RunningService<'_> {
             |uid: String| self.cache.related::<Pod>(&Relation::MemberOf(uid)).any(is_foreign);
 
         let networks = self.spec.networks.iter();
-        let why = "shares a network with tasks outside the stack, which could not wake it";
+        let why = "shares a network with containers outside the stack, which could not wake it";
         networks
             .filter_map(|network| id::to_uid(&network.target))
             .any(is_shared)

@@ -186,8 +186,8 @@ fn a_stack_stays_awake_if_sleep_would_do_harm() {
         ("volumes: ['data:/data']", "Running", ""),
         ("restart: on-failure", "Running", ""),
         ("restart: 'no'", "Succeeded", ""),
-        ("restart: 'no'", "Running", "runs once"),
-        ("deploy: {mode: replicated-job}", "Running", "runs once"),
+        ("restart: 'no'", "Running", "is a job"),
+        ("deploy: {mode: replicated-job}", "Running", "is a job"),
         ("restart: always", "Pending", "not ready"),
         ("ports: ['81:80']", "Running", "publishes a port"),
         ("ports: [{target: 80, published: 81, mode: host}]", "Running", "publishes a port"),
@@ -205,7 +205,7 @@ fn a_stack_stays_awake_if_sleep_would_do_harm() {
 fn a_stack_needs_a_site_and_volumes_for_its_data() {
     let mut lone = Cluster::with("services: {web: {image: a}}");
     lone.set_task("web", "Running");
-    assert!(obstacles::check(&lone.stack, &lone.cache).unwrap_err().contains("no site"));
+    assert!(obstacles::check(&lone.stack, &lone.cache).unwrap_err().contains("no domain"));
 
     let running = beside_site("restart: always", "Running").cache;
     let wanted = beside_site("volumes: ['data:/data']", "Running").stack;

@@ -108,8 +108,8 @@ impl Context<'_> {
         let path = self.tree.shown(path);
         if earlier.is_some_and(|recipe| !is_generated(recipe)) {
             return Err(format!(
-                "{path} is missing, and the last build had one; restore it, {advice}. A directory \
-                 can go without by --reset dockerfile"
+                "{path} is missing, but the last build used it; restore it, {advice}. To deploy a \
+                 directory without a Dockerfile, add --reset dockerfile"
             ));
         }
 
@@ -121,7 +121,8 @@ impl Context<'_> {
         };
         match names.iter().find(is_dockerfile) {
             Some(name) if earlier.is_none() => Err(format!(
-                "{path} is missing; name {name} with --dockerfile or in the Compose file, {advice}"
+                "{path} is missing; select {name} with --dockerfile or in the Compose file, \
+                 {advice}"
             )),
             _ => Ok(()),
         }
@@ -172,8 +173,8 @@ impl Source<'_> {
                 wanted.build.notices.extend(recipe.warnings);
                 for file in recipe.env_files.iter().filter(|file| !private.contains(file)) {
                     note(&format!(
-                        "{file} stays out of the image; its variables apply only by --env-file, or \
-                         by `env_file` in a Compose file"
+                        "{file} is not copied into the image; to use its environment variables, \
+                         add --env-file, or `env_file` in a Compose file"
                     ));
                 }
                 (recipe.dockerfile, recipe.ignored, recipe.name)

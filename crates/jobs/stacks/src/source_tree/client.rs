@@ -89,7 +89,7 @@ impl ProjectFiles for ClientTree {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         // Only `-` is relative here.
         if path.is_relative() {
-            return Err(io::Error::other("a stack cannot be kept from the standard input"));
+            return Err(io::Error::other("a stack cannot be deployed from standard input"));
         }
 
         match self.client.read(path) {

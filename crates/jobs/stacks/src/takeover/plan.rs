@@ -166,7 +166,7 @@ fn mismatches(desired: &DesiredStack, takeover: &Takeover, cache: &Cache) -> Vec
         let why = if mount.is_bind() && Path::new(&mount.source) != Path::new(&from.source) {
             format!("the file mounts {} there", mount.source)
         } else if mount.storage_class().is_some() {
-            "only a volume with the driver `local` can get a copy".to_owned()
+            "data can only be copied to a volume with the `local` driver".to_owned()
         } else if !service.fits_one_node()
             && mount.is_volume()
             && nodes_meeting(cache, constraints(service)).len() > 1

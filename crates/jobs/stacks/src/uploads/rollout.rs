@@ -174,7 +174,7 @@ pub(crate) async fn verify(
             None if has_started && !upload.id.is_empty() => "see `pontoon problems`".to_owned(),
             None => continue,
         };
-        skipped.push(format!("{} keeps the files that it had: {why}", path.shown()));
+        skipped.push(format!("{} keeps its previous files: {why}", path.shown()));
     }
     if skipped.is_empty() { Ok(()) } else { Err(skipped.join("; ")) }
 }

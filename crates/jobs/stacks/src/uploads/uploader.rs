@@ -27,8 +27,9 @@ const SMALL_BYTES: u64 = 1 << 20;
 fn check_spread(project: Option<&Manifest>) -> Result<(), String> {
     let is_file = |project: &Manifest| project.0.get("").is_some_and(|root| !root.is_directory());
     if project.is_some_and(|project| project.has_data() || is_file(project)) {
-        let why = "a service with it runs on several nodes, so it must be small, not empty, and \
-                   read-only for all services; copy the files into the image, or use one node";
+        let why = "a service that mounts it runs on several nodes, so it must be small, not \
+                   empty, and read-only for all services; copy the files into the image, or use \
+                   one node";
         return Err(why.to_owned());
     }
     Ok(())
@@ -167,7 +168,7 @@ impl Uploader<'_> {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 // A database that has run on the laptop leaves a directory that only it can read.
                 Err(error) if has_volume && error.kind() == ErrorKind::Other => {
-                    note(&format!("warning: nothing of {} is uploaded: {error}", path.shown()));
+                    note(&format!("warning: {} was not uploaded: {error}", path.shown()));
                     return Ok(None);
                 }
                 Err(error) if error.kind() == ErrorKind::Other => {
@@ -189,7 +190,7 @@ impl Uploader<'_> {
             }
         }
         if manifest.0.is_empty() && is_hidden(&path.source) {
-            let why = "a preview doesn't get its parent's variables and secrets; name the file \
+            let why = "a preview doesn't get its parent's variables and secrets; pass the file \
                        with --env-file, or mount another file";
             return Err(why.to_owned());
         }

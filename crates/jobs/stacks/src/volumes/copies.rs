@@ -73,7 +73,7 @@ impl Copies {
         let mounts = services.flat_map(|service| Mounted::all(&service.spec));
         for volume in mounts.filter(|volume| !volume.mount.read_only) {
             if volume.storage() == Storage::Elsewhere {
-                let why = "its files are not kept by Pontoon";
+                let why = "its files are not managed by Pontoon";
                 copies.skipped.insert((volume.name(), why.to_owned()));
             }
             for name in claims_of(&volume, &desired.name.namespace, cache) {
@@ -107,7 +107,7 @@ impl Copies {
             None => format!("{ANNOTATION_PRE_DEPLOY_COPY} is false"),
             Some(_) if !is_kept_by_node(volume) => "it is not on a node's disk".to_owned(),
             Some(_) if self.pauses.len() >= VOLUMES_MAX => {
-                format!("only {VOLUMES_MAX} volumes of a stack are copied")
+                format!("snapshots are limited to {VOLUMES_MAX} volumes per stack")
             }
             Some(seconds) => {
                 self.pauses.insert(name, seconds);
@@ -143,7 +143,9 @@ impl Copies {
         report: &StackReporter<'_>,
     ) -> Result<Vec<DataCopy>, String> {
         for (name, why) in &self.skipped {
-            report(StackEvent::Notice(format!("{name} gets no copy before the steps: {why}")));
+            report(StackEvent::Notice(format!(
+                "skipping the pre-deploy snapshot of {name}: {why}"
+            )));
         }
 
         let (kept, mut made) = (kept_copies(earlier), Vec::new());
@@ -156,19 +158,20 @@ impl Copies {
                 tokio::select! {
                     copied = &mut copying => break copied,
                     Ok(()) = step.changed() => {
-                        report(StackEvent::Waiting(format!("the copy of {names}: {}", *step.borrow())));
+                        report(StackEvent::Waiting(format!("the snapshot of {names}: {}", *step.borrow())));
                     }
                 }
             };
 
             let copy = copied.map_err(|error| {
                 format!(
-                    "copy {names} before the steps: {}\nNo step has run. The volume's label \
-                     {ANNOTATION_PRE_DEPLOY_COPY} can be pause=1m for a longer pause, or false.",
+                    "take a pre-deploy snapshot of {names}: {}\nNo pre-deploy command has run. \
+                     Set the volume label {ANNOTATION_PRE_DEPLOY_COPY} to pause=1m to allow a \
+                     longer pause, or to false to skip the snapshot.",
                     error.message
                 )
             })?;
-            report(StackEvent::Done(format!("copied {names} as {}", copy.name)));
+            report(StackEvent::Done(format!("saved a snapshot of {names} as {}", copy.name)));
             made.push(DataCopy {
                 name: copy.name,
                 claim: copy.claim,
@@ -200,7 +203,7 @@ pub(crate) fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec
 fn describe(set: &MigrationSet) -> String {
     let Some(size) = set.bytes.map(format_size) else {
         return format!(
-            "on node {}; not measured, so only if the pause and the room allow",
+            "on node {}; size not measured, so it depends on the pause limit and free disk space",
             set.node
         );
     };
@@ -208,7 +211,7 @@ fn describe(set: &MigrationSet) -> String {
         0 => "without a pause".to_owned(),
         seconds => format!("with a pause of up to {seconds} s"),
     };
-    let replaces = if set.replaces_earlier { "; replaces the earlier copies" } else { "" };
+    let replaces = if set.replaces_earlier { "; replaces the earlier snapshots" } else { "" };
     format!("{size} on node {}, {pause}{replaces}", set.node)
 }
 

@@ -38,8 +38,8 @@ fn warning(namespace: &str, name: &str) -> String {
     let scope =
         if namespace == NAMESPACE_DEFAULT { String::new() } else { format!(" -n {namespace}") };
     format!(
-        "{name} starts empty, but a deleted volume of this name is still kept; `pontoon volume \
-         undelete {name}{scope} --replace` brings its data back"
+        "{name} starts empty, but a deleted volume with this name can still be recovered; to \
+         restore its data, run `pontoon volume undelete {name}{scope} --replace`"
     )
 }
 

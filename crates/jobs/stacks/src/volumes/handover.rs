@@ -45,7 +45,7 @@ pub(crate) async fn hand_over(
         tasks_lacking(namespace, &service.spec, &heirs, &cache)
     };
 
-    let failure = |why| format!("{}: cannot keep the data of its tasks: {why}", service.place);
+    let failure = |why| format!("{}: cannot keep the data of its replicas: {why}", service.place);
     for (pod, volumes) in tasks {
         let mut handovers = Vec::new();
         for volume in volumes {
@@ -184,7 +184,7 @@ async fn provide_claim(
     };
     let bound = tokio::time::timeout(CLAIM_TIMEOUT, bound).await;
     bound.map_err(|_| {
-        format!("the node {node} has not made the volume {name}; see `pontoon problems`")
+        format!("the node {node} has not created the volume {name}; see `pontoon problems`")
     })
 }
 

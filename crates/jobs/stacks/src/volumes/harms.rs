@@ -254,7 +254,7 @@ impl Comparison<'_> {
             let has_one = old.mode.tasks_at_once() == Some(1);
             let source = if has_one { &name } else { &volume.mount.source };
             let advice = match successor {
-                Some(new) if new.name() == name => "leave its driver as it is".to_owned(),
+                Some(new) if new.name() == name => "keep the current driver".to_owned(),
                 _ => match source.strip_prefix(&format!("{}_", self.desired.name.name)) {
                     Some(own) if !own.contains("{{") => format!("mount {own}:{path}"),
                     _ => format!("mount a volume with `name: {source}` there"),

@@ -78,8 +78,9 @@ impl Naming<'_> {
             {
                 if !self.can_keep(&spec, &kept) {
                     notices.push(format!(
-                        "each task of {name} starts with a new {path}: outside the namespace \
-                         {NAMESPACE_DEFAULT}, only a single replica keeps an unnamed volume"
+                        "each replica of {name} starts with a new {path}: outside the namespace \
+                         {NAMESPACE_DEFAULT}, anonymous volumes are only kept for single-replica \
+                         services"
                     ));
                     continue;
                 }
@@ -90,8 +91,8 @@ impl Naming<'_> {
                 }
                 if self.has_step && position == 0 {
                     notices.push(format!(
-                        "the step before {name} does not see the files in {path}: it gets only \
-                         volumes that the Compose file or --volume names"
+                        "the pre-deploy command for {name} can't see the files in {path}: it only \
+                         mounts volumes from the Compose file or --volume"
                     ));
                 }
                 if let Some(container) = spec.containers_mut().nth(position) {
@@ -129,7 +130,10 @@ impl Naming<'_> {
         for path in former.map(Mounted::path).filter(is_open) {
             if of_image.insert(path.clone()) && config.is_some() {
                 let advice = opt_out(&path);
-                notices.push(format!("{name} keeps {path}, which is no VOLUME any more; {advice}"));
+                notices.push(format!(
+                    "{name} keeps {path}, although the image no longer declares it as a VOLUME; \
+                     {advice}"
+                ));
             }
         }
 
@@ -182,14 +186,17 @@ impl Naming<'_> {
 
 fn announce(name: &str, path: &str) -> String {
     format!(
-        "{name} keeps {path} in a volume, so a task stays on its node and stops before the next \
-         starts; {}",
+        "{name} keeps {path} in a volume, so each replica stays on its node and stops before its \
+         replacement starts; {}",
         opt_out(path)
     )
 }
 
 pub(super) fn opt_out(paths: &str) -> String {
-    format!("the label {LABEL_EPHEMERAL_VOLUMES}={paths} gives each task new files instead")
+    format!(
+        "if you don't need this data, set the label {LABEL_EPHEMERAL_VOLUMES}={paths}, which \
+         deletes the data with each replica"
+    )
 }
 
 pub(super) fn is_of_image(volume: &Mounted) -> bool {

@@ -27,12 +27,12 @@ pub(super) fn check(
                 Some(new) if provides_for(desired, new, &volume, configs, cache) => {}
                 None if desired.declared.contains(&old.name) => {}
                 None if !is_stopped && renamed_to(desired, old, &present).is_empty() => {
-                    notices.push(format!("{loss} is erased with its service"));
+                    notices.push(format!("{loss} will be deleted with its service"));
                 }
                 _ => {
                     return Err(format!(
-                        "{loss} would be erased; first run `pontoon stack redeploy {}` without \
-                         this change, which moves it to a volume that stays",
+                        "{loss} would be erased; to move it to a persistent volume, first run \
+                         `pontoon stack redeploy {}` without this change",
                         desired.name.argument()
                     ));
                 }

@@ -24,7 +24,8 @@ use crate::command::stack::client::{StackClient, new_request};
 use crate::command::stack::plan::{Deployer, accept};
 use crate::output;
 
-const NEEDS_EDIT: &str = "the repository's credentials need a Secret; if you may not create one, ask somebody with the role edit";
+const NEEDS_EDIT: &str = "the repository's credentials need a Secret; if you don't have \
+                          permission to create one, ask a user with the edit role";
 
 type SecretData = BTreeMap<String, ByteString>;
 
@@ -61,7 +62,8 @@ pub(super) async fn follow(
     if let Some(secret) = credentials.get(KEY_WEBHOOK) {
         let path = webhook_path(&client.id());
         output::note(&format!(
-            "webhook: https://HOST{path}, where HOST is the page's, or a manager with port 6443"
+            "webhook: https://HOST{path}, where HOST is your dashboard's domain, or a manager \
+             with port 6443"
         ));
         if given.webhook {
             output::note(&format!("secret of the webhook: {}", String::from_utf8_lossy(&secret.0)));
@@ -84,7 +86,7 @@ fn source(present: &StackSpec, options: &DeployOptions, url: &str) -> anyhow::Re
     let has_key = !git.secret_name.is_empty() || options.repository.git_key_file.is_some();
     ensure!(
         git.ssh_authority().is_none() || has_key,
-        "{url} is read over SSH; name a key for it with --git-key-file"
+        "{url} uses SSH; pass a private key with --git-key-file"
     );
     Ok(git)
 }

@@ -156,8 +156,8 @@ fn kept_path(
     let path = path.strip_prefix(format!("/{}", earlier.directory)).unwrap_or(path);
     let error = |why: &str| {
         format!(
-            "the last deployment had --{option} {}, which {why}; name a file with --{option}, or \
-             go without by --reset {option}",
+            "the last deployment used --{option} {}, which {why}; pass a file with --{option}, or \
+             clear the option with --reset {option}",
             path.display()
         )
     };

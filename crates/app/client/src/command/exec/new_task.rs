@@ -34,7 +34,10 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let service = match target {
         Target::Service(service) if target.stack().is_some() => &service.workloads[0],
-        _ => bail!("--new needs a service of a stack, which {} is not", options.pod),
+        _ => bail!(
+            "--new only works with services in a stack, and {} is not in a stack",
+            options.pod
+        ),
     };
     options.pod = create(client, service.name(), &options).await?;
     let path = task_path(&options.namespace, &options.pod);
@@ -67,7 +70,8 @@ async fn create(client: &DaemonClient, service: &str, options: &Exec) -> anyhow:
     match client.post(&task_path(&options.namespace, service), &body).await {
         Err(error) if is_not_found(&error) => {
             bail!(
-                "the cluster's version of Pontoon has no `exec --new`; upgrade it, or leave out --new"
+                "this cluster's version of Pontoon doesn't support `exec --new`; upgrade it, or \
+                 leave out --new"
             )
         }
         created => Ok(output::text(&created?["name"])),
@@ -106,7 +110,7 @@ async fn wait_until_prepared(client: &DaemonClient, options: &Exec) -> anyhow::R
         sleep(POLLS.delay(polls)).await;
         polls += 1;
     }
-    bail!("{name} has not started in time; see `pontoon problems`")
+    bail!("timed out waiting for {name} to start; see `pontoon problems`")
 }
 
 /// How far a task is before its command.
@@ -125,7 +129,7 @@ impl Preparation {
         let state = container.and_then(|container| container.state).unwrap_or_default();
         if pod.is_finished() || pod.is_terminating() {
             let why = status.message.or(state.terminated.and_then(|end| end.message));
-            return Self::Failed(why.unwrap_or_else(|| "its task was removed".to_owned()));
+            return Self::Failed(why.unwrap_or_else(|| "its container was removed".to_owned()));
         }
 
         let waiting = state.waiting.unwrap_or_default();

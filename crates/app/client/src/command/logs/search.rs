@@ -69,7 +69,8 @@ pub(super) async fn print(
 
     if !has_lines {
         output::note(&format!(
-            "no line of {name:?} in the namespace {namespace} matches; `pontoon ps -A` lists the names"
+            "no matching log lines for {name:?} in the namespace {namespace}; check the name with \
+             `pontoon ps -A`"
         ));
     }
     Ok(())
@@ -119,9 +120,7 @@ async fn search(client: &DaemonClient, output: OutputFormat, path: &str) -> anyh
                     write_line(&mut text, output, &line, json)?;
                 }
                 Found::Gap { node, error } => {
-                    output::note(&format!(
-                        "warning: the lines of node {node} are missing: {error}"
-                    ));
+                    output::note(&format!("warning: logs from node {node} are missing: {error}"));
                     missing.push(node);
                 }
             }
@@ -131,7 +130,7 @@ async fn search(client: &DaemonClient, output: OutputFormat, path: &str) -> anyh
         Stdout.flush()?;
     }
 
-    ensure!(missing.is_empty(), "not all nodes have answered: {}", missing.join(", "));
+    ensure!(missing.is_empty(), "some nodes did not respond: {}", missing.join(", "));
     Ok(has_lines)
 }
 

@@ -65,10 +65,13 @@ pub(super) fn choose(
     let names = Vec::from_iter(namesakes.iter().map(Workload::title)).join(" or ");
     let Some(stack) = stack else {
         let only = namesakes.pop().filter(|_| namesakes.is_empty());
-        return only.with_context(|| format!("{name} can be {names}; name one of these"));
+        return only.with_context(|| format!("{name} could mean {names}; specify which one"));
     };
 
     of_stack(namesakes, stack).with_context(|| {
-        format!("this directory's stack {stack} has no service {name}; for another stack's, name {names}")
+        format!(
+            "this directory's stack {stack} has no service {name}; for a service in another \
+             stack, use {names}"
+        )
     })
 }

@@ -190,7 +190,7 @@ impl StackClient<'_> {
                 written => return Ok((serde_json::from_value(written?)?, before)),
             }
         }
-        Err(anyhow!("others keep changing {}; try again", self.name))
+        Err(anyhow!("someone else is changing {}; try again", self.name))
     }
 
     /// The version to which a change goes back.

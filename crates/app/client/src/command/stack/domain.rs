@@ -34,7 +34,8 @@ pub(in crate::command) async fn run(
                 Some(target) => target,
                 None => default_target(&chosen.services().await?).with_context(|| {
                     format!(
-                        "name the service and its port, as in `pontoon domain add {host} web:8000`"
+                        "specify the service and port, for example `pontoon domain add {host} \
+                         web:8000`"
                     )
                 })?,
             };

@@ -111,7 +111,7 @@ pub(super) async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::R
             let was_set = version.variables.remove(name).is_some();
             ensure!(
                 was_set || !version.environment.contains_key(name),
-                "{name} came from a shell; `pontoon deploy --reset shell` removes it"
+                "{name} came from a shell; remove it with `pontoon deploy --reset shell`"
             );
             ensure!(
                 was_set,

@@ -107,12 +107,12 @@ impl<'d> Deployer<'d> {
 
         let may_ask = !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
         if harms.iter().any(|harm| harm.is_conflict) || !(yes || may_ask) {
-            bail!("{}\nNothing has changed.", refusal(harms, "If that is meant, add --yes."));
+            bail!("{}\nNothing has changed.", refusal(harms, "To deploy anyway, add --yes."));
         }
         harms
             .iter()
             .for_each(|harm| output::note(&format!("warning: {}", one_line(&harm.message))));
-        ensure!(yes || confirm()?, "cancelled; nothing has changed");
+        ensure!(yes || confirm()?, "canceled; nothing has changed");
 
         Ok(Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(","))
     }
@@ -162,7 +162,7 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
         let PlannedChange { action, kind, detail, gap, .. } = &group[0];
         let [action, kind] = [json!(action), json!(kind)].map(|word| output::text(&word));
         let names = Vec::from_iter(group.iter().map(|change| change.name.as_str())).join(", ");
-        let gap = if *gap { "; stops first, so there is a gap" } else { "" };
+        let gap = if *gap { "; stops first, so expect downtime" } else { "" };
         lines.push(format!("  {action:<6} {kind:<8} {names:<width$}  {detail}{gap}"));
     }
 
@@ -213,7 +213,7 @@ mod tests {
         };
 
         let expected = "plan for shop, from compose.yaml:
-  change service  shop_db    image; stops first, so there is a gap
+  change service  shop_db    image; stops first, so expect downtime
   add    variable A, B
   keep   volume   shop_data  on a";
         assert_eq!(describe("shop", &plan), expected);

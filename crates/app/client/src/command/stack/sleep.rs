@@ -76,7 +76,7 @@ pub(super) async fn set(
     let (name, before) = (client.name, client.get().await?);
     ensure!(
         seconds.is_none() || !is_deploying(&before),
-        "{name} is being deployed; try again when that has ended"
+        "{name} is being deployed; try again when the deploy has finished"
     );
 
     let stack = wake_with(client, json!({ "sleepAfterSeconds": seconds })).await?;
@@ -125,7 +125,7 @@ async fn wake_with(client: StackClient<'_>, spec: Value) -> anyhow::Result<Stack
     while !stays_awake(&stack) {
         ensure!(
             began.elapsed() < ANSWER_TIMEOUT,
-            "{name} has not woken within {} s; see `pontoon problems`",
+            "{name} did not wake up within {} s; see `pontoon problems`",
             ANSWER_TIMEOUT.as_secs()
         );
         tokio::time::sleep(ANSWER_PAUSE).await;

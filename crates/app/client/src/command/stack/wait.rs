@@ -66,7 +66,8 @@ pub(in crate::command) async fn for_commit(
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let mut waiter = Waiter::new(client, "fetching")?;
-    let request = &stack.spec.git.as_ref().context("the stack follows no branch")?.request;
+    let request =
+        &stack.spec.git.as_ref().context("the stack doesn't deploy from a Git branch")?.request;
     let (commit, built) = waiter.commit(request).await?;
     waiter.spinner.suspend(|| note_grants(&built, &stack.spec.granted()));
 
@@ -110,7 +111,8 @@ impl<'w> Waiter<'w> {
                     read().await
                 } => result,
                 () = self.interrupted() => {
-                    bail!("the deployment goes on; `pontoon rollback {}` ends it", self.client.id().argument())
+                    bail!("the deployment continues in the background; cancel it with `pontoon \
+                           rollback {}`", self.client.id().argument())
                 }
             };
             match result {
@@ -136,7 +138,7 @@ impl<'w> Waiter<'w> {
     async fn stack(&self) -> anyhow::Result<Stack> {
         let stack = self.poll(async || self.client.find().await).await?;
         let stack = stack.filter(|stack| stack.metadata.deletion_timestamp.is_none());
-        stack.with_context(|| format!("somebody has removed {}", self.client.name))
+        stack.with_context(|| format!("someone removed {}", self.client.name))
     }
 
     /// Shows the new lines of a log.
@@ -183,7 +185,8 @@ impl<'w> Waiter<'w> {
             if !git.fetch_error.is_empty() {
                 let command = if stack.spec.version.has_source() { "unfollow" } else { "rm" };
                 bail!(
-                    "{}\nThe cluster tries again; `pontoon stack {command} {}` stops that.",
+                    "{}\nThe cluster will keep retrying. To stop it, run `pontoon stack {command} \
+                     {}`.",
                     git.fetch_error,
                     self.client.id().argument()
                 );
@@ -241,7 +244,7 @@ impl<'w> Waiter<'w> {
                 }
                 Ok(None) if !stack.status.refusal.is_empty() && began.elapsed() > REFUSAL_TIME => {
                     bail!(
-                        "the deployment is refused, and the cluster keeps trying: {}",
+                        "the deployment was refused, and the cluster will keep retrying: {}",
                         stack.status.refusal
                     );
                 }
@@ -306,12 +309,14 @@ async fn report(
     }
     let outcome = match status.phase {
         DeploymentPhase::Superseded => bail!("a newer deployment has replaced this one"),
-        DeploymentPhase::RolledBack if is_stopped(client).await => "It stays stopped.".to_owned(),
-        DeploymentPhase::RolledBack => "The previous version runs.".to_owned(),
+        DeploymentPhase::RolledBack if is_stopped(client).await => {
+            "The stack is still stopped.".to_owned()
+        }
+        DeploymentPhase::RolledBack => "The previous version is running.".to_owned(),
         _ => format!(
-            "The services stay as they are; `pontoon stack rm {}` removes them.",
+            "The services were left as they are. To remove them, run `pontoon stack rm {}`.",
             client.id().argument()
         ),
     };
-    bail!("deployment {number} of {name} has failed: {}\n{outcome}", status.cause)
+    bail!("deployment {number} of {name} failed: {}\n{outcome}", status.cause)
 }

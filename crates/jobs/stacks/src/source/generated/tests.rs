@@ -95,8 +95,8 @@ async fn a_file_that_is_missing_by_mistake_is_not_replaced() {
     for (file, earlier, reason) in [
         (named, StackVersion::default(), "read Dockerfile"),
         (("Dockerfile.prod", ""), StackVersion::default(), "name Dockerfile.prod"),
-        (SERVER, built_by(KEPT), "the last build had one"),
-        (SERVER, built_by(""), "the last build had one"),
+        (SERVER, built_by(KEPT), "the last build used it"),
+        (SERVER, built_by(""), "the last build used it"),
         (SERVER, StackVersion { files, ..built_by("node 24") }, "had a Compose file"),
     ] {
         let error = order(&[SERVER, file], &earlier).await.err().unwrap();

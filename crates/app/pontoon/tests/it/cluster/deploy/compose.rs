@@ -22,7 +22,7 @@ pub(super) fn a_migration_runs_from_a_copied_directory(cluster: &Cluster) {
         cluster.dev(&directory, "deploy")
     };
 
-    assert_refused(deploy("touch /tools/row"), &["migrate has failed", "Read-only file system"]);
+    assert_refused(deploy("touch /tools/row"), &["migrate failed", "Read-only file system"]);
     assert_refused(deploy("touch /tools/row"), &["restarted service ledger_migrate"]);
 
     // This is an update, whose task ends at once.

@@ -49,7 +49,7 @@ pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) 
         let failed = dev("deploy");
         assert_eq!(failed.code, Some(1));
         assert!(
-            failed.err.contains("no sails") && failed.err.contains("previous version runs"),
+            failed.err.contains("no sails") && failed.err.contains("previous version is running"),
             "{}",
             failed.err
         );
@@ -135,7 +135,10 @@ pub(super) fn a_compose_file_has_steps_sidecars_and_files(cluster: &Cluster) {
 
     cluster.write("shop", &[("page", "bad"), ("banner", "too early")]);
     let error = dev("deploy").expect_error();
-    assert!(error.contains("the step before web has failed") && error.contains("  bad"), "{error}");
+    assert!(
+        error.contains("pre-deploy command for web failed") && error.contains("  bad"),
+        "{error}"
+    );
     assert_eq!(pods("shop-web"), web);
 
     cluster.write("shop", &[("page", "two"), ("banner", "sale")]);

@@ -64,7 +64,7 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
         cluster.root("volume ls").contains("accounts_rows").then_some(())
     });
     let shown = deploy("new");
-    assert!(shown.contains("copied accounts_rows"), "{shown}");
+    assert!(shown.contains("saved a snapshot of accounts_rows"), "{shown}");
 
     let offered = "rollback accounts --to 1 --restore-data";
     let shown = cluster.world.pontoon("a", &["rollback", "accounts"]).expect_ok().err;

@@ -60,7 +60,7 @@ pub(super) fn another_kind_of_cluster_gets_no_token(laptop: &Laptop) {
         format!("deploy --git https://git.invalid/shop.git --git-token-file {}", token.display());
 
     let error = laptop.pontoon_as("kim", &line).expect_error();
-    assert!(error.contains("work") && error.contains("does not answer as a Pontoon"), "{error}");
+    assert!(error.contains("work") && error.contains("doesn't look like a Pontoon"), "{error}");
     let heads = Vec::from_iter(heads.try_iter());
     assert!(heads.len() == 1 && heads[0].starts_with("GET /version "), "{heads:?}");
     assert!(!heads[0].contains("hush"), "{heads:?}");

@@ -147,21 +147,21 @@ pub(super) const OF_OTHERS: &[Reach] = &[
 /// Objects that the file declares as its own, under a name that is taken. No grant gives them, so
 /// these rows have the reason why the deployment fails.
 pub(super) const TAKEN: &[Reach] = &[
-    ("networks: [n@]", "networks: {n@: {name: backbone}}", "network backbone exists already"),
+    ("networks: [n@]", "networks: {n@: {name: backbone}}", "network backbone already exists"),
     (
         "networks: [safe_default]",
         "networks: {safe_default: {}}",
-        "network inn_safe_default exists already",
+        "network inn_safe_default already exists",
     ),
     (
         "secrets: [s@]",
         "secrets: {s@: {name: payment, file: content}}",
-        "secret payment exists already",
+        "secret payment already exists",
     ),
     (
         "configs: [c@]",
         "configs: {c@: {name: banner, content: text}}",
-        "config banner exists already",
+        "config banner already exists",
     ),
     ("", "services: {safe_db: {image: 'box:1', scale: 0}}", "service inn_safe_db already exists"),
 ];
