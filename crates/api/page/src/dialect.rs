@@ -86,7 +86,8 @@ impl PageDialect {
             let (commands, port) = (self.commands.borrow().clone()?, self.listener.listen?.port());
             let pod = commands.backend.pod_with_port(commands.sessions.manager(), port)?;
             Some(format!(
-                "The page is not served on this node: the pod {pod} has port {port}. {ADVICE}"
+                "The dashboard is not served on this node: the pod {pod} is using port {port}. \
+                 {ADVICE}"
             ))
         })
     }
@@ -150,7 +151,7 @@ impl Dialect for PageDialect {
 
     fn listeners(&self) -> Vec<ClusterListener> {
         let ports = [PAGE_PORT].into_iter().chain(self.listener.listen.map(|own| own.port()));
-        let purpose = "the page (--ui-port)";
+        let purpose = "the dashboard (--ui-port)";
         ports.map(|port| ClusterListener { port, protocols: &["TCP"], purpose }).collect()
     }
 
@@ -174,7 +175,7 @@ impl Dialect for PageDialect {
             }
             let starting = || RpcError::unavailable("this manager is starting or stopping");
             let own = self.served_at().ok_or_else(|| {
-                let disabled = || "--ui-port 0 disables the page on this node".to_owned();
+                let disabled = || "--ui-port 0 disables the dashboard on this node".to_owned();
                 self.problem().unwrap_or_else(disabled)
             });
             commands.ok_or_else(starting)?.run(request, own).await.map(|value| json(&value))

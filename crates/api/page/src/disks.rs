@@ -84,7 +84,7 @@ impl Endpoint for Disks {
                 return Err(Status::forbidden(
                     NODES,
                     "",
-                    "disks are shown to those who may list nodes",
+                    "you need permission to list nodes to see their disks",
                 ));
             }
 

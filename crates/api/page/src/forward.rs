@@ -105,7 +105,8 @@ pub(crate) fn authorize_consul(
 ) -> Result<(), Status> {
     let Some(permission) = ConsulPermission::needed(method, path) else {
         return Err(forbidden(
-            "the page's port serves only the catalog, health, keys and sessions of Consul's API; use Consul's port",
+            "the dashboard port only serves Consul's catalog, health, KV and session APIs; use \
+             Consul's port",
         ));
     };
     let Action { verb, group, resource, .. } = permission.action();

@@ -127,7 +127,8 @@ impl Ledger {
         if self.links.values().filter(|link| link.seconds.is_some() == own.is_some()).count()
             >= LINKS_MAX
         {
-            let message = format!("{LINKS_MAX} links are neither used nor expired yet");
+            let message =
+                format!("there are already {LINKS_MAX} unused links; wait for some to expire");
             return Err(Status::too_many_requests(message, 60));
         }
         if self.secret.is_empty() {

@@ -149,7 +149,7 @@ fn no_issuer() -> Status {
 /// Clients that are not signed in get this error and the next, so they name no servers.
 fn unreadable(status: &Status) -> Status {
     tracing::debug!(status.message, "failed to read the settings for signing in");
-    Status::service_unavailable("the settings for signing in cannot be read now")
+    Status::service_unavailable("the sign-in settings cannot be read right now")
 }
 
 fn refusal(error: OidcError) -> Status {
@@ -157,7 +157,9 @@ fn refusal(error: OidcError) -> Status {
         OidcError::Invalid(why) => unauthorized(why),
         OidcError::Issuer(why) => {
             tracing::info!(why, "failed to sign a user in at the OIDC issuer");
-            Status::service_unavailable("the issuer cannot be used now; the manager's log says why")
+            Status::service_unavailable(
+                "the OpenID Connect issuer is unavailable; check the manager's log for details",
+            )
         }
     }
 }

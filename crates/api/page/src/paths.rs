@@ -35,7 +35,7 @@ impl Endpoint for PathsOfNode {
             }
             let list_nodes = Action { verb: "list", resource: NODES.plural, ..Action::default() };
             if !user.permissions.allows(&list_nodes) {
-                let why = "paths are shown to those who may list nodes";
+                let why = "you need permission to list nodes to see network paths";
                 return Err(Status::forbidden(NODES, "", why));
             }
 

@@ -39,5 +39,5 @@ pub fn forbidden(message: impl Into<String>) -> Status {
 /// 405.
 #[must_use]
 pub fn method_not_allowed(method: &Method, path: &str) -> Status {
-    failure(405, "MethodNotAllowed", format!("{path} does not take the method {method}"))
+    failure(405, "MethodNotAllowed", format!("{path} does not support the {method} method"))
 }

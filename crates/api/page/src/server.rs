@@ -225,7 +225,8 @@ impl PageServer {
                 call(Arc::clone(endpoint), user, request).await
             }
             (Some("api" | "apis"), _) if self.backend.is_proxied(path) => Err(respond::forbidden(
-                "the page's port does not serve the subresource proxy, whose content could act as the page; use the port of the Kubernetes API",
+                "the dashboard port does not serve the subresource proxy, because proxied content \
+                 could impersonate the dashboard; use the Kubernetes API port",
             )),
             (Some("api" | "apis" | "pontoon" | "logins" | "builds" | "tasks" | "version"), _) => {
                 return self.backend.kubernetes(client, ended.clone(), request).await;

@@ -343,21 +343,21 @@ pub async fn end_sessions(store: &Store, user: Option<&str>) -> Result<usize, Rp
 /// A damaged ledger counts as empty, so that users can sign in again.
 fn decode(value: &[u8]) -> Ledger {
     serde_json::from_slice(value).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the sessions of the page cannot be read, and have ended");
+        tracing::warn!(%error, "dashboard sessions cannot be read, so all users were signed out");
         Ledger::default()
     })
 }
 
 /// Clients that are not signed in get it, so it names no managers.
 fn store_error(error: impl std::fmt::Display) -> Status {
-    tracing::debug!(%error, "failed to use the sessions of the page");
+    tracing::debug!(%error, "failed to access dashboard sessions");
     Status::service_unavailable(
-        "the sessions cannot be read or stored now; `pontoon status` on a manager says why",
+        "sessions cannot be read or stored right now; run `pontoon status` on a manager to see why",
     )
 }
 
 pub(crate) fn not_signed_in() -> Status {
-    unauthorized("you are not signed in; `pontoon ui` on a manager prints a link that signs in")
+    unauthorized("you are not signed in; run `pontoon ui` on a manager to get a sign-in link")
 }
 
 pub(crate) fn now() -> i64 {

@@ -53,7 +53,7 @@ fn allowed_namespace(permissions: &dyn Permissions, query: &str) -> Result<Strin
         return Err(Status::bad_request(format!("the namespace is invalid: {why}")));
     }
     if !has_stacks(permissions, namespace) {
-        let why = format!("this is for those who may list or create stacks in {namespace}");
+        let why = format!("you need permission to list or create stacks in {namespace}");
         return Err(Status::forbidden(STACKS, "", &why));
     }
     Ok(namespace.to_owned())
@@ -87,7 +87,7 @@ fn check(namespace: &str, body: &[u8]) -> Result<Value, Status> {
     }
     if version.bytes() > VERSION_BYTES_MAX {
         return Err(Status::too_large(format!(
-            "a stack has at most {} KiB",
+            "a stack can be at most {} KiB",
             VERSION_BYTES_MAX >> 10
         )));
     }

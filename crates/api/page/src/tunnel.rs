@@ -35,7 +35,7 @@ impl TunnelLinks {
             return Err(Status::forbidden(
                 NODES,
                 "",
-                "the tunnel is shown to those who may list nodes",
+                "you need permission to list nodes to see the tunnel",
             ));
         }
 

@@ -329,7 +329,7 @@ mod tests {
         assert_eq!(diagnose(false, copied(), none(), none()), "Copies");
         assert_eq!(
             diagnose(false, copied(), none(), stopped()),
-            "Unprotected | ! The copies of the volume have stopped: full"
+            "Unprotected | ! Snapshots of the volume have stopped: full"
         );
     }
 }

@@ -67,8 +67,12 @@ impl Cause {
             Self::Channel(_, cause) => cause.sentence(),
             Self::Fit(cause) => cause.sentence(),
             Self::Custom(cause) => cause.sentence(),
-            Self::NetworkInUse => "The network is deleted when its last member has left".to_owned(),
-            Self::KindInUse => "The kind is deleted when its last object is gone".to_owned(),
+            Self::NetworkInUse => {
+                "The network will be deleted once nothing is connected to it".to_owned()
+            }
+            Self::KindInUse => {
+                "The kind will be deleted once all of its objects are gone".to_owned()
+            }
             Self::Member(name, cause) => format!("{name}: {}", cause.sentence()),
         })
     }
@@ -113,7 +117,7 @@ impl ServiceCause {
     fn sentence(&self) -> String {
         match self {
             Self::NoAddress(why) => format!("The load balancer has no address: {}", clause(why)),
-            Self::NoReadyPod => "No pod that it selects is ready".to_owned(),
+            Self::NoReadyPod => "None of the selected pods are ready".to_owned(),
             Self::NoMatchingPod { selector, closest } => {
                 let hint = closest.as_ref().map(NearMiss::hint).unwrap_or_default();
                 format!("The selector {selector} matches no pod{hint}")
@@ -159,16 +163,17 @@ impl ClaimCause {
         match self {
             Self::Lost(why) => format!("The claim has lost its volume{}", because(why)),
             Self::AwaitsConsumer => {
-                "The claim gets its volume when a pod that uses it has a node".to_owned()
+                "The volume will be created when a pod that uses this claim is scheduled".to_owned()
             }
-            Self::AwaitsVolume(why) => format!("The claim waits for a volume{}", because(why)),
+            Self::AwaitsVolume(why) => format!("The claim is waiting for a volume{}", because(why)),
             Self::NodeLost { node } => {
-                format!("The data is on node {node}, which does not respond")
+                format!("The data is on node {node}, which is not responding")
             }
             Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
             Self::Split(places) => format!(
                 "Services that share the volume do not see the same files: {}. Stop the stack, \
-                 gather the files on one node, run `docker volume rm` on the others, and start it",
+                 merge the files on one node, remove the other volumes with `pontoon volume rm \
+                 --force NAME@NODE`, and start the stack again",
                 places.join("; ")
             ),
             Self::Twin { name, node, used } => {
@@ -178,9 +183,9 @@ impl ClaimCause {
                 };
                 format!(
                     "Two volumes have this name: {} uses the one {place}, and does not see the \
-                     files on node {node}. To use those instead, run `pontoon volume export \
-                     {name}@{node} --file FILE` and `pontoon volume restore {target} FILE`. Once \
-                     they are not needed, run `docker volume rm {name}` on {node}",
+                     files on node {node}. To use those files instead, run `pontoon volume export \
+                     {name}@{node} --file FILE` and `pontoon volume restore {target} FILE`. When \
+                     you no longer need them, run `pontoon volume rm {name}@{node}`",
                     used.service
                 )
             }
@@ -204,8 +209,8 @@ impl ChannelCause {
     fn sentence(&self) -> String {
         match self {
             Self::Invalid(why) => format!("The channel is invalid: {why}"),
-            Self::NotDelivering(why) => format!("Messages do not arrive: {why}"),
-            Self::Refused(addresses) => format!("The mail server refuses {addresses}"),
+            Self::NotDelivering(why) => format!("Alerts are not being delivered: {why}"),
+            Self::Refused(addresses) => format!("The mail server rejected {addresses}"),
         }
     }
 }
@@ -233,8 +238,8 @@ pub enum CustomCause {
 impl CustomCause {
     fn sentence(&self) -> String {
         match self {
-            Self::Finalizers(names) => format!("Its deletion waits for the finalizers {names}"),
-            Self::NoStatus => "No operator has written its status".to_owned(),
+            Self::Finalizers(names) => format!("Deletion is waiting for the finalizers {names}"),
+            Self::NoStatus => "No operator has reported a status yet".to_owned(),
             Self::Outdated => "Its operator has not acted on the last change yet".to_owned(),
             Self::Condition { reason, parent, message } => {
                 let place = parent.as_ref().map(|name| format!(" at {name}")).unwrap_or_default();
@@ -242,7 +247,7 @@ impl CustomCause {
             }
             Self::Reported(message) => message.clone(),
             Self::FailedWithoutReason => "Its status gives no reason".to_owned(),
-            Self::NoVerdict => "No condition says whether it works".to_owned(),
+            Self::NoVerdict => "The status has no readiness condition".to_owned(),
         }
     }
 }

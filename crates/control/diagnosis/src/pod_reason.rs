@@ -22,7 +22,7 @@ pub fn first_line(findings: &[Finding]) -> Option<String> {
 fn line(Finding { cause, evidence, .. }: &Finding) -> Option<String> {
     let line = format!("{}: {}", cause.of_pod()?.kubernetes_reason()?, cause.sentence());
     Some(match evidence.pod.as_ref().filter(|_| evidence.previous) {
-        Some(pod) => format!("{line}; `pontoon logs {pod} --previous` shows its output"),
+        Some(pod) => format!("{line}; run `pontoon logs {pod} --previous` to see its output"),
         None => line,
     })
 }
@@ -101,19 +101,21 @@ mod tests {
         assert!(image_error(&waiting("ImagePullBackOff", "x")).is_some());
 
         let crashing = waiting("CrashLoopBackOff", "back-off");
-        assert!(reason(&crashing).unwrap().contains("with code 3; `pontoon logs p --previous`"));
+        assert!(
+            reason(&crashing).unwrap().contains("with code 3; run `pontoon logs p --previous`")
+        );
         assert_eq!(image_error(&crashing), None);
         assert_eq!(reason(&waiting("ContainerCreating", "")), None);
 
         let condition = json!({ "type": "PodScheduled", "status": "False",
             "reason": "Unschedulable", "message": "0/1 nodes are available: why" });
         let unscheduled = pod(None, json!({"conditions": [condition]}));
-        assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: No node takes the pod: why");
+        assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: No node can run the pod: why");
         assert_eq!(reason(&Pod::default()), None);
 
         let condition = json!({"type": "Ready", "status": "False", "reason": NODE_NOT_READY});
         let stranded = pod(Some("a"), json!({"phase": "Running", "conditions": [condition]}));
-        assert_eq!(reason(&stranded).unwrap(), "NodeNotReady: Node a does not respond");
+        assert_eq!(reason(&stranded).unwrap(), "NodeNotReady: Node a is not responding");
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
     if matches!(status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack)) {
         let mut what = format!("Deployment {} has failed", status.latest);
         if status.phase == Some(DeploymentPhase::RolledBack) {
-            what += ", and the previous version runs";
+            what += ", and the previous version is running";
         }
         all.push(finding(what, &status.cause, status.since));
     }

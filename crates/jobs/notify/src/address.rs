@@ -35,7 +35,7 @@ pub(crate) async fn of(view: &View, channel: &Channel) -> Result<Vec<IpAddr>, St
         }
         let service = view.read().get::<Service>(Some(namespace), name).cloned();
         let address = service.and_then(|it| it.spec.as_ref()?.cluster_ip.as_ref()?.parse().ok());
-        return Ok(vec![address.ok_or(format!("{host} is no Service with a cluster IP"))?]);
+        return Ok(vec![address.ok_or(format!("{host} is not a Service with a cluster IP"))?]);
     }
 
     let found = pontoon_dial::resolver::addresses(host).await;

@@ -98,11 +98,11 @@ impl Channel {
         })?;
         let ((needed, optional), name) = (kind.keys(), text("type"));
         if let Some(key) = needed.iter().find(|key| text(key).is_empty()) {
-            return Err(format!("a channel of the type {name} needs `{key}`"));
+            return Err(format!("a channel of type {name} needs `{key}`"));
         }
         for (key, value) in data.iter().filter(|(_, value)| !value.is_empty()) {
             if ![needed, optional, &["type", "ca.crt"]].concat().contains(&key.as_str()) {
-                return Err(format!("a channel of the type {name} has no `{key:.40}`"));
+                return Err(format!("a channel of type {name} doesn't support `{key:.40}`"));
             } else if value.len() > VALUE_BYTES_MAX {
                 return Err(format!("`{key}` has more than {VALUE_BYTES_MAX} bytes"));
             }
@@ -155,11 +155,11 @@ impl Channel {
         let why = if !schemes.contains(&scheme) || self.host().is_empty() {
             &format!("`url` must begin with {}://, and have a host", schemes.join(":// or "))
         } else if authority.contains('@') {
-            "`url` must have no credentials; give them as `user` and `token`"
+            "`url` must not contain credentials; set them in `user` and `token`"
         } else if has_bad_port {
             "`url` has an invalid port"
         } else if !self.ca.is_empty() && !has_roots {
-            "`ca.crt` must have certificates in PEM"
+            "`ca.crt` must contain PEM certificates"
         } else if !self.user.is_empty() && self.token.is_empty() {
             "`user` needs its password as `token`"
         } else if is_mail && self.user.is_empty() != self.token.is_empty() {
@@ -169,7 +169,7 @@ impl Channel {
         } else if HeaderValue::from_str(&self.token).is_err() {
             "`token` must be one line"
         } else if self.kind == ChannelType::Telegram && !self.token.chars().all(is_bot_token) {
-            "`token` must be that of a bot, such as 123456:ABC-DEF"
+            "`token` must be a bot token, such as 123456:ABC-DEF"
         } else if self.kind == ChannelType::Ntfy && self.url.path().trim_matches('/').is_empty() {
             "`url` must end with the topic, as in https://ntfy.example.com/TOPIC"
         } else if is_mail {
@@ -194,7 +194,7 @@ impl Channel {
         let parse = |text: &str| {
             text.trim()
                 .parse::<Mailbox>()
-                .map_err(|_| format!("{text:.80?} is not an e-mail address"))
+                .map_err(|_| format!("{text:.80?} is not an email address"))
         };
         let to = self.to.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
         if to.len() > RECIPIENTS_MAX {
@@ -283,7 +283,7 @@ impl StoredChannel {
             namespace: meta.namespace.clone()?,
             name: meta.name.strip_prefix(SECRET_PREFIX)?.to_owned(),
             uid: meta.uid.clone(),
-            channel: Err(format!("a namespace has at most {CHANNELS_MAX} channels")),
+            channel: Err(format!("a namespace can have at most {CHANNELS_MAX} channels")),
         })
     }
 
@@ -313,18 +313,21 @@ pub(crate) mod tests {
     fn mistakes_are_named_without_secrets() {
         for (words, why) in [
             ("type=irc", "`type` must be webhook,"),
-            ("type=slack", "a channel of the type slack needs `url`"),
-            ("type=slack url=https://a/SECRET to=x", "a channel of the type slack has no `to`"),
+            ("type=slack", "a channel of type slack needs `url`"),
+            (
+                "type=slack url=https://a/SECRET to=x",
+                "a channel of type slack doesn't support `to`",
+            ),
             ("type=slack url=hooks.test", "`url` must begin with https:// or http://"),
             ("type=slack url=https://a:99999/SECRET", "`url` has an invalid port"),
-            ("type=slack url=https://a/ ca.crt=SECRET", "`ca.crt` must have certificates"),
+            ("type=slack url=https://a/ ca.crt=SECRET", "`ca.crt` must contain PEM certificates"),
             ("type=slack url=https://a/ logs=yes", "`logs` must be true or false"),
-            ("type=webhook url=https://me:SECRET@a/", "`url` must have no credentials"),
+            ("type=webhook url=https://me:SECRET@a/", "`url` must not contain credentials"),
             ("type=ntfy url=https://a/", "`url` must end with the topic"),
-            ("type=telegram to=1 token=../SECRET", "`token` must be that of a bot"),
+            ("type=telegram to=1 token=../SECRET", "`token` must be a bot token"),
             ("type=heartbeat url=https://a/ every=1s", "`every` must be from 5s"),
             ("type=email url=https://a to=a@b.test", "`url` must begin with smtp://"),
-            ("type=email url=smtp://a to=a@b.test,c", "\"c\" is not an e-mail address"),
+            ("type=email url=smtp://a to=a@b.test,c", "\"c\" is not an email address"),
             ("type=email url=smtp+plain://a to=a@b.test user=a token=SECRET", "a password is not"),
         ] {
             let error = parse(words).err().unwrap();

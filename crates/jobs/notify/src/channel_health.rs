@@ -72,7 +72,7 @@ mod tests {
         let mut outbox = Outbox::default();
         outbox.refused.insert("bob@x.test".to_owned(), "550".to_owned());
 
-        let expected = ["The mail server refuses bob@x.test (550)"];
+        let expected = ["The mail server rejected bob@x.test (550)"];
         assert_eq!(sentences("ann@x.test,bob@x.test", &outbox, 0), expected);
         assert_eq!(sentences("ann@x.test,jimbob@x.test", &outbox, 0), [""; 0]);
     }
@@ -83,6 +83,9 @@ mod tests {
         outbox.record_failure("no answer".to_owned(), at(0));
 
         assert_eq!(sentences("ann@x.test", &outbox, 299), [""; 0]);
-        assert_eq!(sentences("ann@x.test", &outbox, 300), ["Messages do not arrive: no answer"]);
+        assert_eq!(
+            sentences("ann@x.test", &outbox, 300),
+            ["Alerts are not being delivered: no answer"]
+        );
     }
 }

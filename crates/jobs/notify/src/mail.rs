@@ -117,9 +117,9 @@ fn describe(error: &Error) -> String {
     if error.is_response() {
         "it does not speak SMTP; port 465 needs smtps://".to_owned()
     } else if text.contains("STARTTLS is not supported") {
-        "it offers no TLS; smtp+plain:// does without".to_owned()
+        "it doesn't support TLS; use smtp+plain:// to send without encryption".to_owned()
     } else if text.contains("UnknownIssuer") {
-        "its certificate is from an unknown CA; `--ca` names one".to_owned()
+        "its certificate is from an unknown CA; pass the CA certificate with `--ca`".to_owned()
     } else {
         cut_at(&text, ANSWER_MAX).replace(char::is_control, " ")
     }

@@ -80,7 +80,7 @@ impl Entry {
         let is_of_cluster =
             |plural: &String| resource::ALL.iter().any(|it| it.plural == plural && !it.namespaced);
         if audience.namespace.is_some() && problem.needs.iter().any(is_of_cluster) {
-            "The cluster's administrators can see the cause".clone_into(&mut problem.cause);
+            "Ask a cluster administrator for the cause".clone_into(&mut problem.cause);
         }
         (problem.needs, problem.is_sampled) = (Vec::new(), false);
         problem.changes.iter_mut().for_each(|change| change.needs.clear());
@@ -107,7 +107,7 @@ impl Entry {
                     Some(Outcome::Deleted) => "Removed",
                     Some(Outcome::Worsened) => "Became a failure",
                     Some(Outcome::Superseded) => "Replaced by another failure",
-                    _ => "Over",
+                    _ => "Resolved",
                 };
                 let lasted = format_span(ended.as_second() - began.as_second());
                 vec![
@@ -119,8 +119,9 @@ impl Entry {
 
         if incident.is_open() {
             let sites = &incident.problem.sites;
-            lines
-                .extend(sites.first().map(|_| format!("Visitors get errors on {}.", names(sites))));
+            lines.extend(
+                sites.first().map(|_| format!("Visitors are getting errors on {}.", names(sites))),
+            );
             lines.extend(
                 incident.problem.deployment.iter().map(|deployment| format!("{deployment}.")),
             );
@@ -133,10 +134,10 @@ impl Entry {
                 (!self.affected.is_empty())
                     .then(|| format!("Affected: {}.", names(&self.affected))),
             );
-            lines
-                .extend((incident.repeats > 0).then(|| {
-                    "It keeps coming back, so the all-clear will wait longer.".to_owned()
-                }));
+            lines.extend((incident.repeats > 0).then(|| {
+                "This problem keeps coming back, so it will take longer to be marked as resolved."
+                    .to_owned()
+            }));
         }
         lines.extend(self.log.first().map(|_| "The end of its log:".to_owned()));
         lines.extend(self.log.iter().map(|line| format!("  {}", cut_at(line, LOG_LINE_MAX))));
@@ -218,7 +219,8 @@ impl Message {
             severity: Severity::Warning,
             title: "Test message from Pontoon".to_owned(),
             text: format!(
-                "This channel is told when something in {scope} breaks, and when that is over."
+                "You'll get an alert here when something in {scope} breaks, and another when it's \
+                 resolved."
             ),
             link: page,
             problems: Vec::new(),
@@ -288,7 +290,7 @@ pub(crate) mod tests {
         let over = message(&[Incident { ended: Some(at(90)), ..cart }], 1, None);
         assert_eq!(over.title, "Resolved: shop/cart: crashing");
         assert!(
-            over.text.starts_with("Over at 2027-01-15 08:01:30 UTC, after 90 s."),
+            over.text.starts_with("Resolved at 2027-01-15 08:01:30 UTC, after 90 s."),
             "{}",
             over.text
         );
@@ -311,7 +313,7 @@ pub(crate) mod tests {
         cart.problem.sites = vec!["shop.test".to_owned()];
 
         let text = message(&[cart], 1, None).text;
-        assert!(text.ends_with("\nVisitors get errors on shop.test."), "{text}");
+        assert!(text.ends_with("\nVisitors are getting errors on shop.test."), "{text}");
     }
 
     #[test]

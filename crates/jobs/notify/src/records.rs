@@ -78,7 +78,7 @@ impl Records {
     async fn swap(&self, key: &str, revision: u64, success: Vec<Op>) -> Result<u64, RpcError> {
         let txn = Txn { success, ..Txn::new() }.when(Compare::unchanged(key.to_owned(), revision));
         let response = self.0.txn(txn).await.map_err(failed)?;
-        let conflict = || RpcError::conflict("somebody else has changed the record; try again");
+        let conflict = || RpcError::conflict("someone else changed the record; try again");
         response.succeeded.then_some(response.revision).ok_or_else(conflict)
     }
 
@@ -216,7 +216,8 @@ impl Records {
         let own = all.iter().filter(|old| old.namespace == new.namespace).count();
         if now < new.until && (own >= NAMESPACE_SILENCES_MAX || all.len() >= SILENCES_MAX) {
             return Err(RpcError::conflict(format!(
-                "a namespace has at most {NAMESPACE_SILENCES_MAX} silences, and the cluster {SILENCES_MAX}"
+                "you can have at most {NAMESPACE_SILENCES_MAX} silences per namespace, and \
+                 {SILENCES_MAX} per cluster"
             )));
         }
 

@@ -56,7 +56,7 @@ pub async fn send_test(view: &View, channel: &Channel, page: Option<String>) -> 
     let refused = send(view, channel, &message).await.map_err(|error| error.message)?;
     channel
         .describe_refusals(&refused)
-        .map_or(Ok(()), |who| Err(format!("the mail server refuses {who}")))
+        .map_or(Ok(()), |who| Err(format!("the mail server rejected {who}")))
 }
 
 pub(crate) fn send<'a>(
@@ -79,7 +79,7 @@ pub(crate) fn send<'a>(
         mail::send(channel, &addresses, message).await
     };
     Box::pin(async move {
-        let late = || format!("{} does not answer within {} s", channel.host(), TIMEOUT.as_secs());
+        let late = || format!("{} did not respond within {} s", channel.host(), TIMEOUT.as_secs());
         timeout(TIMEOUT, sending).await.unwrap_or_else(|_| Err(late().into()))
     })
 }
@@ -106,7 +106,7 @@ async fn post(channel: &Channel, route: &Route, message: &Message) -> Result<(),
     let body = client::read_body(body, ANSWER_BYTES_MAX).await.unwrap_or_default();
     let mut error = refusal(channel, &Response::from_parts(head, &body[..]));
     if matches!(route, Route::Proxy(_)) && !has_tls {
-        error.message += "; this may be the answer of the proxy";
+        error.message += "; this response may have come from the proxy";
     }
     Err(error)
 }
@@ -152,7 +152,7 @@ fn refusal(channel: &Channel, response: &Response<&[u8]>) -> SendError {
             || has(channel.url.path()));
     let quote = if is_quoted { format!(": {}", cut_at(&said, QUOTE_MAX)) } else { String::new() };
 
-    let message = format!("{} answers {}{quote}", channel.host(), response.status());
+    let message = format!("{} returned {}{quote}", channel.host(), response.status());
     let is_final = wait.is_none() && !status_may_pass(response.status());
     SendError { message, wait: wait.map(|wait| wait.min(WAIT_MAX)), is_final }
 }

@@ -23,11 +23,12 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Creates the objects for this host, or moves them to it.
 pub(super) async fn publish(backend: &ManagerBackend, host: &str) -> Result<(), Status> {
     if host.starts_with('*') {
-        return Err(Status::bad_request("the page needs a name, not a wildcard"));
+        return Err(Status::bad_request("the dashboard needs an exact hostname, not a wildcard"));
     }
     if let Some(rival) = rival(backend, host) {
         return Err(Status::bad_request(format!(
-            "the Ingress {rival} serves the host {host}, which the page cannot share; choose a name that no site has had, and that no wildcard matches"
+            "the Ingress {rival} serves the host {host}, which the dashboard cannot share; choose \
+             a hostname that no app has used, and that no wildcard matches"
         )));
     }
     // Sessions end before another site can have the former host.
@@ -78,7 +79,7 @@ pub(super) async fn run(sessions: &Sessions, backend: &ManagerBackend) {
         tokio::time::sleep(INTERVAL).await;
         let Ok(ledger) = sessions.ledger(Read::Local).await else { continue };
         if let Err(status) = follow(backend, &ledger).await {
-            tracing::debug!(error = status.message, "failed to update the page's endpoints");
+            tracing::debug!(error = status.message, "failed to update the dashboard's endpoints");
         }
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn subject(
         return Err(Status::bad_request(USAGE));
     }
     let check = |resource: &Resource, namespace: &str, name: &str| {
-        let why = format!("its history needs permission to list {}", resource.plural);
+        let why = format!("to see its history, you need permission to list {}", resource.plural);
         let is_allowed = may_list(permissions, resource, namespace);
         if is_allowed { Ok(()) } else { Err(Status::forbidden(resource, name, &why)) }
     };
@@ -43,8 +43,13 @@ pub(super) fn subject(
             check(PODS, &namespace, &name)?;
             let pod = cache.get::<Pod>(Some(&namespace), &name);
             let pod = pod.ok_or_else(|| Status::not_found(PODS, &name))?;
-            let unscheduled =
-                || Status::conflict(PODS, &name, "it has no node yet, and so no history");
+            let unscheduled = || {
+                Status::conflict(
+                    PODS,
+                    &name,
+                    "it isn't scheduled on a node yet, so it has no history",
+                )
+            };
             let node = pod.node_name().ok_or_else(unscheduled)?.to_owned();
             Ok(Subject::Pod { node, uid: text(&pod.metadata.uid).to_owned(), container })
         }

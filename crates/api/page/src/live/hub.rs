@@ -82,9 +82,15 @@ impl Hub {
         let most = if is_admin { STREAMS_MAX + STREAMS_RESERVED } else { STREAMS_MAX };
         let mut state = self.state();
         let refusal = if state.streams.get(user).is_some_and(|own| *own >= STREAMS_PER_USER_MAX) {
-            Some(format!("a user can have the page open {STREAMS_PER_USER_MAX} times; close a tab"))
+            Some(format!(
+                "you can have the dashboard open in at most {STREAMS_PER_USER_MAX} tabs; close a \
+                 tab"
+            ))
         } else if state.streams.values().sum::<usize>() >= most {
-            Some(format!("the page is open {most} times on this manager; use another"))
+            Some(format!(
+                "this manager has reached its limit of {most} open dashboard tabs; use another \
+                 manager"
+            ))
         } else {
             None
         };

@@ -90,7 +90,7 @@ impl Query {
         let words =
             Vec::from_iter(filter.split_whitespace().take(WORDS_MAX + 1).map(str::to_lowercase));
         if filter.len() > FILTER_BYTES_MAX || words.len() > WORDS_MAX {
-            Err(format!("A filter has at most {WORDS_MAX} words and {FILTER_BYTES_MAX} bytes"))
+            Err(format!("A filter can have at most {WORDS_MAX} words and {FILTER_BYTES_MAX} bytes"))
         } else if self.limit.is_some_and(|limit| limit > WINDOW_MAX) {
             Err(format!("A window has at most {WINDOW_MAX} rows"))
         } else {

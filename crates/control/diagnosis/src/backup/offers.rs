@@ -40,10 +40,11 @@ fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
     let volume = docker_name(meta).map_or_else(|| format!("{namespace}/{name}"), str::to_owned);
     let place = match option(pod, ANNOTATION_CONTAINER) {
         Some(_) => "its service or container the label",
-        None => "its pod's template the annotation",
+        None => "its pod template the annotation",
     };
     Some(format!(
-        "The database in {volume} can be saved without a pause: give {place} `{ANNOTATION_BACKUP_DUMP}: {}`.",
+        "The database in {volume} can be backed up without a pause: give {place} \
+         `{ANNOTATION_BACKUP_DUMP}: {}`.",
         database.name()
     ))
 }

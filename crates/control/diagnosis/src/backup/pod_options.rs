@@ -47,7 +47,7 @@ fn mistake(pod: &Pod) -> Option<String> {
     let annotations = pod.metadata.annotations.as_ref()?;
     let owner = docker_name(pod.metadata.name.as_deref()?, Some(annotations));
     if let Err(why) = DumpOptions::of(pod) {
-        return Some(format!("{owner} is saved without a dump: {why}"));
+        return Some(format!("{owner} is backed up without a dump: {why}"));
     }
 
     let docker: Option<ContainerSettings> = annotation(Some(annotations), ANNOTATION_CONTAINER);

@@ -73,19 +73,20 @@ impl AppCause {
                 format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
             }
             Self::AwaitsApproval { commit, command } => format!(
-                "Commit {commit:.12} waits for approval, because it uses what the stack was not \
-                 granted; if that is intended, run `{command}`"
+                "Commit {commit:.12} is waiting for approval, because it needs grants that the \
+                 stack doesn't have; to approve it, run `{command}`"
             ),
             Self::Drifted { stack, differences } => format!(
-                "It differs from its deployment (`pontoon stack restore {stack}` puts that back): {differences}"
+                "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \
+                 to undo the changes): {differences}"
             ),
             Self::PlainVariables { stack } => format!(
-                "Its variables are in plain text in its workloads, where the role view reads them; \
-                 from an hour after the upgrade of the last manager, `pontoon stack redeploy {stack}` \
-                 moves them into Secrets, and restarts their tasks"
+                "Environment variables are in plain text, so users with the view role can read \
+                 them. An hour after you upgrade the last manager, run `pontoon stack redeploy \
+                 {stack}` to move them into Secrets. This restarts the replicas"
             ),
             Self::AutoscalerFailed(why) => {
-                format!("The autoscaler does not scale: {}", clause(why))
+                format!("The autoscaler cannot scale: {}", clause(why))
             }
         }
     }

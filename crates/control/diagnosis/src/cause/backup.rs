@@ -72,7 +72,7 @@ impl BackupCause {
                 newest.strftime("%F %R UTC")
             ),
             Self::CheckFailed(why) => {
-                format!("The check of the backups has failed: {}", clause(why))
+                format!("The backup check failed: {}", clause(why))
             }
             Self::PruneFailed(why) => format!("Old backups cannot be removed: {}", clause(why)),
             Self::RestoreFailed(why) => {
@@ -84,13 +84,13 @@ impl BackupCause {
             Self::AwaitsRestore => {
                 "No backups are taken until the restore of the cluster is finished".to_owned()
             }
-            Self::InvalidOption(why) => format!("An option of the backups is ignored: {why}"),
+            Self::InvalidOption(why) => format!("A backup option is ignored: {why}"),
             Self::CopiesStopped(why) => {
-                format!("The copies of the volume have stopped: {}", clause(why))
+                format!("Snapshots of the volume have stopped: {}", clause(why))
             }
             Self::Unreachable(why) => format!("The volume is not backed up: {why}"),
-            Self::Unprotected(1) => "1 volume is neither copied nor backed up".to_owned(),
-            Self::Unprotected(count) => format!("{count} volumes are neither copied nor backed up"),
+            Self::Unprotected(1) => "1 volume has no snapshots or backups".to_owned(),
+            Self::Unprotected(count) => format!("{count} volumes have no snapshots or backups"),
         }
     }
 }

@@ -68,11 +68,11 @@ impl Misfit {
             Self::MissingLabels(labels) => format!("the node gets the label {labels}"),
             Self::NodeAffinity => "its affinity or the node's labels change".to_owned(),
             Self::Cordoned => "the node is uncordoned".to_owned(),
-            Self::OtherNode => "it names no node".to_owned(),
+            Self::OtherNode => "it isn't pinned to a node".to_owned(),
             Self::PortTaken => "it uses another host port".to_owned(),
             Self::OlderVersion => "the node is upgraded".to_owned(),
             Self::PodLimit(_) => "another pod leaves the node".to_owned(),
-            Self::Lacks(all) => format!("it asks for at most {}", amounts(all, |lack| lack.free)),
+            Self::Lacks(all) => format!("it requests at most {}", amounts(all, |lack| lack.free)),
             Self::Insufficient(_)
             | Self::Volume(_)
             | Self::AwaitsVolume(_)
@@ -95,19 +95,19 @@ impl Misfit {
             Self::MissingLabels(labels) => format!("The node lacks the label {labels}"),
             Self::NodeAffinity => "The node does not match the pod's node affinity".to_owned(),
             Self::Cordoned => "The node is cordoned".to_owned(),
-            Self::OtherNode => "The pod names another node".to_owned(),
-            Self::PortTaken => "Another pod has one of its host ports".to_owned(),
+            Self::OtherNode => "The pod is pinned to another node".to_owned(),
+            Self::PortTaken => "Another pod is using one of its host ports".to_owned(),
             Self::OlderVersion => "The node's version does not support the pod".to_owned(),
-            Self::PodLimit(limit) => format!("The node has its limit of {limit} pods"),
+            Self::PodLimit(limit) => format!("The node has reached its limit of {limit} pods"),
             Self::Lacks(all) => format!(
-                "The pod asks for {}, and the node has {} free",
+                "The pod requests {}, but the node has {} free",
                 amounts(all, |lack| lack.requested),
                 amounts(all, |lack| lack.free)
             ),
             Self::Insufficient(words) => words.clone(),
             Self::Volume(words) => about_one_node(words),
             Self::AwaitsVolume(Some(why)) => sentence(why),
-            Self::AwaitsVolume(None) => "The pod waits for a volume".to_owned(),
+            Self::AwaitsVolume(None) => "The pod is waiting for a volume".to_owned(),
             Self::OtherPods(violation) => about_one_node(violation.message()),
             Self::Platform => "Unsupported platform".to_owned(),
             Self::TaskLimit => "Max replicas per node limit exceeded".to_owned(),

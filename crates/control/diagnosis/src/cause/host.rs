@@ -58,7 +58,9 @@ impl HostCause {
     pub fn sentence(&self) -> String {
         match self {
             Self::Unserved => {
-                "The class is another controller's, or the setting `ingress` is false".to_owned()
+                "The ingress class belongs to another controller, or the `ingress` setting is \
+                 false"
+                    .to_owned()
             }
             Self::Written(_, line) => sentence(line),
             Self::NoEndpoint { backend, mistake } => {
@@ -73,8 +75,8 @@ impl HostCause {
                 format!("{percent}% of the requests get a server error (5xx): {why}")
             }
             Self::CutOff { percent, .. } => format!(
-                "{percent}% of the requests get a server error (5xx): the network between the \
-                 nodes is cut, and some proxies cannot reach the pods"
+                "{percent}% of the requests get a server error (5xx): there is a network \
+                 partition between the nodes, so some proxies cannot reach the pods"
             ),
             Self::NoCertificate { secret } => format!("The Secret {secret} has no certificate yet"),
             Self::Expired { end, problem } => {
@@ -87,7 +89,7 @@ impl HostCause {
                 format!("The certificate is self-signed{}", because(problem))
             }
             Self::NotIssued { problem } => {
-                format!("The CA has issued no certificate{}", because(problem))
+                format!("The CA has not issued a certificate{}", because(problem))
             }
         }
     }

@@ -23,7 +23,7 @@ impl NodeCause {
             Self::NotReported => "The node has not reported yet".to_owned(),
             Self::NotReady(why) if why.is_empty() => "The node is not ready".to_owned(),
             Self::NotReady(why) => sentence(why),
-            Self::Silent => "The node does not respond".to_owned(),
+            Self::Silent => "The node is not responding".to_owned(),
             Self::WasLost => "The node stopped responding".to_owned(),
             Self::Ailing(ailment, why) => format!("{}{}", ailment.meaning(), because(why)),
             Self::Paths(cause) => cause.sentence(),

@@ -84,7 +84,7 @@ impl PathCause {
     pub(super) fn sentence(&self) -> String {
         let mut facts = Vec::from_iter(self.losses.iter().take(LOSSES_MAX).map(Loss::sentence));
         if self.losses.len() > LOSSES_MAX {
-            facts.push("`pontoon doctor` shows more such paths".to_owned());
+            facts.push("Run `pontoon doctor` to see the other affected paths".to_owned());
         }
         if self.fault == Some(PathFault::TunnelCut) {
             facts.push("Encrypted networks fail between these nodes".to_owned());
@@ -102,8 +102,10 @@ impl PathCause {
     fn advice(&self) -> String {
         let mut advice = vec![self.remedy.sentence()];
         if self.is_relayed() {
-            advice
-                .push(format!("`pontoon settings set {}=false` forbids such relays", RELAYS.name));
+            advice.push(format!(
+                "To disable these relays, run `pontoon settings set {}=false`",
+                RELAYS.name
+            ));
         }
         if self.is_tainted {
             let setting = SKIP_UNREACHABLE_NODES.name;

@@ -119,19 +119,19 @@ impl PodCause {
             Self::Evicted(why) => format!("The {noun} was evicted{}", because(why)),
             Self::Failed(why) => format!("The {noun} has failed{}", because(why)),
             Self::NodeLost { node, message } => {
-                format!("Node {node} does not respond{}", because(message))
+                format!("Node {node} is not responding{}", because(message))
             }
             Self::Stopping => format!("The {noun} is being stopped"),
             Self::AwaitsFinalizer { finalizer } => {
-                format!("The deleted {noun} waits for the finalizer {finalizer}")
+                format!("The deleted {noun} is waiting for the finalizer {finalizer}")
             }
             Self::StopUnconfirmed => {
                 format!("The node has not confirmed that the deleted {noun} has stopped")
             }
-            Self::AwaitsScheduler => format!("The {noun} waits for the scheduler"),
-            Self::Gated(_) => format!("The {noun} waits for its scheduling gates"),
+            Self::AwaitsScheduler => format!("The {noun} is waiting to be scheduled"),
+            Self::Gated(_) => format!("The {noun} is waiting for its scheduling gates"),
             Self::Preempting { node, .. } => {
-                format!("Less important pods are making room on node {node}")
+                format!("Lower-priority pods are being evicted from node {node}")
             }
             Self::Unschedulable { message, cpu_millis, memory_bytes } => {
                 let memory = memory_bytes.map(|bytes| format!("{} of memory", words::bytes(bytes)));
@@ -144,7 +144,7 @@ impl PodCause {
                 format!("The init container {container} has not finished")
             }
             Self::AwaitsReadinessGate { gate } => {
-                format!("The {noun} waits for its readiness gate {gate}")
+                format!("The {noun} is waiting for its readiness gate {gate}")
             }
             Self::Starting { node } => format!("The {noun} is starting on node {node}"),
             Self::Container(name, cause) => cause.sentence(name, is_task),
@@ -155,12 +155,12 @@ impl PodCause {
 fn no_node(message: &str, amounts: &str, is_task: bool) -> String {
     match (is_task, amounts.is_empty()) {
         (true, true) => sentence(message),
-        (true, false) => format!("{}: each task reserves {amounts}", sentence(message)),
-        (false, false) => format!("No node has room: each pod asks for {amounts}"),
+        (true, false) => format!("{}: each replica reserves {amounts}", sentence(message)),
+        (false, false) => format!("No node has enough capacity: each pod requests {amounts}"),
         (false, true) => {
             let reasons = message.split_once("available: ").map_or(message, |(_, rest)| rest);
             let reasons = reasons.split_once(" preemption:").map_or(reasons, |(first, _)| first);
-            format!("No node takes the pod: {}", clause(reasons))
+            format!("No node can run the pod: {}", clause(reasons))
         }
     }
 }
@@ -184,7 +184,7 @@ impl ContainerCause {
                     format!("{subject} was killed for exceeding its memory limit of {limit}")
                 }
                 ExitKind::OutOfMemory { limit_bytes: None } => {
-                    format!("{subject} was killed because its node lacked memory")
+                    format!("{subject} was killed because its node ran out of memory")
                 }
                 ExitKind::NotStarted => not_started(message),
                 ExitKind::Unhealthy if *times > 1 => {
@@ -198,7 +198,7 @@ impl ContainerCause {
             },
             Self::LivenessFailed(probe) => format!("{subject} is restarted{}", because(probe)),
             Self::NotReady(Some(probe)) => format!("{subject} is not ready{}", because(probe)),
-            Self::NotReady(None) => format!("{subject} runs, but is not ready"),
+            Self::NotReady(None) => format!("{subject} is running, but is not ready"),
         }
     }
 }

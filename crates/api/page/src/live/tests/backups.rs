@@ -31,7 +31,7 @@ fn sums(cluster: &Cluster) -> Value {
 fn an_unprotected_volume_is_a_note_until_backups_are_set_up() {
     let mut cluster = Cluster::of(bound_claim("a").into_iter().chain([node("a")]));
     assert_eq!(problems(&cluster), [""; 0]);
-    assert_eq!(sums(&cluster), json!({"note": "1 volume is neither copied nor backed up"}));
+    assert_eq!(sums(&cluster), json!({"note": "1 volume has no snapshots or backups"}));
 
     cluster.put(settings(60));
     cluster.settle();

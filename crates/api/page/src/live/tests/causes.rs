@@ -61,20 +61,20 @@ fn pods_name_what_their_status_shows() {
             "failing | CrashLoopBackOff | Container web was killed for exceeding its memory limit of 64 MiB | log",
         ),
         (pod_with("p", restarted), "warning | Running | Container web exited with code 2 | log"),
-        (unready("p"), "warning | Running | Container web runs, but is not ready | events"),
+        (unready("p"), "warning | Running | Container web is running, but is not ready | events"),
         (
             waiting("p", "ContainerCreating", ""),
             "pending | ContainerCreating | The pod is starting on node a | events",
         ),
         (
             without_room("p", NO_CPU),
-            "pending | Pending | No node has room: each pod asks for 8 CPU | fit",
+            "pending | Pending | No node has enough capacity: each pod requests 8 CPU | fit",
         ),
         (
             unschedulable("p", "0/1 nodes are available: 1 node(s) were unschedulable."),
-            "pending | Pending | No node takes the pod: 1 node(s) were unschedulable | fit",
+            "pending | Pending | No node can run the pod: 1 node(s) were unschedulable | fit",
         ),
-        (stranded("p", 9), "unknown | Running | Node a does not respond | events"),
+        (stranded("p", 9), "unknown | Running | Node a is not responding | events"),
         (
             with(ended("p", 137), evicted),
             "failing | Error | The pod was evicted: the node was low on memory | events",
@@ -90,7 +90,8 @@ fn pods_name_what_their_status_shows() {
         ),
         (
             of_swarm(without_room("p", "no suitable node (insufficient resources on 3 nodes)")),
-            "pending | Pending | No suitable node (insufficient resources on 3 nodes): each task reserves 8 CPU | fit",
+            "pending | Pending | No suitable node (insufficient resources on 3 nodes): each \
+             replica reserves 8 CPU | fit",
         ),
     ];
     check("pods", cases.map(|(pod, expected)| (vec![pod], expected)));
@@ -141,15 +142,15 @@ fn an_app_takes_the_cause_of_its_worst_pod() {
             ),
             (
                 cart(0, 1, [without_room("cart-a", NO_CPU)]),
-                "failing | 0/1 ready | No node has room: each pod asks for 8 CPU | fit",
+                "failing | 0/1 ready | No node has enough capacity: each pod requests 8 CPU | fit",
             ),
             (
                 cart(1, 2, [pod("cart-a"), unready("cart-b")]),
-                "warning | 1/2 ready | Container web runs, but is not ready | events",
+                "warning | 1/2 ready | Container web is running, but is not ready | events",
             ),
             (
                 cart(0, 1, [stranded("cart-a", 5)]),
-                "failing | 0/1 ready | Node a does not respond | events",
+                "failing | 0/1 ready | Node a is not responding | events",
             ),
             (
                 vec![with_conditions(workload("Deployment", "cart", 2, 3), refused)],
@@ -222,7 +223,7 @@ fn nodes_services_and_volumes_name_their_causes() {
     check(
         "nodes",
         [
-            (vec![lost_node("a", 5)], "failing | NotReady | The node does not respond | moved"),
+            (vec![lost_node("a", 5)], "failing | NotReady | The node is not responding | moved"),
             (
                 vec![with_conditions(node("a"), pressure)],
                 "warning | Ready | The disk is almost full: 2% free | events",
@@ -236,7 +237,7 @@ fn nodes_services_and_volumes_name_their_causes() {
             (with_cart(vec![service("s", "cart"), endpoints("s")]), "fine | ClusterIP"),
             (
                 with_cart(vec![service("s", "cart")]),
-                "pending | ClusterIP | No pod that it selects is ready | pods",
+                "pending | ClusterIP | None of the selected pods are ready | pods",
             ),
             (
                 with_cart(vec![service("s", "crat")]),
@@ -253,12 +254,12 @@ fn nodes_services_and_volumes_name_their_causes() {
         [
             (
                 vec![waiting_claim("data", "ProvisioningFailed", "no class fast")],
-                "warning | Pending | The claim waits for a volume: no class fast | events",
+                "warning | Pending | The claim is waiting for a volume: no class fast | events",
             ),
             ([&bound_claim("a")[..], &[node("a")]].concat(), "fine | Bound"),
             (
                 [&bound_claim("a")[..], &[lost_node("a", 5)]].concat(),
-                "failing | Bound | The data is on node a, which does not respond | pods",
+                "failing | Bound | The data is on node a, which is not responding | pods",
             ),
         ],
     );
@@ -326,7 +327,7 @@ fn a_closed_route_is_the_cause_with_and_without_requests() {
 fn a_self_signed_certificate_is_a_problem_only_if_a_ca_has_failed() {
     for (kind, expected) in [
         (CertificateProblemKind::NotRequested, "fine | The certificate is self-signed: why"),
-        (CertificateProblemKind::NotIssued, "warning | The CA has issued no certificate: why"),
+        (CertificateProblemKind::NotIssued, "warning | The CA has not issued a certificate: why"),
     ] {
         let problem = CertificateProblem { kind, text: "why".to_owned() };
         let annotations = CertificateProblem::annotations(Some(&problem));
@@ -367,7 +368,7 @@ fn an_autoscaler_that_keeps_failing_is_a_problem() {
         let objects = [cart(1, 1, []), vec![with_conditions(autoscaler, json!([failed]))]];
         Cluster::of(objects.concat()).show(json!({"list": "problems"}), &["name", "cause"])
     };
-    let expected = ["cart | The autoscaler does not scale: missing request for cpu"];
+    let expected = ["cart | The autoscaler cannot scale: missing request for cpu"];
     assert_eq!(problems("FailedGetResourceMetric", 60), expected);
     assert_eq!(problems("FailedGetResourceMetric", 59), [""; 0]);
     assert_eq!(problems("ScalingDisabled", 60), [""; 0]);
@@ -388,7 +389,7 @@ fn each_node_has_its_own_reason() {
     let cluster = Cluster::of(nodes.into_iter().chain([pod("other"), without_room("p", NO_CPU)]));
     let query = |name: &str| json!({"list": "fit", "of": {"kind": "Pod", "namespace": "shop", "name": name}});
     let expected = [
-        "a | The pod asks for 8 CPU, and the node has 3.5 CPU free | it asks for at most 3.5 CPU",
+        "a | The pod requests 8 CPU, but the node has 3.5 CPU free | it requests at most 3.5 CPU",
         "b | The node has the taint disk=slow:NoSchedule | it tolerates that taint",
         "c | The node is cordoned | the node is uncordoned",
         "d",

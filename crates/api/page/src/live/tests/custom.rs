@@ -86,10 +86,10 @@ fn conditions_give_the_state_and_the_cause() {
         ),
         (
             json!({"phase": "Up", "conditions": 7}),
-            "unknown | Up | No condition says whether it works",
+            "unknown | Up | The status has no readiness condition",
         ),
         (json!({"state": "invalid", "reason": "No such host"}), "failing | invalid | No such host"),
-        (json!({}), "unknown | No status | No operator has written its status"),
+        (json!({}), "unknown | No status | No operator has reported a status yet"),
     ] {
         cluster.put_custom("Widget", "shop/w", json!({"status": status}));
         assert_eq!(cluster.show(widgets(), &["state", "status", "cause"]), [expected]);

@@ -166,7 +166,7 @@ async fn streams_are_limited_and_the_index_goes_after_the_last() {
         for _ in 0..STREAMS_PER_USER_MAX {
             bodies.push(open(&live, user, json!({})).await.unwrap());
         }
-        assert!(open(&live, user, json!({})).await.unwrap_err().message.contains("a user can"));
+        assert!(open(&live, user, json!({})).await.unwrap_err().message.contains("close a tab"));
     }
     assert_eq!(bodies.len(), STREAMS_MAX);
     assert_eq!(open(&live, "max", json!({})).await.unwrap_err().code, 429);
@@ -198,7 +198,7 @@ async fn queries_beyond_the_limits_are_refused() {
         (json!({"list": "pods", "limit": 501}), "A window has at most 500 rows"),
         (
             json!({"list": "pods", "filter": "x".repeat(257)}),
-            "A filter has at most 16 words and 256 bytes",
+            "A filter can have at most 16 words and 256 bytes",
         ),
         (json!({"list": "pods", "sort": "colour"}), "Rows cannot be sorted by colour"),
         (json!({"list": "fit"}), "The list `fit` is of a pod"),

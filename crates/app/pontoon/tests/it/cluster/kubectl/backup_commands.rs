@@ -251,7 +251,7 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
     assert_contains(&finding, "data is missing from 1 backup of default/data (");
     assert_contains(&backup(kubectl, &["prune"]).expect_error(), "has found damage");
     save_volumes(kubectl);
-    assert_contains(&text(&status(kubectl)["problem"]), "the check of the backups has failed");
+    assert_contains(&text(&status(kubectl)["problem"]), "the backup check failed");
     turn_off(kubectl);
 
     let listed = backup(kubectl, &["files", "data", "--time", &snapshot]).expect_ok().out;

@@ -34,14 +34,14 @@ pub(super) fn check(world: &World) {
     let (admin, viewer) =
         (Tab::signed_in(world, "b", &[]), Tab::signed_in(world, "b", &["--read-only"]));
     let causes = [
-        "No node has room: each pod asks for 800 CPU",
+        "No node has enough capacity: each pod requests 800 CPU",
         "Container crash has exited",
         "A volume cannot be mounted",
     ];
     let line = wait_for_line(&viewer, &json!({"list": "apps"}), &causes);
     assert_eq!(line["cluster"]["nodes"]["total"], 3, "{line}");
     let fit = json!({"list": "fit", "of": {"kind": "Pod", "namespace": "default", "name": "big"}});
-    wait_for_line(&viewer, &fit, &["it asks for at most", r#""total":3"#]);
+    wait_for_line(&viewer, &fit, &["it requests at most", r#""total":3"#]);
     wait_for_line(&viewer, &json!({"list": "nodes"}), &[r#""role":"leader""#]);
 
     world.kubectl("a", &["create", "secret", "generic", "hidden"]).expect_ok();
