@@ -5,6 +5,10 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER;
 use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::certificates::{
+    Authority, AuthorityStatus, RotateOptions, RotatedTokenKeys, RotatingNode, TokenKey,
+};
+use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::identity::ca::CertificateAuthority;
 use pontoon_cluster::identity::certificate::{NodeCredentials, certificates};
 use pontoon_cluster::records::{ClusterRecord, no_rotation};
@@ -16,7 +20,6 @@ use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_page::sessions::end_sessions;
 use pontoon_store::Read;
 use pontoon_tokens::{KeyDescription, TokenKeys};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -24,26 +27,12 @@ use crate::daemon::Daemon;
 use crate::member::Member;
 
 /// The current and the former CA, the progress of a rotation, and the keys of tokens.
-pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<AuthorityStatus, RpcError> {
     let member = &daemon.member().await?;
     let cluster = member.manager()?.records.cluster().await?;
     let mut state = describe(&cluster, &rotation_status(member, &cluster).await?)?;
-    state["tokenKeys"] = token_keys(member).await?;
+    state.token_keys = Some(token_keys(member).await?);
     Ok(state)
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RotateOptions {
-    /// Finishes a rotation instead of starting one.
-    #[serde(default)]
-    finish: bool,
-    /// Finishes it even if nodes still need the former CA.
-    #[serde(default)]
-    force: bool,
-    /// Rotates the key of service accounts' tokens, and not the CA.
-    #[serde(default, rename = "tokenKey")]
-    token_key: bool,
 }
 
 /// Starts or finishes a rotation of the CA, or of the key of tokens.
@@ -79,8 +68,8 @@ pub(crate) async fn rotate(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<V
     };
     let cluster = records.cluster().await?;
     let mut response = describe(&cluster, &rotation_status(member, &cluster).await?)?;
-    response["warning"] = json!(warning);
-    Ok(response)
+    response.warning = warning.into();
+    Ok(json!(response))
 }
 
 /// Replaces the key that signs tokens, or drops the former ones.
@@ -97,17 +86,18 @@ async fn rotate_token_key(
         records.rotate_token_key(now).await?;
     }
     tracing::info!(finish, "rotated the key that signs the tokens of service accounts");
-    Ok(json!({ "tokenKeys": token_keys(member).await? }))
+    Ok(json!(RotatedTokenKeys { token_keys: token_keys(member).await? }))
 }
 
 /// The keys that sign and verify tokens, the one that signs first.
-async fn token_keys(member: &Member) -> Result<Value, RpcError> {
+async fn token_keys(member: &Member) -> Result<Vec<TokenKey>, RpcError> {
     let stored = member.manager()?.records.token_keys(Read::Linearizable).await?;
     let keys = stored.map(TokenKeys::load).transpose().map_err(|e| RpcError::internal(&e))?;
-    let time = |seconds: i64| Timestamp::from_second(seconds).ok().map(|time| time.to_string());
-    let describe = |key: KeyDescription| {
-        let (created, replaced) = (time(key.created), key.replaced.and_then(time));
-        json!({ "id": key.id, "created": created, "replaced": replaced })
+    let time = |seconds: i64| Timestamp::from_second(seconds).ok();
+    let describe = |key: KeyDescription| TokenKey {
+        id: key.id,
+        created: time(key.created),
+        replaced: key.replaced.and_then(time),
     };
     let keys = keys.map(|keys| keys.describe()).unwrap_or_default();
     Ok(keys.into_iter().map(describe).collect())
@@ -128,20 +118,26 @@ async fn rotation_status(
 }
 
 /// The response to all requests of this file.
-fn describe(cluster: &ClusterRecord, nodes: &[NodeRotation]) -> Result<Value, RpcError> {
+fn describe(cluster: &ClusterRecord, nodes: &[NodeRotation]) -> Result<AuthorityStatus, RpcError> {
     let former = cluster.former_ca.as_ref();
     let replaced_at = former.and_then(|former| Timestamp::from_second(former.replaced).ok());
     let former = former.map(|former| describe_ca(&former.ca)).transpose()?;
-    Ok(json!({
-        "authority": describe_ca(&cluster.ca)?,
-        "former": former,
-        "replaced": replaced_at,
-        "nodes": nodes,
-        "ready": nodes.iter().all(|node| node.state == RotationState::Ready),
-    }))
+    Ok(AuthorityStatus {
+        authority: describe_ca(&cluster.ca)?,
+        former,
+        replaced: replaced_at,
+        nodes: nodes.iter().map(describe_node).collect(),
+        ready: nodes.iter().all(|node| node.state == RotationState::Ready),
+        ..AuthorityStatus::default()
+    })
 }
 
-fn describe_ca(ca: &CertificateAuthority) -> Result<Value, RpcError> {
+fn describe_node(node: &NodeRotation) -> RotatingNode {
+    let state = variant_name(node.state);
+    RotatingNode { name: node.name.clone(), role: node.role.to_string(), state }
+}
+
+fn describe_ca(ca: &CertificateAuthority) -> Result<Authority, RpcError> {
     let certificate_pem = ca.certificate_pem.clone();
     let der = certificates(&certificate_pem).map_err(|e| RpcError::internal(&e))?;
     let der = der.first().map_or(&[][..], |der| der.as_ref());
@@ -150,5 +146,5 @@ fn describe_ca(ca: &CertificateAuthority) -> Result<Value, RpcError> {
     let (key_pem, ca_pem) = (String::new(), String::new());
     let credentials = NodeCredentials { certificate_pem, key_pem, ca_pem };
     let (_, expires) = credentials.validity().map_err(|e| RpcError::internal(&e))?;
-    Ok(json!({ "sha256": fingerprint, "expires": Timestamp::from_second(expires).ok() }))
+    Ok(Authority { sha256: fingerprint, expires: Timestamp::from_second(expires).ok() })
 }

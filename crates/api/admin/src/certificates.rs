@@ -4,37 +4,30 @@ use std::sync::Arc;
 
 use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::certificates::{
+    ClientCertificate, ClientCertificates, RevokeOptions, RevokedCertificates,
+};
 use pontoon_cluster::admins::{AdminCertificate, AdminCertificates, Revocation, SERIAL_DIGITS};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_page::sessions::end_sessions;
 use pontoon_rbac::Identity;
 use pontoon_store::Read;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
 
 /// Lists the certificates.
-pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<ClientCertificates, RpcError> {
     let member = daemon.member().await?;
     let records = &member.manager()?.with_quorum()?.records;
     let certificates = records.admin_certificates(Read::Linearizable).await?;
-    Ok(describe(&certificates))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RevokeOptions {
-    /// Serial numbers, or their first digits.
-    #[serde(default)]
-    serials: Vec<String>,
-    /// Revokes all certificates, whatever `serials` has.
-    #[serde(default)]
-    all: bool,
+    Ok(ClientCertificates { certificates: describe(&certificates) })
 }
 
 /// Revokes some or all certificates.
-pub(crate) async fn revoke(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
+pub(crate) async fn revoke(
+    daemon: &Arc<dyn Daemon>,
+    body: Incoming,
+) -> Result<RevokedCertificates, RpcError> {
     let RevokeOptions { serials, all } = read_json(body).await?;
     let member = daemon.member().await?;
     let records = &member.manager()?.with_quorum()?.records;
@@ -58,10 +51,8 @@ pub(crate) async fn revoke(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<V
     for user in users {
         end_sessions(store, user.as_deref()).await?;
     }
-    let mut response = describe(&certificates);
-    response["revoked"] = json!(serials);
-    response["warning"] = json!(unlisted_warning(&known, &serials));
-    Ok(response)
+    let warning = unlisted_warning(&known, &serials);
+    Ok(RevokedCertificates { certificates: describe(&certificates), revoked: serials, warning })
 }
 
 /// The warning about revoked serial numbers that were not in the list.
@@ -90,18 +81,16 @@ fn parse_serial(text: &str) -> Result<String, RpcError> {
     })
 }
 
-fn describe(certificates: &AdminCertificates) -> Value {
+fn describe(certificates: &AdminCertificates) -> Vec<ClientCertificate> {
     let time = |second: i64| Timestamp::from_second(second).ok();
-    let describe = |certificate: &AdminCertificate| {
-        json!({
-            "serial": certificate.serial,
-            "manager": certificate.manager,
-            "user": certificate.user.as_ref().map(|user| &user.name),
-            "expires": time(certificate.expires),
-            "revoked": certificate.revoked.and_then(time),
-        })
+    let describe = |certificate: &AdminCertificate| ClientCertificate {
+        serial: certificate.serial.clone(),
+        manager: certificate.manager.clone(),
+        user: certificate.user.as_ref().map(|user| user.name.clone()),
+        expires: time(certificate.expires),
+        revoked: certificate.revoked.and_then(time),
     };
-    json!({ "certificates": certificates.list.iter().map(describe).collect::<Vec<Value>>() })
+    certificates.list.iter().map(describe).collect()
 }
 
 #[cfg(test)]

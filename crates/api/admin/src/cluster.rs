@@ -1,35 +1,31 @@
 //! This node in its cluster. Bootstraps, joins and leaves a cluster, and returns join tokens, the
 //! gossip members and the kubeconfig.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::membership::{
+    ForcedCluster, InitParameters, JoinToken, JoinTokenParameters, Joined, Kubeconfig,
+    LeaveParameters, LeftCluster, MemberList, MemberSummary, NewCluster,
+};
 use pontoon_api_kube::kubeconfig;
-use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::redundancy_warning;
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
 use pontoon_dialect::ExtendedCommand;
 use pontoon_http::Body;
-use serde::Deserialize;
+use pontoon_volumes::RemainingData;
 use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, JoinOutcome};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct InitParameters {
-    advertise_addr: Option<IpAddr>,
-    cluster_cidr: String,
-    service_cidr: String,
-}
+use crate::nodes::node_role;
 
 /// Bootstraps a cluster.
-pub(crate) async fn init(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
+pub(crate) async fn init(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<NewCluster, RpcError> {
     let options: InitParameters = read_json(body).await?;
     let pods = range("--cluster-cidr", &options.cluster_cidr, longest_prefix::PODS)?;
     let services = range("--service-cidr", &options.service_cidr, longest_prefix::SERVICES)?;
@@ -42,19 +38,20 @@ pub(crate) async fn init(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Val
     let member = daemon.init(options.advertise_addr, ranges).await?;
     let membership = &member.membership;
     let record = member.manager()?.records.cluster().await?;
-    Ok(json!({
-        "node": membership.node,
-        "cluster": membership.cluster,
-        "address": SocketAddr::new(membership.addresses().public, membership.ports.manager),
-        "workerToken": record.worker_token,
-        "managerToken": record.manager_token,
-    }))
+    Ok(NewCluster {
+        node: membership.node.clone(),
+        cluster: membership.cluster.clone(),
+        address: SocketAddr::new(membership.addresses().public, membership.ports.manager)
+            .to_string(),
+        worker_token: record.worker_token.to_string(),
+        manager_token: record.manager_token.to_string(),
+    })
 }
 
 /// Forces a new cluster with this manager as the only one.
-pub(crate) async fn force(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn force(daemon: &Arc<dyn Daemon>) -> Result<ForcedCluster, RpcError> {
     let membership = daemon.force_new_cluster().await?;
-    Ok(json!({ "node": membership.node, "cluster": membership.cluster }))
+    Ok(ForcedCluster { node: membership.node, cluster: membership.cluster })
 }
 
 /// Parses the address range of an option, whose prefix has at most `prefix_max` bits.
@@ -63,29 +60,26 @@ fn range(option: &str, text: &str, prefix_max: u8) -> Result<Ipv4Net, RpcError> 
 }
 
 /// Joins a cluster.
-pub(crate) async fn join(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
+pub(crate) async fn join(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Joined, RpcError> {
     let JoinOutcome { membership, was_member, manager_error, former_state, problem, warnings } =
         daemon.join(read_json(body).await?).await?;
-    Ok(json!({
-        "node": membership.node,
-        "role": membership.role,
-        "cluster": membership.cluster,
-        "already": was_member,
-        "unreached": manager_error,
-        "formerState": former_state,
-        "problem": problem,
-        "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
-    }))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct LeaveParameters {
-    force: bool,
+    Ok(Joined {
+        node: membership.node,
+        role: membership.role.to_string(),
+        cluster: membership.cluster,
+        already: was_member,
+        unreached: manager_error,
+        former_state,
+        problem,
+        warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
+    })
 }
 
 /// Leaves the cluster.
-pub(crate) async fn leave(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
+pub(crate) async fn leave(
+    daemon: &Arc<dyn Daemon>,
+    body: Incoming,
+) -> Result<LeftCluster<RemainingData>, RpcError> {
     let options: LeaveParameters = read_json(body).await?;
     let warning = daemon.member().await.ok().and_then(|member| {
         let managers = member.manager().ok()?.store.members().len();
@@ -97,23 +91,14 @@ pub(crate) async fn leave(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Va
         Err(_) => None,
     };
     daemon.leave(options.force).await?;
-    Ok(json!({ "left": true, "remaining": remaining, "warning": warning }))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct JoinTokenParameters {
-    role: NodeRole,
-    /// Replaces the token, which invalidates the old token.
-    #[serde(default)]
-    rotate: bool,
-    /// The lifetime of the new token in seconds; 0 means that it does not expire. `None` keeps the
-    /// lifetime of the old token.
-    ttl: Option<u32>,
+    Ok(LeftCluster { left: true, remaining, warning })
 }
 
 /// Returns a join token, and replaces it if that is requested or half of its lifetime is over.
-pub(crate) async fn join_token(daemon: &Arc<dyn Daemon>, body: Body) -> Result<Value, RpcError> {
+pub(crate) async fn join_token(
+    daemon: &Arc<dyn Daemon>,
+    body: Body,
+) -> Result<JoinToken, RpcError> {
     let options: JoinTokenParameters = read_json(body).await?;
     let member = daemon.member().await?;
     let records = &member.manager()?.with_quorum()?.records;
@@ -122,37 +107,36 @@ pub(crate) async fn join_token(daemon: &Arc<dyn Daemon>, body: Body) -> Result<V
         false => TokenRequest::Reuse,
     };
     let now = Timestamp::now().as_second();
-    let (token, expires) = records.token(options.role, request, now).await?;
+    let (token, expires) = records.token(node_role(options.role), request, now).await?;
     let membership = &member.membership;
-    Ok(json!({
-        "role": options.role,
-        "token": token,
-        "expires": expires.and_then(|end| Timestamp::from_second(end).ok()),
-        "address": SocketAddr::new(membership.addresses().public, membership.ports.manager),
-    }))
+    Ok(JoinToken {
+        role: options.role.to_string(),
+        token: token.to_string(),
+        expires: expires.and_then(|end| Timestamp::from_second(end).ok()),
+        address: SocketAddr::new(membership.addresses().public, membership.ports.manager)
+            .to_string(),
+    })
 }
 
 /// Lists the nodes as gossip sees them.
 pub(crate) async fn members(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let member = daemon.member().await?;
     let warning = member.manager().ok().and_then(|manager| manager.quorum.problem());
-    let list: Vec<Value> = member
+    let list = member
         .context
         .gossip
         .members()
         .borrow()
         .iter()
-        .map(|member| {
-            json!({
-                "name": member.name,
-                "address": member.address,
-                "status": member.status.as_str(),
-                "role": member.meta.role,
-                "version": member.meta.version,
-            })
+        .map(|member| MemberSummary {
+            name: member.name.clone(),
+            address: member.address.to_string(),
+            status: member.status.as_str().to_owned(),
+            role: member.meta.role.clone(),
+            version: member.meta.version.clone(),
         })
         .collect();
-    let mut members = json!({ "members": list, "warning": warning });
+    let mut members = json!(MemberList { members: list, warning, consul: None });
     member.extend_output(ExtendedCommand::Members, &mut members).await;
     Ok(members)
 }
@@ -162,7 +146,7 @@ pub(crate) async fn members(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError>
 pub(crate) async fn kubeconfig(
     daemon: &Arc<dyn Daemon>,
     server: Option<&str>,
-) -> Result<Value, RpcError> {
+) -> Result<Kubeconfig, RpcError> {
     let mut member = daemon.member().await?;
     // Renew the certificate if it was revoked. That needs a quorum.
     if member.manager()?.with_quorum().is_ok() {
@@ -179,5 +163,8 @@ pub(crate) async fn kubeconfig(
     let namespace = None;
     let kubeconfig =
         kubeconfig::with_contexts(&text, &current_host, managers, api_port, namespace)?;
-    Ok(json!({ "kubeconfig": kubeconfig, "authorities": membership.credentials.ca_pem }))
+    Ok(Kubeconfig {
+        kubeconfig: Some(kubeconfig),
+        authorities: Some(membership.credentials.ca_pem.clone()),
+    })
 }

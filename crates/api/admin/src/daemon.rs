@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pontoon_admin_types::cluster::membership::JoinParameters;
 use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
@@ -12,7 +13,6 @@ use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_diagnosis::node::Conditions;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_volumes::ReportStep;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::member::Member;
@@ -70,22 +70,6 @@ pub struct NodeStatus {
     /// `None` unless the member runs.
     pub member: Option<Member>,
     pub conditions: Conditions,
-}
-
-/// The options of `pontoon join`.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct JoinParameters {
-    /// Only needed by a node that is not in the cluster yet.
-    pub token: Option<String>,
-    /// The address of a manager.
-    pub manager: String,
-    pub advertise_addr: Option<IpAddr>,
-    /// Gives up the node's present membership once it is admitted.
-    #[serde(default)]
-    pub force: bool,
-    #[serde(default)]
-    pub skip_network_check: bool,
 }
 
 /// The result of `pontoon join`.

@@ -38,7 +38,7 @@ pub mod upgrade;
 mod users;
 mod volumes;
 
-pub use daemon::{Daemon, JoinOutcome, JoinParameters, NodeStatus};
+pub use daemon::{Daemon, JoinOutcome, NodeStatus};
 pub use member::{Manager, Member, RunningMember};
 pub use nodes::{remove_node, set_role};
 pub use routes::handle;

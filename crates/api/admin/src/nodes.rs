@@ -6,6 +6,10 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_admin_types::cluster::nodes::{
+    ChangedRole, NodeList, NodeSummary, RemovedNode, Role, RoleOptions,
+};
+use pontoon_admin_types::data::Omittable;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
@@ -19,14 +23,12 @@ use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
 use pontoon_model::node_state::NodeExt;
 use pontoon_store::{Read, StoreRole};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
 use crate::member::Member;
 
 /// Lists all nodes.
-pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<NodeList, RpcError> {
     let member = &daemon.member().await?;
     let manager = member.manager()?;
     // Without a quorum, list this manager's copy of the state and add a warning.
@@ -44,9 +46,7 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let links = member.running.tunnel().map(|tunnel| tunnel.links).unwrap_or_default();
     let nodes = records.iter().map(|record| {
         let object = objects.get(record.name.as_str()).copied();
-        let mut node = describe(member, record, object);
-        node["tunnel"] = json!(links.get(&record.name));
-        node
+        NodeSummary { tunnel: links.get(&record.name).cloned(), ..describe(member, record, object) }
     });
     let warning = match quorum_problem {
         Some(problem) => Some(format!("this list may be outdated: {problem}")),
@@ -56,12 +56,12 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
             (!warnings.is_empty()).then(|| warnings.join("; "))
         }
     };
-    Ok(json!({ "nodes": nodes.collect::<Vec<Value>>(), "warning": warning }))
+    Ok(NodeList { nodes: nodes.collect(), warning })
 }
 
 /// A node's fields in the list, from its record, its Node object if it has one yet, and what this
 /// manager knows about it as a `member` of the cluster.
-fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Value {
+fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> NodeSummary {
     let spec = object.and_then(|node| node.spec.as_ref());
     let status = object.and_then(|node| node.status.as_ref());
     let (readiness, keeps_pods) = readiness(object);
@@ -69,24 +69,24 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Valu
     let (pods, evictable_pods) = count_pods(member, &record.name);
     let node_info = status.and_then(|status| status.node_info.as_ref());
     let (pontoon_version, protocol_version) = versions_in_gossip(member, &record.name).unzip();
-    json!({
-        "name": record.name,
-        "status": readiness,
-        "pressure": object.map(pressure).unwrap_or_default(),
-        "keepsPods": keeps_pods,
-        "availability": availability(is_cordoned, evictable_pods),
-        "role": record.role,
-        "managerStatus": manager_status(member, record, object),
-        // The version of Kubernetes, and that of Pontoon.
-        "version": node_info.map(|info| info.kubelet_version.clone()),
-        "program": pontoon_version,
-        "architecture": node_info.map(|info| info.architecture.clone()),
-        "protocol": protocol_version,
-        "address": record.address,
-        "behindNat": record.is_behind_nat(),
-        "podCidr": spec.and_then(|spec| spec.pod_cidr.clone()),
-        "pods": pods,
-    })
+    NodeSummary {
+        name: record.name.clone(),
+        status: readiness.to_owned(),
+        pressure: object.into_iter().flat_map(pressure).map(str::to_owned).collect(),
+        keeps_pods,
+        availability: Some(availability(is_cordoned, evictable_pods).to_owned()),
+        role: record.role.to_string(),
+        manager_status: manager_status(member, record, object).map(str::to_owned),
+        version: node_info.map(|info| info.kubelet_version.clone()),
+        program: pontoon_version,
+        architecture: node_info.map(|info| info.architecture.clone()),
+        protocol: protocol_version,
+        address: Some(record.address),
+        behind_nat: record.is_behind_nat(),
+        pod_cidr: spec.and_then(|spec| spec.pod_cidr.clone()),
+        pods: Some(pods),
+        tunnel: None,
+    }
 }
 
 /// The status of a node in the list, and whether its pods stay there: also if it is not ready only
@@ -145,17 +145,21 @@ fn is_evictable(pod: &ObjectMeta) -> bool {
     owner.is_none_or(|owner| owner.kind != "DaemonSet")
 }
 
-/// A manager's state in the raft group; null for a worker.
-fn manager_status(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Value {
+/// A manager's state in the raft group; `None` for a worker.
+fn manager_status(
+    member: &Member,
+    record: &NodeRecord,
+    object: Option<&Node>,
+) -> Option<&'static str> {
     if record.role == NodeRole::Worker {
-        return Value::Null;
+        return None;
     }
-    let Ok(manager) = member.manager() else { return Value::Null };
+    let manager = member.manager().ok()?;
     let gossip_members = member.context.gossip.members();
     let is_unreachable = object.is_some_and(Node::is_recorded_lost)
         || gossip_members.borrow().iter().any(|m| m.name == record.name && !is_alive(m));
     let raft_member = manager.store.members().into_iter().find(|m| m.member.id == record.raft_id);
-    json!(match raft_member {
+    Some(match raft_member {
         None => "Joining",
         Some(_) if is_unreachable => "Unreachable",
         Some(_) if object.is_some_and(Node::has_stalled_store) => "Stalled",
@@ -181,27 +185,32 @@ pub(crate) async fn readiness_of(
     readiness::request(&manager.dialer, name).await
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RoleOptions {
-    role: NodeRole,
-}
-
 /// Changes a node's role in its record. The node then applies the change itself.
 pub(crate) async fn change_role(
     daemon: &Arc<dyn Daemon>,
     name: &str,
     body: Incoming,
-) -> Result<Value, RpcError> {
+) -> Result<ChangedRole, RpcError> {
     let options: RoleOptions = read_json(body).await?;
-    set_role(&daemon.member().await?, name, options.role).await
+    set_role(&daemon.member().await?, name, node_role(options.role)).await
+}
+
+pub(crate) fn node_role(role: Role) -> NodeRole {
+    match role {
+        Role::Manager => NodeRole::Manager,
+        Role::Worker => NodeRole::Worker,
+    }
 }
 
 /// Makes a node a manager or a worker.
 ///
 /// # Errors
 /// When no such node exists, or the managers would lose their quorum.
-pub async fn set_role(member: &Member, name: &str, role: NodeRole) -> Result<Value, RpcError> {
+pub async fn set_role(
+    member: &Member,
+    name: &str,
+    role: NodeRole,
+) -> Result<ChangedRole, RpcError> {
     match role {
         NodeRole::Manager => promote(member, name).await,
         NodeRole::Worker => demote(member, name).await,
@@ -209,16 +218,16 @@ pub async fn set_role(member: &Member, name: &str, role: NodeRole) -> Result<Val
 }
 
 /// Makes a node a manager.
-async fn promote(member: &Member, name: &str) -> Result<Value, RpcError> {
+async fn promote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
     let manager = member.manager()?.with_quorum()?;
     let gossip_members = member.context.gossip.members().borrow().clone();
     let (records, store) = (&manager.records, &manager.store);
     let node = roles::promote(records, store, &gossip_members, name, StoreRole::Voter).await?;
-    Ok(json!({ "name": node.name, "role": node.role }))
+    Ok(ChangedRole { name: node.name, role: node.role.to_string(), warning: Omittable::default() })
 }
 
 /// Makes a node a worker. The response has a warning if too few managers remain.
-async fn demote(member: &Member, name: &str) -> Result<Value, RpcError> {
+async fn demote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
     let records = &member.manager()?.with_quorum()?.records;
     let nodes_before = records.nodes(Read::Linearizable).await?;
     let gossip_members = member.context.gossip.members().borrow().clone();
@@ -226,14 +235,18 @@ async fn demote(member: &Member, name: &str) -> Result<Value, RpcError> {
         |manager: &NodeRecord| gossip_members.iter().any(|m| m.name == manager.name && is_alive(m));
     let node = records.demote(name, is_manager_alive).await?;
     let warning = redundancy_warning_without(&nodes_before, &node.name);
-    Ok(json!({ "name": node.name, "role": node.role, "warning": warning }))
+    Ok(ChangedRole { name: node.name, role: node.role.to_string(), warning: warning.into() })
 }
 
 /// Removes a node from the cluster, but not this one. A live node is removed only with `force`.
 ///
 /// # Errors
 /// When no such node exists, it is alive, or the managers would lose their quorum.
-pub async fn remove_node(member: &Member, name: &str, force: bool) -> Result<Value, RpcError> {
+pub async fn remove_node(
+    member: &Member,
+    name: &str,
+    force: bool,
+) -> Result<RemovedNode, RpcError> {
     let manager = member.manager()?.with_quorum()?;
     if let Some(claim) = only_copy_on(&manager.view.read(), name).filter(|_| !force) {
         return Err(RpcError::conflict(format!(
@@ -246,11 +259,13 @@ pub async fn remove_node(member: &Member, name: &str, force: bool) -> Result<Val
 
     let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
     let warning = manager.removal.remove_by_name(gossip, this_node, name, force).await?;
-    Ok(json!({ "name": name, "removed": true, "warning": warning }))
+    Ok(RemovedNode { name: name.to_owned(), removed: true, warning })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]

@@ -13,6 +13,7 @@ use futures::{FutureExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_admin_types::services::history::ListedProblem;
 use pontoon_cache::{ClusterSettings, Key};
 use pontoon_diagnosis::cause::{Ailment, Reach};
@@ -72,10 +73,10 @@ async fn every_condition_reaches_its_readers() {
     for ailment in Ailment::ALL.iter().copied() {
         let mut conditions = Conditions::default();
         conditions.add(ailment, [WHY.to_owned()]);
-        let mut own = json!({});
+        let mut own = Status::default();
         status::add_diagnosis(&mut own, &conditions, Some(Vec::new()));
-        let field = if ailment.state() == State::Failing { "problem" } else { "warning" };
-        assert_eq!(own[field], WHY, "{ailment:?}");
+        let field = if ailment.state() == State::Failing { own.problem } else { own.warning };
+        assert_eq!(field.as_deref(), Some(WHY), "{ailment:?}");
 
         if !matches!(ailment.reach(), Reach::Local | Reach::Advice) {
             let cluster = conditions.findings(Reach::Cluster);
@@ -96,10 +97,10 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
     let listed = ListedProblem::from(listed.remove(0));
     assert_eq!(listed.cause, sentence, "`problems` lacks {cause:?}");
 
-    let mut shown = json!({"node": "a"});
+    let mut shown = Status { node: Some("a".to_owned()), ..Status::default() };
     status::add_diagnosis(&mut shown, &Conditions::default(), problems);
-    let line = shown["warning"].as_str().or(shown["problem"].as_str()).unwrap_or_default();
-    assert!(line.ends_with(&clause(&sentence)), "`status` lacks {cause:?}: {shown}");
+    let line = shown.warning.or(shown.problem).unwrap_or_default();
+    assert!(line.ends_with(&clause(&sentence)), "`status` lacks {cause:?}: {line}");
 
     let rows = rows_of_page(Live::new(Arc::clone(&index), manager, stop.clone())).await;
     assert_eq!(rows[0]["cause"], sentence, "the page lacks {cause:?}");

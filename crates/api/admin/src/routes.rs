@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::{Method, Request, Response, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use pontoon_admin_types::cluster::membership::StoppedPods;
 use pontoon_audit::{AuditedClient, RequestAudit};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery, percent};
@@ -114,7 +115,7 @@ async fn route(
         (&Method::POST, ["join"]) => cluster::join(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["leave"]) => cluster::leave(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["stop-pods"]) => {
-            daemon.stop_pods().await.map(|pods| json(&serde_json::json!({ "pods": pods })))
+            daemon.stop_pods().await.map(|pods| json(&StoppedPods { pods }))
         }
         (&Method::POST, ["join-token"]) => {
             cluster::join_token(daemon, boxed(body)).await.map(|v| json(&v))

@@ -65,7 +65,7 @@ pub(crate) async fn route(
         (&Method::GET, ["logs"]) => {
             return logs::serve(caller, parts.uri.query().unwrap_or_default());
         }
-        (&Method::GET, ["status"]) => status::show_to(daemon, caller).await?,
+        (&Method::GET, ["status"]) => return Ok(json(&status::show_to(daemon, caller).await?)),
         (&Method::GET, ["namespaces"]) => {
             serde_json::json!({ "namespaces": caller.namespaces(PODS) })
         }
@@ -81,7 +81,7 @@ pub(crate) async fn route(
         }
         (&Method::POST, ["join-token"]) => {
             caller.require_everything()?;
-            cluster::join_token(daemon, body).await?
+            return Ok(json(&cluster::join_token(daemon, body).await?));
         }
         (method, ["users", rest @ ..]) => {
             caller.require_everything()?;

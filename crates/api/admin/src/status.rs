@@ -3,12 +3,17 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use pontoon_admin_types::cluster::status::{
+    BackupOverview, CertificateOverview, KnownManager, NetworkProblem, NodePorts, Status,
+};
+use pontoon_admin_types::data::variant_name;
 use pontoon_backup::offsite::partial_status;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
+use pontoon_controllers::ingress;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::cause::{Reach, Topic};
 use pontoon_diagnosis::node::Conditions;
@@ -18,31 +23,29 @@ use pontoon_index::problem::{Problem, Subject};
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PODS};
 use pontoon_proxy::ProxyPaths;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::caller::Caller;
 use crate::daemon::{Daemon, NodeStatus};
-use crate::member::Member;
-use crate::{ingress, network_problems, paths};
+use crate::member::{Manager, Member};
+use crate::{network_problems, paths};
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
-/// The fields of the status for every user, and for those who may list nodes.
-const PUBLIC_FIELDS: [&str; 4] = ["version", "protocol", "cluster", "rehearsal"];
-const NODE_FIELDS: [&str; 5] = ["node", "role", "address", "leader", "managers"];
 pub(crate) const NOT_INDEXED: &str = "this manager has not diagnosed the cluster yet";
 
 /// The status of this node and, on a manager, of the cluster.
-pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Status, RpcError> {
     let config = daemon.config();
-    let mut status = json!({
-        "node": config.node_name,
-        "version": env!("CARGO_PKG_VERSION"),
-        "protocol": config.protocol,
-        "cluster": Value::Null,
-        "shutdownGracePeriodSeconds": config.shutdown_grace_period.as_secs(),
-        "auditLog": config.audit.path,
-    });
+    let mut status = Status {
+        node: Some(config.node_name.clone()),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protocol: Some(config.protocol),
+        shutdown_grace_period_seconds: Some(config.shutdown_grace_period.as_secs()),
+        audit_log: config.audit.path.clone().into(),
+        ..Status::default()
+    };
     let NodeStatus { membership, member, conditions } = daemon.status().await;
     if let Some(membership) = &membership {
         add_membership(&mut status, membership, config);
@@ -60,7 +63,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
 
         let known = problems.as_deref().unwrap_or_default();
         let selected = network_problems::select(&member.membership.node, &conditions, known);
-        status["networkProblems"] = selected.iter().map(describe).collect();
+        status.network_problems = Some(selected.iter().map(describe).collect());
     }
     add_diagnosis(&mut status, &conditions, problems);
     Ok(status)
@@ -70,21 +73,34 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
 pub(crate) async fn show_to(
     daemon: &Arc<dyn Daemon>,
     caller: Caller<'_>,
-) -> Result<Value, RpcError> {
+) -> Result<Status, RpcError> {
     let mut whole = show(daemon).await?;
+    whole.user = Some(caller.user.user.clone());
     if caller.is_administrator() {
-        whole["user"] = json!(caller.user.user);
         return Ok(whole);
     }
 
-    let mut status = json!({"user": caller.user.user, "namespaces": caller.namespaces(PODS)});
-    let of_nodes = caller.may("list", NODES, "").then_some(NODE_FIELDS);
-    for field in PUBLIC_FIELDS.into_iter().chain(of_nodes.into_iter().flatten()) {
-        status[field] = whole[field].take();
+    // Copy only the allowed fields, so that a new field is private by default.
+    let mut status = Status {
+        user: whole.user,
+        namespaces: Some(caller.namespaces(PODS)),
+        version: whole.version,
+        protocol: whole.protocol,
+        cluster: whole.cluster,
+        rehearsal: whole.rehearsal,
+        ..Status::default()
+    };
+    if caller.may("list", NODES, "") {
+        status.node = whole.node;
+        status.role = whole.role;
+        status.address = whole.address;
+        status.leader = whole.leader;
+        status.managers = whole.managers;
     }
     let with_volumes = caller.namespaces(PERSISTENT_VOLUME_CLAIMS);
     if !with_volumes.is_empty() {
-        status["backups"] = partial_status(&caller.manager.view.read(), &with_volumes, None);
+        let backups = partial_status(&caller.manager.view.read(), &with_volumes, None);
+        status.backups = Some(typed(json!(backups))?);
     }
 
     let mut problems = caller.manager.problems().await;
@@ -93,41 +109,67 @@ pub(crate) async fn show_to(
     }
     add_diagnosis(&mut status, &Conditions::default(), problems);
     if caller.manager.with_quorum().is_err() {
-        status["problem"] = json!("the managers have no quorum, so nothing can be changed");
+        status.problem = Some("the managers have no quorum, so nothing can be changed".to_owned());
     }
     Ok(status)
 }
 
-fn describe(Problem { subject, severity, verdict, cause, .. }: &Problem) -> Value {
-    json!({"subject": subject.to_string(), "severity": severity, "verdict": verdict, "cause": cause})
+fn describe(Problem { subject, severity, verdict, cause, .. }: &Problem) -> NetworkProblem {
+    NetworkProblem {
+        subject: subject.to_string(),
+        severity: variant_name(severity),
+        verdict: verdict.clone(),
+        cause: cause.clone(),
+    }
 }
 
-async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError> {
+async fn add_member(status: &mut Status, member: &Member) -> Result<(), RpcError> {
     let readiness = member.running.readiness();
-    status["ready"] = json!(readiness.ready);
-    status["waitsFor"] = json!(readiness.waits_for);
-    status["tunnel"] = json!(member.running.tunnel());
-    status["paths"] = json!(member.running.paths());
+    status.ready = readiness.ready.into();
+    status.waits_for = Some(readiness.waits_for);
+    status.tunnel = member.running.tunnel().into();
+    let paths = member.running.paths().into_iter();
+    status.paths = Some(paths.map(|(peer, path)| (peer, json!(path))).collect());
 
     if let Ok(manager) = member.manager() {
         let store = manager.store.status();
         let leader = store.leadership.leader.and_then(|id| {
             manager.store.members().into_iter().find(|m| m.member.id == id).map(|m| m.member.name)
         });
-        status["leader"] = json!(leader.unwrap_or_else(|| "none".to_owned()));
-        status["revision"] = json!(store.revision);
-        status["lastSnapshot"] = manager.snapshots.describe_last();
-        status["clusterProtocol"] = json!(manager.store.protocol());
-        status["secretsEncrypted"] = json!(member.encryption()?.is_enabled().await);
-        status["backups"] = pontoon_backup::offsite::summarize(&manager.view.read());
+        status.leader = Some(leader.unwrap_or_else(|| "none".to_owned()));
+        status.revision = Some(store.revision);
+        status.last_snapshot = typed(manager.snapshots.describe_last())?;
+        status.cluster_protocol = Some(manager.store.protocol());
+        status.secrets_encrypted = member.encryption()?.is_enabled().await.into();
+        let summary = pontoon_backup::offsite::summarize(&manager.view.read());
+        status.backups = Some(BackupOverview { summary, ..BackupOverview::default() });
         let rehearsal = Rehearsal::of(manager.view.read().setting_annotations());
-        status["rehearsal"] = json!(rehearsal.as_ref().map(Rehearsal::describe));
-        ingress::add_certificates(manager, status);
+        status.rehearsal = typed(json!(rehearsal.as_ref().map(Rehearsal::describe)))?;
+        status.certificates = certificate_overview(manager)?;
     }
 
-    member.extend_output(ExtendedCommand::Status, status).await;
+    let mut dialects = json!({});
+    member.extend_output(ExtendedCommand::Status, &mut dialects).await;
+    status.dialects = typed(dialects)?;
     add_reachability(status, &member.context.gossip.members().borrow());
     Ok(())
+}
+
+/// Converts a part of the status that another crate returns as JSON.
+fn typed<T: DeserializeOwned>(part: Value) -> Result<T, RpcError> {
+    serde_json::from_value(part).map_err(|error| RpcError::internal(&error))
+}
+
+fn certificate_overview(manager: &Manager) -> Result<Option<CertificateOverview>, RpcError> {
+    let all = ingress::certificates(&manager.view.read());
+    let Some(first) = all.iter().min_by_key(|certificate| certificate.not_after) else {
+        return Ok(None);
+    };
+    Ok(Some(CertificateOverview {
+        count: all.len(),
+        self_signed: all.iter().filter(|certificate| certificate.self_signed).count(),
+        first_to_expire: typed(json!(first))?,
+    }))
 }
 
 /// Adds the node's conditions, and the cluster's problems; `None` if the index is not ready.
@@ -135,7 +177,7 @@ async fn add_member(status: &mut Value, member: &Member) -> Result<(), RpcError>
 /// `problem` stops an upgrade, and scripts watch it. So it has only the failures of this node, and
 /// data without its backups or copies. All else is a `warning`.
 pub(crate) fn add_diagnosis(
-    status: &mut Value,
+    status: &mut Status,
     conditions: &Conditions,
     problems: Option<Vec<Problem>>,
 ) {
@@ -145,10 +187,10 @@ pub(crate) fn add_diagnosis(
     };
     let mut failures = messages(State::Failing);
     let mut warnings = messages(State::Warning);
-    status["diagnosed"] = json!(problems.is_some());
+    status.diagnosed = Some(problems.is_some());
     warnings.extend(problems.is_none().then(|| NOT_INDEXED.to_owned()));
 
-    let own = Subject::node(status["node"].as_str().unwrap_or_default());
+    let own = Subject::node(status.node.as_deref().unwrap_or_default());
     let is_said = |problem: &Problem| {
         let mut said = conditions.iter().filter(|(ailment, _)| ailment.reach() != Reach::Advice);
         (problem.subject == own || problem.subject.is_cluster())
@@ -163,15 +205,15 @@ pub(crate) fn add_diagnosis(
 
     // `pontoon upgrade` takes this off the end of `problem`: the restart itself can fail a backup.
     let of_backups = summarize(of_backups);
-    if let Some(backups) = status.get_mut("backups") {
-        backups["problem"] = json!(of_backups);
+    if let Some(backups) = &mut status.backups {
+        backups.problem.clone_from(&of_backups);
     }
     failures.extend(of_backups);
 
     let clock = conditions.iter().find(|(ailment, _)| ailment.topic() == Topic::Clock);
-    status["clock"] = json!(clock.map(|(_, message)| message));
-    status["problem"] = json!(one_line(&failures));
-    status["warning"] = json!(one_line(&warnings));
+    status.clock = clock.map(|(_, message)| message.to_owned());
+    status.problem = one_line(&failures);
+    status.warning = one_line(&warnings);
 }
 
 /// The worst problems, those of nodes first, and the number of the others.
@@ -192,32 +234,37 @@ fn one_line(messages: &[String]) -> Option<String> {
 }
 
 /// Adds the node's membership and ports to the status.
-fn add_membership(status: &mut Value, membership: &Membership, config: &DaemonConfig) {
+fn add_membership(status: &mut Status, membership: &Membership, config: &DaemonConfig) {
     let node_ports = config.with_manager_port(membership.manager_port).ports;
     let cluster_ports = membership.cluster_ports;
-    status["ingressLogs"] = json!(ProxyPaths::new(&config.data_dir, &config.run_dir).logs.to_str());
-    status["ports"] = json!({
-        "manager": node_ports.manager,
-        "gossip": node_ports.gossip,
-        "nodeApi": node_ports.node_api,
-        "kube": cluster_ports.kube,
-        "vxlan": cluster_ports.vxlan,
+    let logs = ProxyPaths::new(&config.data_dir, &config.run_dir).logs;
+    status.ingress_logs = logs.to_str().map(str::to_owned).into();
+    status.ports = Some(NodePorts {
+        manager: node_ports.manager,
+        gossip: node_ports.gossip,
+        node_api: node_ports.node_api,
+        kube: cluster_ports.kube,
+        vxlan: cluster_ports.vxlan,
     });
     // The name in the cluster, even if the daemon was restarted with another one.
-    status["node"] = json!(membership.node);
-    status["cluster"] = json!(membership.cluster);
-    status["role"] = json!(membership.role);
-    status["address"] = json!(membership.advertise);
-    status["clusterCidr"] = json!(membership.cluster_cidr);
-    status["serviceCidr"] = json!(membership.service_cidr);
-    let manager = |m: &ManagerAddress| json!({ "name": m.name, "address": m.address.ip() });
-    status["managers"] = json!(membership.managers.iter().map(manager).collect::<Vec<Value>>());
+    status.node = Some(membership.node.clone());
+    status.cluster = Some(membership.cluster.clone());
+    status.role = Some(membership.role.to_string());
+    status.address = Some(membership.advertise);
+    status.cluster_cidr = Some(membership.cluster_cidr.to_string());
+    status.service_cidr = Some(membership.service_cidr.to_string());
+    let manager = |m: &ManagerAddress| KnownManager {
+        name: m.name.clone(),
+        address: Some(m.address.ip()),
+        reachable: None,
+    };
+    status.managers = Some(membership.managers.iter().map(manager).collect());
 }
 
 /// Adds to each manager whether gossip sees it alive.
-fn add_reachability(status: &mut Value, members: &[pontoon_gossip::GossipMember]) {
-    for manager in status["managers"].as_array_mut().into_iter().flatten() {
-        let is_reachable = members.iter().any(|m| manager["name"] == *m.name && is_alive(m));
-        manager["reachable"] = json!(is_reachable);
+fn add_reachability(status: &mut Status, members: &[pontoon_gossip::GossipMember]) {
+    for manager in status.managers.iter_mut().flatten() {
+        let is_reachable = members.iter().any(|m| manager.name == m.name && is_alive(m));
+        manager.reachable = Some(is_reachable);
     }
 }

@@ -7,12 +7,12 @@ use futures::StreamExt;
 use http::{HeaderValue, Response, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use pontoon_admin_types::cluster::store::{ManagerReport, StoreReport};
 use pontoon_backup::CONFIRMED;
 use pontoon_cluster::records::CLUSTER_KEY;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_http::Body;
 use pontoon_store::{MemberFiles, MemberHash, Range, Read, Store};
-use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
 
@@ -54,7 +54,7 @@ async fn wait_until_current(store: &Store) -> bool {
 }
 
 /// Verifies the files of all managers and compares the hashes of their states.
-pub(crate) async fn verify(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
+pub(crate) async fn verify(daemon: &Arc<dyn Daemon>) -> Result<StoreReport, RpcError> {
     let store = store(daemon).await?;
     let files = store.verify_files().await;
     let mut hashes = Vec::new();
@@ -84,49 +84,49 @@ fn can_be_compared(hashes: &[MemberHash]) -> bool {
 }
 
 /// The result of a verification: per manager, and whether all is well.
-fn report(files: &[MemberFiles], hashes: &[MemberHash]) -> Value {
+fn report(files: &[MemberFiles], hashes: &[MemberHash]) -> StoreReport {
     let successful_hashes: Vec<_> =
         hashes.iter().filter_map(|answer| answer.hash.as_ref().ok()).collect();
     let copies_agree = successful_hashes.windows(2).all(|pair| pair[0] == pair[1]);
-    let mut managers: Vec<Value> = hashes.iter().map(describe).collect();
+    let mut managers: Vec<_> = hashes.iter().map(describe).collect();
     for (manager, answer) in managers.iter_mut().zip(hashes) {
         let files_of_manager = files.iter().find(|files| files.member.id == answer.member.id);
         add_files(manager, files_of_manager);
     }
-    let is_intact = managers.iter().all(|manager| manager["problems"] == json!([]));
-    json!({ "good": is_intact && copies_agree, "copiesAgree": copies_agree, "managers": managers })
+    let is_intact = managers.iter().all(|manager| manager.problems.is_empty());
+    StoreReport { good: is_intact && copies_agree, copies_agree, managers }
 }
 
 /// A manager with the hash of its state.
-fn describe(answer: &MemberHash) -> Value {
-    let mut description = json!({ "name": answer.member.name, "address": answer.member.address });
+fn describe(answer: &MemberHash) -> ManagerReport {
+    let mut description = ManagerReport {
+        name: answer.member.name.clone(),
+        address: answer.member.address.to_string(),
+        ..ManagerReport::default()
+    };
     match &answer.hash {
         Ok(hash) => {
-            description["hash"] = json!(format!("{:08x}", hash.hash));
-            description["revision"] = json!(hash.revision);
-            description["compactRevision"] = json!(hash.compact_revision);
-            description["problems"] = json!([]);
+            description.hash = Some(format!("{:08x}", hash.hash));
+            description.revision = Some(hash.revision);
+            description.compact_revision = Some(hash.compact_revision);
         }
-        Err(problem) => description["problems"] = json!([format!("no checksum: {problem}")]),
+        Err(problem) => description.problems.push(format!("no checksum: {problem}")),
     }
     description
 }
 
 /// Adds the result of a manager's file check; `None` if there is none.
-fn add_files(description: &mut Value, checked: Option<&MemberFiles>) {
-    let mut problems = Vec::new();
+fn add_files(description: &mut ManagerReport, checked: Option<&MemberFiles>) {
+    let problems = &mut description.problems;
     match checked.map(|checked| &checked.files) {
         Some(Ok(files)) => {
-            description["logBytes"] = json!(files.log_bytes);
-            description["snapshots"] = json!(files.snapshots);
-            description["snapshotBytes"] = json!(files.snapshot_bytes);
+            description.log_bytes = Some(files.log_bytes);
+            description.snapshots = Some(files.snapshots);
+            description.snapshot_bytes = Some(files.snapshot_bytes);
             problems.extend(files.problems.iter().cloned());
         }
         Some(Err(problem)) => problems.push(format!("its files were not read: {problem}")),
         None => problems.push("it has just become a manager; verify again".to_owned()),
-    }
-    if let Some(list) = description["problems"].as_array_mut() {
-        list.extend(problems.into_iter().map(Value::from));
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     fn the_store_is_good_only_if_all_managers_agree() {
         let intact = [files(1, &[]), files(2, &[])];
         let good = report(&intact, &[hash(1, 4), hash(2, 4)]);
-        assert!(good["good"] == true && good["copiesAgree"] == true, "{good}");
+        assert!(good.good && good.copies_agree, "{good:?}");
         let silent = MemberHash { member: member(2), hash: Err("it did not answer".to_owned()) };
         let unread = MemberFiles { member: member(2), files: Err("it did not answer".to_owned()) };
         for (what, bad) in [
@@ -175,7 +175,7 @@ mod tests {
             ("files were not read", report(&[files(1, &[]), unread], &[hash(1, 4), hash(2, 4)])),
             ("one was not checked", report(&[files(1, &[])], &[hash(1, 4), hash(2, 4)])),
         ] {
-            assert_eq!(bad["good"], false, "{what}: {bad}");
+            assert!(!bad.good, "{what}: {bad:?}");
         }
     }
 }

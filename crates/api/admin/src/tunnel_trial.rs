@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, stream};
 use http::StatusCode;
 use k8s_openapi::api::core::v1::Node;
+use pontoon_admin_types::cluster::nodes::TunnelVerdict;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::identity::NodeRole;
@@ -20,7 +21,7 @@ use pontoon_store::Read;
 use tokio::time::{Instant, sleep};
 
 use crate::daemon::Daemon;
-use findings::{Answer, Findings, Verdict};
+use findings::{Answer, Findings};
 
 /// How long the nodes have to exchange their keys, and how much longer for each node.
 const SET_UP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REQUESTS_MAX: usize = 128;
 
 /// Runs a trial. After a good one, the nodes keep the tunnel for a while, ready for the setting.
-pub(crate) async fn run(daemon: &Arc<dyn Daemon>) -> Result<Verdict, RpcError> {
+pub(crate) async fn run(daemon: &Arc<dyn Daemon>) -> Result<TunnelVerdict, RpcError> {
     let member = daemon.member().await?;
     let manager = member.manager()?.with_quorum()?;
     let (dialer, records) = (&manager.dialer, manager.records.nodes(Read::Linearizable).await?);

@@ -10,10 +10,10 @@ use futures::FutureExt;
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use pontoon_admin_types::cluster::nodes::UpgradeProgress;
 use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::rpc::{RpcError, json as json_response};
 use pontoon_http::Body;
-use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::process::Command;
 
@@ -61,7 +61,7 @@ fn open_log(dir: &Path) -> io::Result<File> {
 }
 
 /// The progress of the upgrade: whether it is running, and the end of its output.
-fn progress(dir: &Path) -> Result<Value, RpcError> {
+fn progress(dir: &Path) -> Result<UpgradeProgress, RpcError> {
     let failed =
         |e: io::Error| RpcError::not_found(format!("no upgrade was started on this node: {e}"));
     let mut log = open_log(dir).map_err(failed)?;
@@ -70,11 +70,14 @@ fn progress(dir: &Path) -> Result<Value, RpcError> {
     log.seek(SeekFrom::Start(length.saturating_sub(OUTPUT_BYTES_MAX))).map_err(failed)?;
     let mut output = Vec::new();
     log.take(OUTPUT_BYTES_MAX).read_to_end(&mut output).map_err(failed)?;
-    Ok(json!({ "running": is_running, "said": String::from_utf8_lossy(&output) }))
+    Ok(UpgradeProgress {
+        running: is_running,
+        said: Some(String::from_utf8_lossy(&output).into_owned()),
+    })
 }
 
 /// Stores the uploaded binary, and starts the upgrade.
-async fn start(dir: &Path, body: Incoming) -> Result<Value, RpcError> {
+async fn start(dir: &Path, body: Incoming) -> Result<UpgradeProgress, RpcError> {
     let failed = |e: io::Error| RpcError::unavailable(format!("receive the new binary: {e}"));
     fs::create_dir_all(dir).map_err(failed)?;
     let log = open_log(dir).map_err(failed)?;
@@ -95,7 +98,7 @@ async fn start(dir: &Path, body: Incoming) -> Result<Value, RpcError> {
         .map_err(failed)?;
     // The child outlives this daemon, which it restarts. Reap it if it ends earlier.
     tokio::spawn(async move { drop(child.wait().await) }.boxed());
-    Ok(json!({ "running": true }))
+    Ok(UpgradeProgress { running: true, said: None })
 }
 
 /// Receives a binary into an unlinked file, which disappears with the last process that has it

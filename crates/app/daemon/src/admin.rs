@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_admin::{Daemon, JoinOutcome, JoinParameters, Member, NodeStatus};
+use pontoon_admin::{Daemon, JoinOutcome, Member, NodeStatus};
+use pontoon_admin_types::cluster::membership::JoinParameters;
 use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::listen;
 use pontoon_cluster::membership::Membership;

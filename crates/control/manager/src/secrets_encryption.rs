@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use http::Method;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::store::{EncryptionKey, EncryptionStatus};
 use pontoon_apiserver::{Objects, SecretsEncryption, SecretsKey};
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::quorum::Quorum;
@@ -15,7 +16,6 @@ use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_store::{Compare, Read};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
 use crate::secrets_keys::{PATH, SecretsKeys, load};
 
@@ -179,7 +179,7 @@ impl Encryption<'_> {
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn status(&self, read: Read) -> Result<Value, RpcError> {
+    pub async fn status(&self, read: Read) -> Result<EncryptionStatus, RpcError> {
         let read = self.objects.key_rotation().encryption(read).await;
         let (encryption, _) = read?;
         let mut used = self.objects.key_rotation().count_secrets_by_key().await?;
@@ -190,20 +190,28 @@ impl Encryption<'_> {
             let is_current = encryption.current.as_ref() == Some(&key.id);
             let state = if is_current { "current" } else { "former" };
             let created = Timestamp::from_second(key.created).ok();
-            keys.push(json!({
-                "id": key.id, "state": state, "created": created, "secrets": secrets,
-            }));
+            keys.push(EncryptionKey {
+                id: key.id.clone(),
+                state: state.to_owned(),
+                created,
+                secrets,
+            });
         }
         for (id, secrets) in used {
-            keys.push(json!({ "id": id, "state": "missing", "created": null, "secrets": secrets }));
+            keys.push(EncryptionKey {
+                id: id.unwrap_or_default(),
+                state: "missing".to_owned(),
+                created: None,
+                secrets,
+            });
         }
-        Ok(json!({
-            "current": encryption.current,
-            "keys": keys,
-            "plainSecrets": plain,
-            "file": self.keys.file(),
-            "warning": self.problem().await,
-        }))
+        Ok(EncryptionStatus {
+            current: encryption.current,
+            keys,
+            plain_secrets: plain,
+            file: self.keys.file().to_owned(),
+            warning: self.problem().await,
+        })
     }
 
     /// Whether new Secrets are encrypted; `None` if this manager cannot tell.

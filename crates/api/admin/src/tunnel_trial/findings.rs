@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pontoon_admin_types::cluster::nodes::TunnelVerdict;
 use pontoon_model::paths::FirewallFinding;
 use pontoon_model::tunnel::trial::{PEERS_MAX, TrialLink, TrialReport, TrialRequest};
-use serde::Serialize;
 
 /// The most nodes that a sentence names.
 const NAMED_MAX: usize = 5;
@@ -23,17 +23,6 @@ impl Default for Answer {
     fn default() -> Self {
         Self::Report(TrialReport::default())
     }
-}
-
-/// The result of a trial, in sentences.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Verdict {
-    /// What encryption would break.
-    pub(super) faults: Vec<String>,
-    /// What was not tried.
-    warnings: Vec<String>,
-    /// The pairs that are cut, but could use a relay.
-    relayed: Vec<String>,
 }
 
 /// The answers by the nodes' names.
@@ -71,7 +60,7 @@ impl Findings {
     }
 
     /// `relays` are the nodes that the tunnel prefers as such.
-    pub(super) fn verdict(&self, relays: &[&str]) -> Verdict {
+    pub(super) fn verdict(&self, relays: &[&str]) -> TunnelVerdict {
         let of_nodes = self.0.iter().filter_map(|(node, answer)| match answer {
             Answer::Report(report) => Some(format!("node {node} {}", report.problem.as_ref()?)),
             Answer::Silent(why) => Some(format!("node {node} cannot try the tunnel: {why}")),
@@ -104,7 +93,11 @@ impl Findings {
                  their traffic"
             ))
         });
-        Verdict { faults, warnings: warnings.chain(sample).collect(), relayed: relayed.collect() }
+        TunnelVerdict {
+            faults,
+            warnings: warnings.chain(sample).collect(),
+            relayed: relayed.collect(),
+        }
     }
 
     /// One sentence for all the peers whose packets to a node meet the same fate.
@@ -227,13 +220,16 @@ mod tests {
 
     #[test]
     fn a_closed_port_is_named_once_with_its_direction() {
-        assert_eq!(findings(&[], &FirewallFinding::Admits).verdict(&[]), Verdict::default());
+        assert_eq!(findings(&[], &FirewallFinding::Admits).verdict(&[]), TunnelVerdict::default());
 
         let verdict = findings(&[("a", "c"), ("b", "c")], &FirewallFinding::Admits).verdict(&[]);
         let fault = "packets from a, b to c at 10.0.0.3 on 51877/udp do not arrive; the other \
                      direction works. The firewall of c admits them, so open that port at the \
                      provider";
-        assert_eq!(verdict, Verdict { faults: vec![fault.into()], ..Verdict::default() });
+        assert_eq!(
+            verdict,
+            TunnelVerdict { faults: vec![fault.into()], ..TunnelVerdict::default() }
+        );
     }
 
     #[test]
@@ -264,7 +260,7 @@ mod tests {
         assert!(findings.have_all_met());
 
         findings.note("f".into(), Answer::Silent("refused".into()));
-        let Verdict { faults, warnings, .. } = findings.verdict(&[]);
+        let TunnelVerdict { faults, warnings, .. } = findings.verdict(&[]);
         assert_eq!(faults, ["node f cannot try the tunnel: refused"]);
         assert!(warnings[0].contains("down: d;") && warnings[1].contains("version: e;"));
     }

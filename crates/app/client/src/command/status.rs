@@ -1,14 +1,21 @@
 //! `pontoon status`.
 
-use serde_json::Value;
+use std::collections::BTreeSet;
 
+use pontoon_admin_types::cluster::status::{
+    CertificateOverview, KnownManager, LastSnapshot, Status,
+};
+use pontoon_admin_types::data::Omittable;
+use serde_json::json;
+
+use super::backup;
 use crate::cli::{ClusterChoice, Global, OutputFormat};
 use crate::client::{DaemonClient, is_not_found, ssh_advice};
-use crate::output::{self, text};
+use crate::output;
 
 pub(super) async fn run(global: &Global, cluster: &ClusterChoice) -> anyhow::Result<()> {
     let (client, output) = (DaemonClient::choose(global, cluster).await?, global.output);
-    let status = match client.get("/pontoon/v1/status").await {
+    let status = match client.get_as::<Status>("/pontoon/v1/status").await {
         Err(error) if client.is_remote() && is_not_found(&error) => {
             return Err(ssh_advice(cluster).context("the manager has an older version"));
         }
@@ -16,115 +23,109 @@ pub(super) async fn run(global: &Global, cluster: &ClusterChoice) -> anyhow::Res
     };
 
     if output == OutputFormat::Json || output == OutputFormat::Yaml {
-        return output::print_document(output, &status);
+        return output::print_document(output, status.document());
     }
-    for (label, key) in [
-        ("Node", "node"),
-        ("Version", "version"),
-        ("Protocol", "protocol"),
-        ("Cluster", "cluster"),
-        ("User", "user"),
-        ("Access", "namespaces"),
-        ("Rehearsal", "rehearsal"),
-        ("Role", "role"),
-        ("Address", "address"),
-        ("Leader", "leader"),
-        ("Revision", "revision"),
-        ("Managers", "managers"),
-        ("Snapshot", "lastSnapshot"),
-        ("Backups", "backups"),
-        ("Secrets", "secretsEncrypted"),
-        ("HTTPS", "certificates"),
-        ("Page", "page"),
-        ("Waiting", "waitsFor"),
-        ("Problem", "problem"),
-        ("Warning", "warning"),
-    ] {
-        if let Some(value_text) = field_text(&status, key) {
+    for (label, value) in lines(&status.known) {
+        if let Some(value_text) = value {
             output::print_line(&format!("{label:<10}{value_text}"))?;
         }
     }
     Ok(())
 }
 
-/// The text of a status field, or `None` to skip it.
-fn field_text(status: &Value, key: &str) -> Option<String> {
-    match (key, &status[key]) {
-        ("cluster", Value::Null) => {
-            Some("none; `pontoon init` creates one, `pontoon join` joins one".to_owned())
-        }
-        ("lastSnapshot", Value::Null) if status.get(key).is_some() => {
-            Some("none yet; `pontoon settings ls` says how often they are taken".to_owned())
-        }
-        (_, Value::Null) => None,
-        ("lastSnapshot", snapshot) => {
-            let age = output::age(&snapshot["time"], jiff::Timestamp::now());
-            Some(format!("{age} old: {}", text(&snapshot["file"])))
-        }
-        ("waitsFor", Value::Array(conditions)) => {
-            // Do not repeat the problem, which has its own line.
-            let problem = status["problem"].as_str().unwrap_or_default();
-            let others =
-                conditions.iter().map(text).filter(|condition| !problem.contains(condition));
-            let others: Vec<String> = others.collect();
-            (!others.is_empty()).then(|| others.join("; "))
-        }
-        ("rehearsal", rehearsal) => {
-            Some(format!("yes; {}; see `pontoon backup rehearsal`", text(&rehearsal["summary"])))
-        }
-        ("backups", backups) => Some(super::backup::summary(backups)),
-        ("certificates", certificates) => Some(certificates_text(certificates)),
-        ("page", url) => Some(format!("{}; `pontoon ui` prints a link that signs in", text(url))),
-        ("namespaces", Value::Array(names)) => Some(match &names[..] {
-            [] => "no namespace; an administrator gives roles with `pontoon user add`".to_owned(),
-            [only] => format!("namespace {}", text(only)),
-            _ => format!("namespaces {}", Vec::from_iter(names.iter().map(text)).join(", ")),
-        }),
-        ("managers", managers) => Some(manager_names(managers)),
-        ("secretsEncrypted", Value::Bool(true)) => Some("encrypted on disk".to_owned()),
-        ("secretsEncrypted", _) => {
-            Some("plain text on disk; `pontoon secrets-key rotate` encrypts them".to_owned())
-        }
-        (_, value) => Some(text(value)),
+/// The label and text of each line. Lines without a text are skipped.
+fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
+    let no_cluster = "none; run `pontoon init` to create a cluster, or `pontoon join` to join one";
+    let drill = status.rehearsal.get().map(|drill| &drill.summary);
+    let dashboard = status.dialects.page.get();
+    let encryption = status.secrets_encrypted.get().map(|is_encrypted| match is_encrypted {
+        true => "encrypted on disk",
+        false => "plain text on disk; run `pontoon secrets-key rotate` to encrypt them",
+    });
+    vec![
+        ("Node", status.node.clone()),
+        ("Version", Some(status.version.clone())),
+        ("Protocol", status.protocol.map(|protocol| protocol.to_string())),
+        ("Cluster", Some(status.cluster.as_deref().unwrap_or(no_cluster).to_owned())),
+        ("User", status.user.clone()),
+        ("Access", status.namespaces.as_ref().map(access_text)),
+        ("Rehearsal", drill.map(|drill| format!("yes; {drill}; see `pontoon backup rehearsal`"))),
+        ("Role", status.role.clone()),
+        ("Address", status.address.map(|address| address.to_string())),
+        ("Leader", status.leader.clone()),
+        ("Revision", status.revision.map(|revision| revision.to_string())),
+        ("Managers", status.managers.as_deref().map(manager_names)),
+        ("Snapshot", snapshot_text(&status.last_snapshot)),
+        ("Backups", status.backups.as_ref().map(|backups| backup::summary(&backups.summary))),
+        ("Secrets", encryption.map(str::to_owned)),
+        ("HTTPS", status.certificates.as_ref().map(certificates_text)),
+        ("Page", dashboard.map(|url| format!("{url}; run `pontoon ui` to get a sign-in link"))),
+        ("Waiting", waiting_text(status)),
+        ("Problem", status.problem.clone()),
+        ("Warning", status.warning.clone()),
+    ]
+}
+
+fn access_text(namespaces: &BTreeSet<String>) -> String {
+    match Vec::from_iter(namespaces.iter().map(String::as_str)).as_slice() {
+        [] => "no namespace; ask an administrator for a role (`pontoon user add`)".to_owned(),
+        [only] => format!("namespace {only}"),
+        names => format!("namespaces {}", names.join(", ")),
     }
 }
 
+fn snapshot_text(snapshot: &Omittable<LastSnapshot>) -> Option<String> {
+    match snapshot.get() {
+        // Only managers take snapshots.
+        None if *snapshot == Omittable::default() => None,
+        None => Some("none yet; run `pontoon settings ls` to see the schedule".to_owned()),
+        Some(snapshot) => {
+            let age = output::age(&json!(snapshot.time), jiff::Timestamp::now());
+            Some(format!("{age} old: {}", snapshot.file.display()))
+        }
+    }
+}
+
+fn waiting_text(status: &Status) -> Option<String> {
+    // Do not repeat the problem, which has its own line.
+    let problem = status.problem.as_deref().unwrap_or_default();
+    let conditions = status.waits_for.iter().flatten().map(String::as_str);
+    let others = Vec::from_iter(conditions.filter(|condition| !problem.contains(condition)));
+    (!others.is_empty()).then(|| others.join("; "))
+}
+
 /// The managers' names, with unreachable ones marked.
-fn manager_names(managers: &Value) -> String {
-    let name = |manager: &Value| match manager["reachable"] == false {
-        true => format!("{} (unreachable)", text(&manager["name"])),
-        false => text(&manager["name"]),
+fn manager_names(managers: &[KnownManager]) -> String {
+    let name = |manager: &KnownManager| match manager.reachable {
+        Some(false) => format!("{} (unreachable)", manager.name),
+        _ => manager.name.clone(),
     };
-    let names: Vec<String> = managers.as_array().into_iter().flatten().map(name).collect();
-    names.join(", ")
+    Vec::from_iter(managers.iter().map(name)).join(", ")
 }
 
 /// The line on the certificates of Ingresses.
-fn certificates_text(certificates: &Value) -> String {
-    let first = &certificates["firstToExpire"];
-    let self_signed = match certificates["selfSigned"].as_u64().unwrap_or(0) {
+fn certificates_text(certificates: &CertificateOverview) -> String {
+    let CertificateOverview { count, self_signed, first_to_expire: first } = certificates;
+    let self_signed = match self_signed {
         0 => String::new(),
         count => format!(" ({count} self-signed)"),
     };
-    let (count, name) =
-        (&certificates["count"], text(first["names"].get(0).unwrap_or(&first["secret"])));
+    let name = first.names.first().unwrap_or(&first.secret);
     let noun = if *count == 1 { "certificate" } else { "certificates" };
-    format!(
-        "{count} {noun}{self_signed}; the next expires on {}: {name}",
-        text(&first["notAfter"]).split('T').next().unwrap_or_default()
-    )
+    let date = first.not_after.strftime("%F");
+    format!("{count} {noun}{self_signed}; the next expires on {date}: {name}")
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
 
     #[test]
     fn the_problem_is_not_repeated_in_waits_for() {
         let field_text = |waits_for: &[&str], problem: Option<&str>| {
-            field_text(&json!({ "waitsFor": waits_for, "problem": problem }), "waitsFor")
+            let status = json!({ "waitsFor": waits_for, "problem": problem });
+            waiting_text(&serde_json::from_value(status).unwrap())
         };
         let (range, pod) = ("the node waits for its pod range", "pod a/b is not ready");
         assert_eq!(field_text(&[range], Some(range)), None);

@@ -4,11 +4,13 @@
 use std::io::Write;
 use std::time::Duration;
 
+use pontoon_admin_types::cluster::certificates::{Authority, AuthorityStatus, RotateOptions};
+use pontoon_admin_types::cluster::membership::MemberList;
 use serde_json::{Value, json};
 
 use crate::cli::{Ca, OutputFormat};
-use crate::client::DaemonClient;
-use crate::output::{self, Stdout, TextTable, text};
+use crate::client::{DaemonClient, Whole};
+use crate::output::{self, Stdout, TextTable, or_dash};
 
 /// The maximum number of checks whether the reachable nodes have renewed their certificates, which
 /// takes about a second.
@@ -47,41 +49,41 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let Ca::Rotate { finish, force, token_key } = command else {
         // `pontoon ca status`.
-        return show(output, &client.get("/pontoon/v1/authority").await?);
+        return show(output, &client.get_as("/pontoon/v1/authority").await?);
     };
-    let mut body = json!({ "finish": finish, "force": force });
+    let body = RotateOptions { finish, force, token_key };
     if token_key {
-        body["tokenKey"] = true.into();
-        let state = client.post("/pontoon/v1/authority/rotate", &body).await?;
+        let state = client.post("/pontoon/v1/authority/rotate", &json!(body)).await?;
         let message = if finish { KEYS_DROPPED } else { KEY_REPLACED };
         return output::print_result(output, &state, message);
     }
     name_silent_nodes(client).await;
     let spinner = output::spinner("rotating the certificate authority …");
-    let mut state = client.post("/pontoon/v1/authority/rotate", &body).await?;
-    let warning = state["warning"].take();
+    let mut state =
+        client.post_as::<AuthorityStatus>("/pontoon/v1/authority/rotate", &body).await?;
+    let warning = state.known.warning.get().cloned();
     // Show the state after the nodes have reacted.
     for _ in 0..CHECKS_MAX {
-        let mut nodes = state["nodes"].as_array().into_iter().flatten();
-        if !nodes.any(|node| node["state"] == "waiting") {
+        if !state.known.nodes.iter().any(|node| node.state == "waiting") {
             break;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
-        state = client.get("/pontoon/v1/authority").await?;
+        state = client.get_as("/pontoon/v1/authority").await?;
     }
     drop(spinner);
-    state["warning"] = warning;
-    output::print_result(output, &state, if finish { FINISHED } else { STARTED })
+    let mut document = state.document().clone();
+    document["warning"] = json!(warning);
+    output::print_result(output, &document, if finish { FINISHED } else { STARTED })
 }
 
 /// Says which nodes are off, because the rotation waits for each of them for some seconds.
 async fn name_silent_nodes(client: &DaemonClient) {
     // Without the list, the rotation itself says what is wrong.
-    let Ok(members) = client.get("/pontoon/v1/members").await else { return };
-    let members = members["members"].as_array().into_iter().flatten();
+    let Ok(members) = client.get_as::<MemberList>("/pontoon/v1/members").await else { return };
+    let members = members.known.members.into_iter();
     let silent: Vec<String> = members
-        .filter(|member| ["suspect", "failed"].iter().any(|status| member["status"] == *status))
-        .map(|member| text(&member["name"]))
+        .filter(|member| ["suspect", "failed"].contains(&member.status.as_str()))
+        .map(|member| member.name)
         .collect();
     if !silent.is_empty() {
         output::note(&format!(
@@ -92,8 +94,8 @@ async fn name_silent_nodes(client: &DaemonClient) {
 }
 
 /// Prints the keys that sign and verify the tokens of service accounts.
-fn show_token_keys(output: OutputFormat, state: &Value) -> anyhow::Result<()> {
-    let keys = state["tokenKeys"].as_array().filter(|keys| !keys.is_empty());
+fn show_token_keys(output: OutputFormat, state: &AuthorityStatus) -> anyhow::Result<()> {
+    let keys = state.token_keys.as_ref().filter(|keys| !keys.is_empty());
     let (Some(keys), OutputFormat::Table | OutputFormat::Wide) = (keys, output) else {
         return Ok(());
     };
@@ -101,39 +103,39 @@ fn show_token_keys(output: OutputFormat, state: &Value) -> anyhow::Result<()> {
     output::print(output, &Value::Null, |_| {
         let mut table = TextTable::new(&["TOKEN KEY", "USE", "CREATED"]);
         for key in keys {
-            let role = match &key["replaced"] {
-                Value::Null => "signs".to_owned(),
-                replaced => format!("verifies; replaced {}", text(replaced)),
+            let role = match key.replaced {
+                None => "signs".to_owned(),
+                Some(replaced) => format!("verifies; replaced {replaced}"),
             };
-            table.row(vec![text(&key["id"]), role, text(&key["created"])]);
+            table.row(vec![key.id.clone(), role, or_dash(key.created)]);
         }
         table
     })
 }
 
 /// Prints the CAs, the keys of tokens and, during a rotation, the state of each node.
-fn show(output: OutputFormat, state: &Value) -> anyhow::Result<()> {
-    output::print(output, state, |state| {
+fn show(output: OutputFormat, response: &Whole<AuthorityStatus>) -> anyhow::Result<()> {
+    let state = &response.known;
+    output::print(output, response.document(), |_| {
         let mut table = TextTable::new(&["AUTHORITY", "USE", "EXPIRES"]);
-        let mut row = |ca: &Value, role: String| {
-            table.row(vec![text(&ca["sha256"]), role, text(&ca["expires"])]);
+        let mut row = |ca: &Authority, role: String| {
+            table.row(vec![ca.sha256.clone(), role, or_dash(ca.expires)]);
         };
-        row(&state["authority"], "signs".to_owned());
-        if !state["former"].is_null() {
-            row(&state["former"], format!("trusted; replaced {}", text(&state["replaced"])));
+        row(&state.authority, "signs".to_owned());
+        if let Some(former) = &state.former {
+            row(former, format!("trusted; replaced {}", or_dash(state.replaced)));
         }
         table
     })?;
     show_token_keys(output, state)?;
-    let nodes = state["nodes"].as_array().filter(|nodes| !nodes.is_empty());
-    let (Some(nodes), OutputFormat::Table | OutputFormat::Wide) = (nodes, output) else {
+    if state.nodes.is_empty() || matches!(output, OutputFormat::Json | OutputFormat::Yaml) {
         return Ok(());
-    };
+    }
     writeln!(Stdout)?;
     output::print(output, &Value::Null, |_| {
         let mut table = TextTable::new(&["NODE", "ROLE", "STATE"]);
-        for node in nodes {
-            table.row(["name", "role", "state"].iter().map(|cell| text(&node[*cell])).collect());
+        for node in &state.nodes {
+            table.row(vec![node.name.clone(), node.role.clone(), node.state.clone()]);
         }
         table
     })

@@ -1,10 +1,12 @@
 //! `pontoon cert`: the client certificates of administrators and other users.
 
-use serde_json::{Value, json};
+use pontoon_admin_types::cluster::certificates::{
+    ClientCertificates, RevokeOptions, RevokedCertificates,
+};
 
 use crate::cli::{Cert, OutputFormat};
 use crate::client::DaemonClient;
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable, or_dash};
 
 /// Runs a command on certificates.
 ///
@@ -17,30 +19,34 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let Cert::Revoke { serial, all } = command else {
         // `pontoon cert ls`.
-        let certificates = client.get("/pontoon/v1/certificates").await?;
-        return output::print(output, &certificates, table);
+        let certificates = client.get_as::<ClientCertificates>("/pontoon/v1/certificates").await?;
+        return output::print(output, certificates.document(), |_| table(&certificates.known));
     };
-    let body = json!({ "serials": serial, "all": all });
-    let response = client.post("/pontoon/v1/certificates/revoke", &body).await?;
-    let revoked: Vec<String> =
-        response["revoked"].as_array().into_iter().flatten().map(text).collect();
+    let body = RevokeOptions { serials: serial, all };
+    let response =
+        client.post_as::<RevokedCertificates>("/pontoon/v1/certificates/revoke", &body).await?;
     let revoked = match all {
         true => "all certificates that exist".to_owned(),
-        false => revoked.join(" and "),
+        false => response.known.revoked.join(" and "),
     };
     let message = format!(
         "Revoked {revoked}. Whoever has a kubeconfig with such a certificate needs a new one: \
          `pontoon kubeconfig` prints the administrator's, `pontoon user add` those of others. Users keep their roles until \
          `pontoon user rm`."
     );
-    output::print_result(output, &response, &message)
+    output::print_result(output, response.document(), &message)
 }
 
-fn table(certificates: &Value) -> TextTable {
+fn table(list: &ClientCertificates) -> TextTable {
     let mut table = TextTable::new(&["SERIAL", "MANAGER", "USER", "EXPIRES", "REVOKED"]);
-    for certificate in certificates["certificates"].as_array().into_iter().flatten() {
-        let cells = ["serial", "manager", "user", "expires", "revoked"];
-        table.row(cells.iter().map(|cell| text(&certificate[*cell])).collect());
+    for certificate in &list.certificates {
+        table.row(vec![
+            certificate.serial.clone(),
+            or_dash(certificate.manager.as_ref()),
+            or_dash(certificate.user.as_ref()),
+            or_dash(certificate.expires),
+            or_dash(certificate.revoked),
+        ]);
     }
     table
 }

@@ -6,6 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use pontoon_admin_types::cluster::membership::{
+    ForcedCluster, InitParameters, JoinParameters, JoinToken, JoinTokenParameters, Joined,
+    Kubeconfig, LeaveParameters, LeftCluster, MemberList, MemberSummary, NewCluster, StoppedPods,
+};
+use pontoon_admin_types::cluster::nodes::Role;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_files::write_private;
 use pontoon_http::percent::encode;
 use pontoon_join::host;
@@ -15,8 +21,8 @@ use serde_json::{Value, json};
 
 use super::secret;
 use crate::cli::{self, OutputFormat, RoleName};
-use crate::client::DaemonClient;
-use crate::output::{self, Stdout, TextTable, text};
+use crate::client::{DaemonClient, Whole};
+use crate::output::{self, Stdout, TextTable, or_dash};
 
 /// How long to wait for the daemon's answer; for the stop of pods, in addition to their grace
 /// period.
@@ -34,13 +40,13 @@ pub(super) async fn init(
     if options.force_new_cluster {
         return force_new_cluster(client, output).await;
     }
-    let body = json!({
-        "advertiseAddr": options.advertise_addr,
-        "clusterCidr": options.cluster_cidr,
-        "serviceCidr": options.service_cidr,
-    });
+    let body = InitParameters {
+        advertise_addr: options.advertise_addr,
+        cluster_cidr: options.cluster_cidr.clone(),
+        service_cidr: options.service_cidr.clone(),
+    };
     let spinner = output::spinner("creating the cluster …");
-    let cluster = client.post("/pontoon/v1/init", &body).await?;
+    let cluster = client.post_as::<NewCluster>("/pontoon/v1/init", &body).await?;
     drop(spinner);
     let message = format!(
         "This node ({node}) is the first manager of a new cluster.\n\n\
@@ -49,21 +55,21 @@ pub(super) async fn init(
          To add it as a manager, use the token that `pontoon join-token manager` prints.\n\
          For the page in a browser: pontoon ui\n\
          For kubectl: pontoon kubeconfig --file ~/.kube/config",
-        node = text(&cluster["node"]),
-        worker = text(&cluster["workerToken"]),
-        address = text(&cluster["address"]),
+        node = cluster.known.node,
+        worker = cluster.known.worker_token,
+        address = cluster.known.address,
     );
-    output::print_result(output, &cluster, &message)?;
+    output::print_result(output, cluster.document(), &message)?;
     if options.advertise_addr.is_none() {
-        note_other_addresses(&cluster).await;
+        note_other_addresses(&cluster.known).await;
     }
     Ok(())
 }
 
 /// Says so if the first manager of this new cluster has taken the default among several addresses.
-pub(super) async fn note_other_addresses(cluster: &Value) {
+pub(super) async fn note_other_addresses(cluster: &NewCluster) {
     let Ok(Some((default, _))) = host::default_address().await else { return };
-    let advertised = text(&cluster["address"]).parse::<SocketAddr>();
+    let advertised = cluster.address.parse::<SocketAddr>();
     if advertised.is_ok_and(|advertised| advertised.ip() == default)
         && let Some(choice) = describe_choice(default).await
     {
@@ -79,15 +85,16 @@ pub(super) const RETURN_ADVICE: &str = "Keep their data directories, which have 
 /// `pontoon init --force-new-cluster`.
 async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
     let spinner = output::spinner("creating a cluster of this manager alone …");
-    let cluster = client.post("/pontoon/v1/force-new-cluster", &Value::Null).await?;
+    let cluster =
+        client.post_as::<ForcedCluster>("/pontoon/v1/force-new-cluster", &Value::Null).await?;
     drop(spinner);
     let message = format!(
         "This node ({}) is the only manager now. The other managers were removed. {RETURN_ADVICE}\n\
          The previous state is kept in store.before-force in the data directory, or in store/before-force if store is a \
          mount point.",
-        text(&cluster["node"])
+        cluster.known.node
     );
-    output::print_result(output, &cluster, &message)
+    output::print_result(output, cluster.document(), &message)
 }
 
 /// The options of `join` in those of `up` or `install`, with the token from its file. `None`
@@ -125,29 +132,24 @@ pub(super) async fn join(
 ) -> anyhow::Result<()> {
     let manager = &options.manager;
     let token_from_file = options.token_file.as_deref().map(secret::read).transpose()?;
-    let mut body = json!({
-        "token": token_from_file.as_ref().or(options.token.as_ref()),
-        "manager": manager,
-        "advertiseAddr": options.advertise_addr,
-    });
-    // An older daemon refuses these parameters.
-    if options.trial.skip_network_check {
-        body["skipNetworkCheck"] = json!(true);
-    }
-    if options.force {
-        body["force"] = json!(true);
-    }
+    let body = JoinParameters {
+        token: token_from_file.or_else(|| options.token.clone()),
+        manager: manager.clone(),
+        advertise_addr: options.advertise_addr,
+        force: options.force,
+        skip_network_check: options.trial.skip_network_check,
+    };
     let spinner = output::spinner(format!("joining the cluster of {manager} …"));
-    let response = client.post("/pontoon/v1/join", &body).await?;
+    let response = client.post_as::<Joined>("/pontoon/v1/join", &body).await?;
     drop(spinner);
-    let (node, role) = (text(&response["node"]), text(&response["role"]));
-    let message = match (response["already"] == true, response["problem"].as_str()) {
+    let Joined { node, role, already, problem, unreached, .. } = &response.known;
+    let message = match (already, problem) {
         (false, _) => {
-            let former = super::store::former_state_note(&response);
+            let former = super::store::former_state_note(response.document());
             format!("This node ({node}) is a {role} of the cluster.{former}")
         }
         (true, None) => {
-            let warning = response["unreached"].as_str().map(|reason| {
+            let warning = unreached.as_ref().map(|reason| {
                 format!(
                     " But {manager} could not be reached to confirm it: {reason}. If this node was \
                      removed, or the cluster was restored, join with --force."
@@ -161,7 +163,7 @@ pub(super) async fn join(
              is fixed, or run `pontoon leave` to give up its membership"
         ),
     };
-    output::print_result(output, &response, &message)
+    output::print_result(output, response.document(), &message)
 }
 
 /// `pontoon leave`.
@@ -173,10 +175,11 @@ pub(super) async fn leave(
     output: OutputFormat,
     options: &cli::LeaveOptions,
 ) -> anyhow::Result<()> {
+    let body = LeaveParameters { force: options.force };
     let spinner = output::spinner("leaving the cluster …");
-    let response = client.post("/pontoon/v1/leave", &json!({ "force": options.force })).await?;
+    let response = client.post_as::<LeftCluster<RemainingData>>("/pontoon/v1/leave", &body).await?;
     drop(spinner);
-    let remaining = serde_json::from_value::<RemainingData>(response["remaining"].clone());
+    let remaining = response.known.remaining.clone();
     remaining.unwrap_or_default().to_string().lines().for_each(output::note);
     let mut message = "This node has left its cluster. Its volumes, their copies, its images and its audit log remain."
             .to_owned();
@@ -185,7 +188,7 @@ pub(super) async fn leave(
             " If the cluster still lists it, run `pontoon node rm NAME --force` on a manager before it joins again.",
         );
     }
-    output::print_result(output, &response, &message)
+    output::print_result(output, response.document(), &message)
 }
 
 /// `pontoon stop-pods`. Succeeds if the daemon is not running, because this must not delay a
@@ -202,12 +205,16 @@ pub(super) async fn stop_pods(client: &DaemonClient, output: OutputFormat) -> an
         }
         return output::print_result(
             output,
-            &json!({ "pods": 0 }),
+            &json!(StoppedPods { pods: 0 }),
             "the daemon is not running: there is nothing to stop",
         );
     }
     let response = stop_pods_of(client, "this node").await?;
-    output::print_result(output, &response, &format!("stopped {} pods", text(&response["pods"])))
+    output::print_result(
+        output,
+        response.document(),
+        &format!("stopped {} pods", response.known.pods),
+    )
 }
 
 /// Stops the pods of the client's node, and shows how long that can take. Returns the daemon's
@@ -215,15 +222,19 @@ pub(super) async fn stop_pods(client: &DaemonClient, output: OutputFormat) -> an
 ///
 /// # Errors
 /// When containers still run after they were killed, or the daemon does not answer.
-pub(super) async fn stop_pods_of(client: &DaemonClient, node: &str) -> anyhow::Result<Value> {
+pub(super) async fn stop_pods_of(
+    client: &DaemonClient,
+    node: &str,
+) -> anyhow::Result<Whole<StoppedPods>> {
     // The server's shutdown waits for this command, so a daemon that hangs must not block it.
-    let status = tokio::time::timeout(STOP_PODS_MARGIN, client.get("/pontoon/v1/status")).await;
+    let status = client.get_as::<Status>("/pontoon/v1/status");
+    let status = tokio::time::timeout(STOP_PODS_MARGIN, status).await;
     let status = status.context("the daemon does not answer")??;
-    let grace = status["shutdownGracePeriodSeconds"].as_u64().unwrap_or_default();
+    let grace = status.known.shutdown_grace_period_seconds.unwrap_or_default();
     let _spinner = output::spinner(format!(
         "stopping the pods of {node}, which have up to {grace} s to end …"
     ));
-    let response = client.post("/pontoon/v1/stop-pods", &Value::Null);
+    let response = client.post_as::<StoppedPods>("/pontoon/v1/stop-pods", &Value::Null);
     let response =
         tokio::time::timeout(STOP_PODS_MARGIN + Duration::from_secs(grace), response).await;
     response.context("the daemon does not answer")?
@@ -239,29 +250,26 @@ pub(super) async fn join_token(
     options: &cli::JoinTokenOptions,
 ) -> anyhow::Result<()> {
     let role = match options.role {
-        RoleName::Worker => "worker",
-        RoleName::Manager => "manager",
+        RoleName::Worker => Role::Worker,
+        RoleName::Manager => Role::Manager,
     };
-    let mut body = json!({ "role": role, "rotate": options.rotate });
-    if let Some(ttl) = options.ttl {
-        body["ttl"] = json!(ttl);
-    }
-    let response = client.post("/pontoon/v1/join-token", &body).await?;
-    let (token, address) = (text(&response["token"]), text(&response["address"]));
+    let body = JoinTokenParameters { role, rotate: options.rotate, ttl: options.ttl };
+    let response = client.post_as::<JoinToken>("/pontoon/v1/join-token", &body).await?;
+    let JoinToken { token, address, expires, .. } = &response.known;
     let message = if options.quiet {
-        token
+        token.clone()
     } else {
         format!(
             "To add a server as a {role}, run there\n\n    pontoon up --join {token}@{address}\n\nor, if `pontoon daemon` runs there already,\n\n    pontoon join --token {token} {address}\n\n{}",
-            expiry_text(&response["expires"])
+            expiry_text(*expires)
         )
     };
-    output::print_result(output, &response, &message)
+    output::print_result(output, response.document(), &message)
 }
 
 /// Describes when a token expires.
-fn expiry_text(expires: &Value) -> String {
-    match expires.as_str().and_then(|end| end.parse::<jiff::Timestamp>().ok()) {
+fn expiry_text(expires: Option<jiff::Timestamp>) -> String {
+    match expires {
         Some(end) => format!("The token expires on {}.", end.strftime("%F %R UTC")),
         None => "The token never expires; --rotate replaces it.".to_owned(),
     }
@@ -276,42 +284,41 @@ pub(super) async fn members(
     output: OutputFormat,
     options: &cli::MembersOptions,
 ) -> anyhow::Result<()> {
-    let members = client.get("/pontoon/v1/members").await?;
+    let members = client.get_as::<MemberList>("/pontoon/v1/members").await?;
     if options.format == Some(cli::MembersFormat::Consul) {
         return consul_members(&members);
     }
-    output::print(output, &members, |members| {
+    output::print(output, members.document(), |_| {
         let mut table = TextTable::new(&["NAME", "ADDRESS", "STATUS", "ROLE", "VERSION"]);
-        for member in members["members"].as_array().into_iter().flatten() {
-            let cells = ["name", "address", "status", "role", "version"];
-            table.row(cells.iter().map(|cell| text(&member[*cell])).collect());
+        for MemberSummary { name, address, status, role, version } in &members.known.members {
+            table.row([name, address, status, role, version].map(String::clone).into());
         }
         table
     })
 }
 
 /// The members in the columns of `consul members`.
-fn consul_members(members: &Value) -> anyhow::Result<()> {
-    let (build, datacenter) =
-        (text(&members["consul"]["build"]), text(&members["consul"]["datacenter"]));
-    let row = |member: &Value| {
-        let (kind, segment) = match member["role"] == "manager" {
+fn consul_members(members: &Whole<MemberList>) -> anyhow::Result<()> {
+    let consul = members.known.consul.as_ref();
+    let build = or_dash(consul.map(|consul| &consul.build));
+    let datacenter = or_dash(consul.map(|consul| &consul.datacenter));
+    let row = |member: &MemberSummary| {
+        let (kind, segment) = match member.role == "manager" {
             true => ("server", "<all>"),
             false => ("client", "<default>"),
         };
         // A suspected node counts as alive, as in Consul.
-        let status = match member["status"] == "suspect" {
+        let status = match member.status == "suspect" {
             true => "alive".to_owned(),
-            false => text(&member["status"]),
+            false => member.status.clone(),
         };
         // The version of Consul's gossip protocol, which its agents show.
         let protocol = "2";
         let [kind, protocol, segment] = [kind, protocol, segment].map(str::to_owned);
-        let (name, address) = (text(&member["name"]), text(&member["address"]));
+        let (name, address) = (member.name.clone(), member.address.clone());
         vec![name, address, status, kind, build.clone(), protocol, datacenter.clone(), segment]
     };
-    let mut rows: Vec<Vec<String>> =
-        members["members"].as_array().into_iter().flatten().map(row).collect();
+    let mut rows: Vec<Vec<String>> = members.known.members.iter().map(row).collect();
     // Servers first, then by name. The last column is the segment, and `<all>` is sorted before
     // `<default>`.
     let order = |row: &Vec<String>| (row.last().cloned(), row[0].clone());
@@ -321,7 +328,7 @@ fn consul_members(members: &Value) -> anyhow::Result<()> {
     let spaces_between_columns = 2;
     let rows = rows.iter().map(Vec::as_slice);
     output::print_columns_with_gap(&headings, rows, spaces_between_columns, &mut Stdout)?;
-    output::print_warning(members);
+    output::print_warning(members.document());
     Ok(())
 }
 
@@ -336,12 +343,12 @@ pub(super) async fn kubeconfig(
 ) -> anyhow::Result<()> {
     let server = options.server.as_deref().map(|server| format!("?server={}", encode(server)));
     let path = format!("/pontoon/v1/kubeconfig{}", server.unwrap_or_default());
-    let response = client.get(&path).await?;
+    let response = client.get_as::<Kubeconfig>(&path).await?;
     if output == OutputFormat::Json && options.file.is_none() {
-        return output::print_document(output, &response);
+        return output::print_document(output, response.document());
     }
     // The kubeconfig is YAML already.
-    let config = response["kubeconfig"].as_str().context("read the daemon's response")?;
+    let config = response.known.kubeconfig.as_deref().context("read the daemon's response")?;
     let Some(file) = &options.file else { return Ok(Stdout.write_all(config.as_bytes())?) };
     write_kubeconfig(file, config)?;
     let message =

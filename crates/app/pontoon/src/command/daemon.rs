@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::node_meta::NodeMeta;
 use pontoon_config::{
     AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, ETCD_PORT, EtcdListen, EvictionOptions,
@@ -15,7 +16,6 @@ use pontoon_config::{
 };
 use pontoon_daemon::daemon::Daemon;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
-use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,7 @@ use super::cluster;
 use crate::cli::{self, AuditLevelName, EtcdPort, Global};
 use crate::client::DaemonClient;
 use crate::logging;
-use crate::output::text;
+use crate::output::or_dash;
 
 /// `pontoon daemon`: runs the daemon until a signal stops it.
 ///
@@ -175,13 +175,13 @@ pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Resu
             // The daemon checks whether this node is in that cluster.
             Some(join) => cluster::join(&client, output, &join).await,
             None => {
-                let status = client.get("/pontoon/v1/status").await?;
-                if status["cluster"].is_string() {
-                    check_pod_range(cluster_cidr.as_deref(), &status["clusterCidr"])?;
+                let status = client.get_as::<Status>("/pontoon/v1/status").await?.known;
+                if status.cluster.is_some() {
+                    check_pod_range(cluster_cidr.as_deref(), status.cluster_cidr.as_deref())?;
                     return check_range(
                         "--service-cidr",
                         service_cidr.as_deref(),
-                        &status["serviceCidr"],
+                        status.service_cidr.as_deref(),
                     );
                 }
                 let init = cli::InitOptions {
@@ -203,9 +203,9 @@ pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Resu
 ///
 /// # Errors
 /// When the cluster's range does not contain the requested one.
-pub(super) fn check_pod_range(requested: Option<&str>, actual: &Value) -> anyhow::Result<()> {
+pub(super) fn check_pod_range(requested: Option<&str>, actual: Option<&str>) -> anyhow::Result<()> {
     let [wanted, present] =
-        [requested, actual.as_str()].map(|range| pontoon_config::parse_network(range?).ok());
+        [requested, actual].map(|range| pontoon_config::parse_network(range?).ok());
     match wanted.zip(present) {
         Some((wanted, present)) if present.contains(&wanted) => Ok(()),
         Some((wanted, present)) if wanted.contains(&present) => bail!(
@@ -224,12 +224,12 @@ pub(super) fn check_pod_range(requested: Option<&str>, actual: &Value) -> anyhow
 pub(super) fn check_range(
     option: &str,
     requested: Option<&str>,
-    actual: &Value,
+    actual: Option<&str>,
 ) -> anyhow::Result<()> {
     match requested {
-        Some(requested) if *actual != requested => bail!(
+        Some(requested) if actual != Some(requested) => bail!(
             "{option} {requested}: this node's cluster has {}, which cannot be changed; omit {option}",
-            text(actual)
+            or_dash(actual)
         ),
         _ => Ok(()),
     }

@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures::future::try_join_all;
+use pontoon_admin_types::cluster::membership::{
+    InitParameters, JoinParameters, JoinToken, JoinTokenParameters,
+};
+use pontoon_admin_types::cluster::nodes::{NodeList, Role};
 use pontoon_machine::{Machine, MachineError, MachineSize, Machines};
 use pontoon_model::conditions;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
@@ -122,13 +126,18 @@ async fn show_demo(machines: &Machines, data_dir: &Path, once: bool) -> anyhow::
 /// Creates a cluster on the first machine. The others join it as managers.
 async fn create_cluster(machines: &[Machine]) -> anyhow::Result<()> {
     let first = DaemonClient::new(&machines[0].run_dir());
-    let init = json!({ "clusterCidr": CLUSTER_CIDR, "serviceCidr": SERVICE_CIDR });
-    first.post("/pontoon/v1/init", &init).await.context("create the cluster")?;
-    let join_token = first
-        .post("/pontoon/v1/join-token", &json!({ "role": "manager", "rotate": false }))
-        .await?;
+    let init = InitParameters {
+        advertise_addr: None,
+        cluster_cidr: CLUSTER_CIDR.to_owned(),
+        service_cidr: SERVICE_CIDR.to_owned(),
+    };
+    first.post("/pontoon/v1/init", &json!(init)).await.context("create the cluster")?;
+    let request = JoinTokenParameters { role: Role::Manager, rotate: false, ttl: None };
+    let JoinToken { token, address, .. } =
+        first.post_as("/pontoon/v1/join-token", &request).await?.known;
+    let body =
+        json!(JoinParameters { token: Some(token), manager: address, ..JoinParameters::default() });
     for other in &machines[1..] {
-        let body = json!({ "token": join_token["token"], "manager": join_token["address"] });
         let response = DaemonClient::new(&other.run_dir()).post("/pontoon/v1/join", &body).await;
         response.with_context(|| format!("join {} to the cluster", other.name))?;
     }
@@ -277,8 +286,8 @@ async fn ready_pods(client: &DaemonClient) -> anyhow::Result<Vec<(String, String
 
 /// The number of ready nodes.
 async fn ready_nodes(client: &DaemonClient) -> anyhow::Result<usize> {
-    let nodes = client.get("/pontoon/v1/nodes").await?;
-    let ready = nodes["nodes"].as_array().into_iter().flatten().filter(|n| n["status"] == "Ready");
+    let nodes = client.get_as::<NodeList>("/pontoon/v1/nodes").await?;
+    let ready = nodes.known.nodes.iter().filter(|node| node.status == "Ready");
     Ok(ready.count())
 }
 

@@ -5,10 +5,11 @@ mod paths;
 use std::process::ExitCode;
 
 use anyhow::bail;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::{ClusterPorts, Ports};
 use pontoon_diagnosis::words::clause;
 use pontoon_join::doctor::{self, DoctorOptions, Finding, JoinTarget, Verdict};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::secret;
 use crate::cli::{self, Global};
@@ -38,7 +39,7 @@ pub(super) async fn run(
         }
     };
     let (ports, defaults) = (options.ports, ClusterPorts::default());
-    let status = client.get("/pontoon/v1/status").await.unwrap_or_default();
+    let status = client.get_as::<Status>("/pontoon/v1/status").await.unwrap_or_default().known;
     let options = DoctorOptions {
         data_dir: std::path::absolute(&global.data_dir)?,
         ports: Ports {
@@ -51,9 +52,9 @@ pub(super) async fn run(
             kube: ports.kube_port.unwrap_or(defaults.kube),
             vxlan: ports.vxlan_port.unwrap_or(defaults.vxlan),
         },
-        is_member: status["cluster"].is_string(),
-        clock_fault: status["clock"].as_str().map(str::to_owned),
-        tunnel: serde_json::from_value(status["tunnel"].clone()).ok(),
+        is_member: status.cluster.is_some(),
+        clock_fault: status.clock.clone(),
+        tunnel: status.tunnel.get().cloned(),
         join,
     };
     let spinner = output::spinner("checking");
@@ -65,7 +66,7 @@ pub(super) async fn run(
 
     let mut checks = json!(findings);
     paths::attach(&mut checks, &survey);
-    output::print(global.output, &checks, table)?;
+    output::print(global.output, &checks, |_| table(&findings))?;
     paths::print(global.output, &survey)?;
 
     let has_failed = findings.iter().any(|finding| finding.result == Verdict::Failed);
@@ -73,18 +74,22 @@ pub(super) async fn run(
 }
 
 /// What the daemon knows to be wrong with the nodes and their network, apart from the paths.
-fn problems(status: &Value) -> impl Iterator<Item = Finding> {
-    status["networkProblems"].as_array().into_iter().flatten().map(|problem| Finding {
+fn problems(status: &Status) -> impl Iterator<Item = Finding> {
+    status.network_problems.iter().flatten().map(|problem| Finding {
         check: "problem".to_owned(),
-        result: if problem["severity"] == "failing" { Verdict::Failed } else { Verdict::Warning },
-        detail: format!("{}: {}", text(&problem["subject"]), clause(&text(&problem["cause"]))),
+        result: if problem.severity == "failing" { Verdict::Failed } else { Verdict::Warning },
+        detail: format!("{}: {}", problem.subject, clause(&problem.cause)),
     })
 }
 
-fn table(findings: &Value) -> TextTable {
+fn table(findings: &[Finding]) -> TextTable {
     let mut table = TextTable::new(&["CHECK", "RESULT", "DETAIL"]);
-    for finding in findings.as_array().into_iter().flatten() {
-        table.row(["check", "result", "detail"].map(|key| text(&finding[key])).to_vec());
+    for finding in findings {
+        table.row(vec![
+            finding.check.clone(),
+            text(&json!(finding.result)),
+            finding.detail.clone(),
+        ]);
     }
     table
 }
@@ -96,6 +101,7 @@ mod tests {
     #[test]
     fn a_problem_keeps_its_severity() {
         let status = json!({"networkProblems": [{"severity": "failing"}, {"severity": "warning"}]});
+        let status = serde_json::from_value(status).unwrap();
         let results = Vec::from_iter(problems(&status).map(|finding| finding.result));
         assert_eq!(results, [Verdict::Failed, Verdict::Warning]);
     }

@@ -8,6 +8,8 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use pontoon_admin_types::cluster::membership::Kubeconfig;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::etcd_client_in;
 use pontoon_files::write_private;
 use pontoon_machine::shell_quoted;
@@ -47,13 +49,13 @@ pub(super) async fn env(
     global: &Global,
     options: &EtcdEnv,
 ) -> anyhow::Result<()> {
-    let status = client.get("/pontoon/v1/status").await?;
-    let Some(url) = status["etcd"].as_str() else {
+    let status = client.get_as::<Status>("/pontoon/v1/status").await?.known.dialects;
+    let Some(url) = status.etcd.get() else {
         bail!(
             "this node does not serve etcd's API; it does while it is a manager and its daemon was started with --etcd-listen"
         );
     };
-    let endpoints = endpoints(url, &status["etcdEndpoints"]);
+    let endpoints = endpoints(url, &status.etcd_endpoints.unwrap_or_default());
     let mut variables = vec![("ETCDCTL_API", "3".to_owned()), ("ETCDCTL_ENDPOINTS", endpoints)];
     if !url.starts_with("http:") {
         variables.extend(write_files(client, global, options).await?);
@@ -69,8 +71,8 @@ pub(super) async fn env(
 
 /// This manager's endpoint, then those of the others that use TLS, too, and do not listen on
 /// loopback only. `all` is the list in the daemon's status.
-fn endpoints(this_manager: &str, all: &Value) -> String {
-    let others = all.as_array().into_iter().flatten().filter_map(Value::as_str);
+fn endpoints(this_manager: &str, all: &[String]) -> String {
+    let others = all.iter().map(String::as_str);
     let is_other_and_reachable = |url: &&str| {
         let uri = url.parse::<http::Uri>().ok();
         let ip = uri
@@ -93,9 +95,8 @@ async fn write_files(
     global: &Global,
     options: &EtcdEnv,
 ) -> anyhow::Result<Vec<(&'static str, String)>> {
-    let response = client.get("/pontoon/v1/kubeconfig").await?;
-    let kubeconfig =
-        response["kubeconfig"].as_str().context("the daemon's response has no kubeconfig")?;
+    let response = client.get_as::<Kubeconfig>("/pontoon/v1/kubeconfig").await?.known;
+    let kubeconfig = response.kubeconfig.context("the daemon's response has no kubeconfig")?;
     let dir = options.dir.clone().unwrap_or_else(|| etcd_client_in(&global.data_dir));
     let dir =
         std::path::absolute(&dir).with_context(|| format!("resolve the path {}", dir.display()))?;
@@ -109,7 +110,7 @@ async fn write_files(
         let data = data.with_context(|| format!("the kubeconfig has no {field}"))?;
         let mut pem = STANDARD.decode(data.trim()).context("decode the kubeconfig")?;
         if file == CA
-            && let Some(ca_bundle) = response["authorities"].as_str()
+            && let Some(ca_bundle) = &response.authorities
         {
             // The kubeconfig has only the current CA. During a rotation, clients that connect by
             // address get a certificate of the former one.
@@ -256,21 +257,21 @@ mod tests {
 
     #[test]
     fn only_reachable_tls_endpoints_are_listed() {
-        let all = json!([
+        let all = [
             "https://192.0.2.1:2379",
             "https://192.0.2.2:2379",
             "http://192.0.2.3:1",
             "https://127.0.0.1:2379",
             "https://[::1]:2379",
             "https://[2001:db8::1]:2379",
-            7
-        ]);
+        ]
+        .map(str::to_owned);
         let listed = endpoints("https://192.0.2.1:2379", &all);
         assert_eq!(
             listed,
             "https://192.0.2.1:2379,https://192.0.2.2:2379,https://[2001:db8::1]:2379"
         );
         assert_eq!(endpoints("http://127.0.0.1:2379", &all), "http://127.0.0.1:2379");
-        assert_eq!(endpoints("https://192.0.2.1:2379", &Value::Null), "https://192.0.2.1:2379");
+        assert_eq!(endpoints("https://192.0.2.1:2379", &[]), "https://192.0.2.1:2379");
     }
 }

@@ -13,15 +13,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::CommandFactory;
+use pontoon_admin_types::cluster::membership::{InitParameters, NewCluster};
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_machine::MACHINE_VARIABLE;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::cluster;
 use super::daemon::{check_pod_range, check_range};
 use crate::cli::{self, Cli, Global, OutputFormat};
 use crate::client::DaemonClient;
-use crate::output::{self, note, text};
+use crate::output::{self, note, or_dash};
 pub(super) use disk::copy_binary;
 pub(super) use files::Layout;
 use files::OWN_BINARY;
@@ -85,14 +87,14 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
     drop(install_lock);
     let client = DaemonClient::new(&settings.run_dir());
     if options.no_cluster {
-        let status = client.get("/pontoon/v1/status").await?;
-        let message = match status["cluster"].is_string() {
+        let status = client.get_as::<Status>("/pontoon/v1/status").await?;
+        let message = match status.known.cluster.is_some() {
             true => "Pontoon runs as a service; this node is in a cluster already.",
             false => {
                 "Pontoon runs as a service; `pontoon init` creates a cluster, `pontoon join` joins one."
             }
         };
-        return output::print_result(global.output, &status, message);
+        return output::print_result(global.output, status.document(), message);
     }
     join_or_create_cluster(&client, global.output, join, options.up).await
 }
@@ -143,32 +145,37 @@ async fn join_or_create_cluster(
     if let Some(join) = join {
         return cluster::join(client, output, &join).await;
     }
-    let status = client.get("/pontoon/v1/status").await?;
+    let status = client.get_as::<Status>("/pontoon/v1/status").await?;
     let (cluster_cidr, service_cidr) = (options.cluster_cidr, options.service_cidr);
-    if status["cluster"].is_string() {
-        check_pod_range(cluster_cidr.as_deref(), &status["clusterCidr"])?;
-        check_range("--service-cidr", service_cidr.as_deref(), &status["serviceCidr"])?;
-        let (node, role) = (text(&status["node"]), text(&status["role"]));
+    if status.known.cluster.is_some() {
+        check_pod_range(cluster_cidr.as_deref(), status.known.cluster_cidr.as_deref())?;
+        check_range(
+            "--service-cidr",
+            service_cidr.as_deref(),
+            status.known.service_cidr.as_deref(),
+        )?;
+        let node = or_dash(status.known.node.as_ref());
+        let role = or_dash(status.known.role.as_ref());
         let message =
             format!("Pontoon runs as a service; this node ({node}) is a {role} of its cluster.");
-        return output::print_result(output, &status, &message);
+        return output::print_result(output, status.document(), &message);
     }
-    let body = json!({
-        "clusterCidr": cluster_cidr.as_deref().unwrap_or(CLUSTER_CIDR),
-        "serviceCidr": service_cidr.as_deref().unwrap_or(SERVICE_CIDR),
-    });
-    let cluster = client.post("/pontoon/v1/init", &body).await?;
-    output::print_result(output, &cluster, &next_steps(&cluster))?;
+    let body = InitParameters {
+        advertise_addr: None,
+        cluster_cidr: cluster_cidr.unwrap_or_else(|| CLUSTER_CIDR.to_owned()),
+        service_cidr: service_cidr.unwrap_or_else(|| SERVICE_CIDR.to_owned()),
+    };
+    let cluster = client.post_as::<NewCluster>("/pontoon/v1/init", &body).await?;
+    output::print_result(output, cluster.document(), &next_steps(&cluster.known))?;
     if options.daemon.advertise_addr.is_none() && options.daemon.listen_addr.is_none() {
-        cluster::note_other_addresses(&cluster).await;
+        cluster::note_other_addresses(&cluster.known).await;
     }
     Ok(())
 }
 
 /// The message after the creation of a cluster.
-fn next_steps(cluster: &Value) -> String {
-    let (node, token, address) =
-        (text(&cluster["node"]), text(&cluster["workerToken"]), text(&cluster["address"]));
+fn next_steps(cluster: &NewCluster) -> String {
+    let NewCluster { node, worker_token: token, address, .. } = cluster;
     format!(
         "Pontoon runs as a service; this node ({node}) is the first manager of a new cluster.\n\n\
          Next:\n    \

@@ -1,16 +1,17 @@
 //! `pontoon node`.
 
 use http::Method;
+use pontoon_admin_types::cluster::nodes::{NodeList, NodeSummary, Role, RoleOptions};
+use pontoon_admin_types::data::volumes::{Volume, VolumeList};
 use pontoon_http::percent::encode;
 use pontoon_model::names::ANNOTATION_PINS;
 use pontoon_model::stack_volumes::Pins;
-use pontoon_model::tunnel::TunnelLink;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::kube;
 use crate::cli::{NodeCommand, OutputFormat};
 use crate::client::{DaemonClient, explain_not_found};
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable, or_dash};
 
 /// Runs a command on nodes.
 ///
@@ -49,8 +50,8 @@ pub(super) async fn run(
                 &format!("{name} takes pods again"),
             )
         }
-        NodeCommand::Promote { name } => change_role(client, output, &name, "manager").await,
-        NodeCommand::Demote { name } => change_role(client, output, &name, "worker").await,
+        NodeCommand::Promote { name } => change_role(client, output, &name, Role::Manager).await,
+        NodeCommand::Demote { name } => change_role(client, output, &name, Role::Worker).await,
         NodeCommand::Rm { name, force } => {
             let path = format!("/pontoon/v1/nodes/{}?force={force}", encode(&name));
             let response = client.call(Method::DELETE, &path, None).await?;
@@ -61,11 +62,13 @@ pub(super) async fn run(
 
 /// Names the volumes that stay on a drained node, if the user may list them.
 async fn note_volumes(client: &DaemonClient, node: &str) {
-    let Ok(list) = client.get("/pontoon/v1/volumes").await else { return };
-    let stays = |volume: &&Value| volume["node"] == node && volume["replicas"].is_null();
+    let Ok(list) = client.get_as::<VolumeList>("/pontoon/v1/volumes").await else { return };
+    let stays = |volume: &Volume| {
+        volume.node.get().is_some_and(|name| name == node) && volume.replicas.is_none()
+    };
 
-    let volumes = list["volumes"].as_array().into_iter().flatten().filter(stays);
-    let names = Vec::from_iter(volumes.filter_map(|volume| volume["name"].as_str())).join(", ");
+    let volumes = list.known.volumes.into_iter().filter(stays);
+    let names = Vec::from_iter(volumes.filter_map(|volume| volume.name)).join(", ");
     if !names.is_empty() {
         output::note(&format!(
             "these volumes stay on {node}, and evicted pods wait for them: {names}; `pontoon volume \
@@ -90,8 +93,8 @@ async fn note_host_paths(client: &DaemonClient, node: &str) {
 
 /// `pontoon node ls`.
 async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
-    let nodes = client.get("/pontoon/v1/nodes").await?;
-    output::print(output, &nodes, |nodes| {
+    let nodes = client.get_as::<NodeList>("/pontoon/v1/nodes").await?;
+    output::print(output, nodes.document(), |_| {
         let headings = [
             "NAME",
             "STATUS",
@@ -107,33 +110,30 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
             "TUNNEL",
         ];
         let mut table = TextTable::new(&headings).with_wide_columns(6);
-        for node in nodes["nodes"].as_array().into_iter().flatten() {
-            let cells = [
-                "name",
-                "status",
-                "availability",
-                "role",
-                "managerStatus",
-                "version",
-                "address",
-                "pods",
-                "podCidr",
-                "program",
-                "protocol",
-            ];
-            let cell = |name: &str| {
-                // Such as `Ready,DiskPressure`.
-                let pressure = node["pressure"].as_array().filter(|_| name == "status");
-                let words = std::iter::once(&node[name]).chain(pressure.into_iter().flatten());
-                words.map(text).collect::<Vec<_>>().join(",")
-            };
-            let link = serde_json::from_value::<TunnelLink>(node["tunnel"].clone())
-                .ok()
-                .map(|link| link.to_string());
-            table.row(cells.into_iter().map(cell).chain([text(&json!(link))]).collect());
+        for node in &nodes.known.nodes {
+            table.row(cells(node));
         }
         table
     })
+}
+
+fn cells(node: &NodeSummary) -> Vec<String> {
+    // Such as `Ready,DiskPressure`.
+    let status = std::iter::once(&node.status).chain(&node.pressure);
+    vec![
+        node.name.clone(),
+        Vec::from_iter(status.map(String::as_str)).join(","),
+        or_dash(node.availability.as_ref()),
+        node.role.clone(),
+        or_dash(node.manager_status.as_ref()),
+        or_dash(node.version.as_ref()),
+        or_dash(node.address),
+        or_dash(node.pods),
+        or_dash(node.pod_cidr.as_ref()),
+        or_dash(node.program.as_ref()),
+        or_dash(node.protocol),
+        or_dash(node.tunnel.as_ref()),
+    ]
 }
 
 /// `pontoon node promote` and `demote`.
@@ -141,9 +141,9 @@ async fn change_role(
     client: &DaemonClient,
     output: OutputFormat,
     name: &str,
-    role: &str,
+    role: Role,
 ) -> anyhow::Result<()> {
     let path = format!("/pontoon/v1/nodes/{}/role", encode(name));
-    let response: Value = client.post(&path, &json!({ "role": role })).await?;
+    let response = client.post(&path, &json!(RoleOptions { role })).await?;
     output::print_result(output, &response, &format!("{name} becomes a {role}"))
 }

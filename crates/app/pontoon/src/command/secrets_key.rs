@@ -1,12 +1,13 @@
 //! `pontoon secrets-key`: the encryption of Secrets at rest.
 
 use http::Method;
+use pontoon_admin_types::cluster::store::EncryptionStatus;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 
 use crate::cli::{OutputFormat, SecretsKeyCommand};
 use crate::client::DaemonClient;
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable, or_dash};
 
 /// Runs a command on the keys.
 ///
@@ -19,12 +20,12 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         SecretsKeyCommand::Status => {
-            let status = client.get("/pontoon/v1/encryption").await?;
-            output::print(output, &status, table)
+            let status = client.get_as("/pontoon/v1/encryption").await?;
+            output::print(output, status.document(), |_| table(&status.known))
         }
         SecretsKeyCommand::Rotate => {
-            let status = client.post("/pontoon/v1/encryption/rotate", &Value::Null).await?;
-            output::print_result(output, &status, &rotated(&status))
+            let status = client.post_as("/pontoon/v1/encryption/rotate", &Value::Null).await?;
+            output::print_result(output, status.document(), &rotated(&status.known))
         }
         SecretsKeyCommand::Disable => {
             let status = client.post("/pontoon/v1/encryption/disable", &Value::Null).await?;
@@ -43,13 +44,14 @@ pub(super) async fn run(
 }
 
 /// The message after a rotation.
-fn rotated(status: &Value) -> String {
-    let (key, file) = (text(&status["current"]), text(&status["file"]));
+fn rotated(status: &EncryptionStatus) -> String {
+    let key = or_dash(status.current.as_ref());
+    let file = status.file.display();
     let mut message = format!(
         "The key {key} encrypts Secrets from now on; the existing ones follow in the background.\n\
          Copy {file} to a safe place away from the backups: whoever restores a backup needs it, too."
     );
-    if status["keys"].as_array().is_some_and(|keys| keys.len() > 1) {
+    if status.keys.len() > 1 {
         message.push_str(
             "\nWhen `pontoon secrets-key status` shows no Secrets for a former key, `pontoon secrets-key rm KEY` can remove it. \
              Older backups still need it.",
@@ -58,16 +60,19 @@ fn rotated(status: &Value) -> String {
     message
 }
 
-fn table(status: &Value) -> TextTable {
+fn table(status: &EncryptionStatus) -> TextTable {
     let mut table = TextTable::new(&["KEY", "STATE", "CREATED", "SECRETS"]);
-    for key in status["keys"].as_array().into_iter().flatten() {
-        let cells = ["id", "state", "created", "secrets"];
-        table.row(cells.iter().map(|cell| text(&key[*cell])).collect());
+    for key in &status.keys {
+        table.row(vec![
+            key.id.clone(),
+            key.state.clone(),
+            or_dash(key.created),
+            key.secrets.to_string(),
+        ]);
     }
-    let plain = &status["plainSecrets"];
-    if status["current"].is_null() || *plain != 0 {
+    if status.current.is_none() || status.plain_secrets != 0 {
         let [key, state, created] = ["-", "plain text", "-"].map(str::to_owned);
-        table.row(vec![key, state, created, text(plain)]);
+        table.row(vec![key, state, created, status.plain_secrets.to_string()]);
     }
     table
 }

@@ -1,12 +1,13 @@
 //! `pontoon settings`.
 
+use pontoon_admin_types::cluster::nodes::TunnelVerdict;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::settings::{ALL, ENCRYPTION, RELAYS, Setting};
 use serde_json::{Map, Value, json};
 
 use crate::cli::{OutputFormat, SettingsCommand};
 use crate::client::{DaemonClient, is_not_found};
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable};
 
 /// The most findings of each kind that a refusal lists.
 const FINDINGS_MAX: usize = 10;
@@ -49,16 +50,18 @@ pub(super) async fn run(
         output::note("Pods now need VXLAN's port, by default 4789/udp, open between the nodes.");
     }
 
+    let annotations = &namespace["metadata"]["annotations"];
+    let value =
+        |setting: Setting| annotations[setting.annotation()].as_str().unwrap_or(setting.default);
     let describe = |setting: Setting| {
         let Setting { name, help, default, .. } = setting;
-        let value = namespace["metadata"]["annotations"][setting.annotation()].as_str();
-        json!({"name": name, "value": value.unwrap_or(default), "default": default, "description": help})
+        json!({"name": name, "value": value(setting), "default": default, "description": help})
     };
-    output::print(output, &json!({"settings": ALL.map(describe)[..]}), |list| {
+    output::print(output, &json!({"settings": ALL.map(describe)[..]}), |_| {
         let mut table = TextTable::new(&["NAME", "VALUE", "DEFAULT", "DESCRIPTION"]);
-        for setting in list["settings"].as_array().into_iter().flatten() {
-            let cell = |field: &str| summarize(text(&setting[field]));
-            table.row(["name", "value", "default", "description"].map(cell).into());
+        for setting in ALL {
+            let cells = [setting.name, value(setting), setting.default, setting.help];
+            table.row(cells.map(|cell| summarize(cell.to_owned())).into());
         }
         table
     })
@@ -72,27 +75,27 @@ fn is_on(setting: Setting, namespace: &Value) -> bool {
 /// Fails with the diagnosis if encryption would cut nodes off from each other.
 async fn try_tunnel(client: &DaemonClient, allows_relays: bool) -> anyhow::Result<()> {
     let spinner = output::spinner("Trying the tunnel between the nodes");
-    let verdict = match client.post("/pontoon/v1/tunnel-trial", &json!({})).await {
+    let verdict = match client.post_as("/pontoon/v1/tunnel-trial", &json!({})).await {
         Err(error) if is_not_found(&error) => {
-            json!({"warnings": ["the tunnel was not tried: this daemon runs an older version"]})
+            let warning = "skipped the tunnel test, because this daemon runs an older version";
+            TunnelVerdict { warnings: vec![warning.to_owned()], ..TunnelVerdict::default() }
         }
-        verdict => verdict?,
+        verdict => verdict?.known,
     };
     drop(spinner);
 
-    let sentences = |field: &str| {
-        let all = verdict[field].as_array().map_or(&[][..], Vec::as_slice);
+    let sentences = |all: &[String]| {
         let more =
             (all.len() > FINDINGS_MAX).then(|| format!("and {} more", all.len() - FINDINGS_MAX));
-        Vec::from_iter(all.iter().take(FINDINGS_MAX).map(text).chain(more))
+        Vec::from_iter(all.iter().take(FINDINGS_MAX).cloned().chain(more))
     };
-    for warning in sentences("warnings") {
+    for warning in sentences(&verdict.warnings) {
         output::note(&format!("warning: {warning}"));
     }
 
-    let mut faults = sentences("faults");
+    let mut faults = sentences(&verdict.faults);
     if allows_relays {
-        faults.extend(sentences("relayed"));
+        faults.extend(sentences(&verdict.relayed));
     }
     anyhow::ensure!(
         faults.is_empty(),

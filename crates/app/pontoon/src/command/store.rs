@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use http::{Method, header};
 use http_body_util::BodyExt;
 use indicatif::{ProgressBar, ProgressStyle};
+use pontoon_admin_types::cluster::store::{EncryptionStatus, StoreReport};
 use pontoon_backup::{CONFIRMED, Restore};
 use pontoon_daemon::dialects;
 use pontoon_http::full;
@@ -21,7 +22,7 @@ use super::daemon::host_name;
 use super::new_file::NewFile;
 use crate::cli::{Global, OutputFormat, SnapshotCommand, StoreCommand};
 use crate::client::{DaemonClient, error_for_status, request};
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable, or_dash, text};
 
 /// Runs a `pontoon store` command.
 ///
@@ -87,9 +88,10 @@ async fn save(client: &DaemonClient, output: OutputFormat, file: &Path) -> anyho
 
 /// If Secrets are encrypted, says which file a restore needs beside the snapshot.
 async fn remind_of_key(client: &DaemonClient) {
-    let status = client.get("/pontoon/v1/encryption").await.unwrap_or_default();
-    if let Some(key) = status["current"].as_str() {
-        let file = text(&status["file"]);
+    let status =
+        client.get_as::<EncryptionStatus>("/pontoon/v1/encryption").await.unwrap_or_default();
+    if let Some(key) = &status.known.current {
+        let file = status.known.file.display();
         output::note(&format!(
             "The Secrets in the snapshot are encrypted with the key {key}: keep a copy of {file}, too, but in another place."
         ));
@@ -218,7 +220,7 @@ async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
     if problems.is_empty() || matches!(global.output, OutputFormat::Json | OutputFormat::Yaml) {
         output::print_result(global.output, &report, &message)?;
     }
-    verdict(&report, &problems)
+    verdict(report["good"] == true, &problems)
 }
 
 /// `pontoon store verify`: has all managers check their files, and compares the hashes of their
@@ -226,46 +228,43 @@ async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
 async fn verify_managers(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<ExitCode> {
     let spinner =
         output::spinner("the managers are verifying their files and hashing their states …");
-    let report = client.get("/pontoon/v1/store/verify").await?;
+    let report = client.get_as::<StoreReport>("/pontoon/v1/store/verify").await?;
     drop(spinner);
-    let managers = || report["managers"].as_array().into_iter().flatten();
-    output::print(output, &report, |_| {
+    let managers = &report.known.managers;
+    output::print(output, report.document(), |_| {
         // SINCE is the revision to which the state was compacted.
         let headings = ["MANAGER", "LOG", "SNAPSHOTS", "REVISION", "SINCE", "HASH", "PROBLEMS"];
         let mut table = TextTable::new(&headings);
-        for manager in managers() {
-            let size = |name: &str| match manager[name].as_u64() {
-                Some(bytes) => format_size(bytes),
-                None => "-".to_owned(),
-            };
-            let mut row = vec![text(&manager["name"]), size("logBytes"), size("snapshotBytes")];
-            let columns = ["revision", "compactRevision", "hash"];
-            row.extend(columns.iter().map(|name| text(&manager[*name])));
-            row.push(manager["problems"].as_array().map_or(0, Vec::len).to_string());
-            table.row(row);
+        for manager in managers {
+            table.row(vec![
+                manager.name.clone(),
+                or_dash(manager.log_bytes.map(format_size)),
+                or_dash(manager.snapshot_bytes.map(format_size)),
+                or_dash(manager.revision),
+                or_dash(manager.compact_revision),
+                or_dash(manager.hash.as_ref()),
+                manager.problems.len().to_string(),
+            ]);
         }
         table
     })?;
     let mut problems = Vec::new();
-    for manager in managers() {
-        let manager_problems = manager["problems"].as_array().into_iter().flatten();
-        problems.extend(
-            manager_problems
-                .map(|problem| format!("{}: {}", text(&manager["name"]), text(problem))),
-        );
+    for manager in managers {
+        let name = &manager.name;
+        problems.extend(manager.problems.iter().map(|problem| format!("{name}: {problem}")));
     }
-    if report["copiesAgree"] != true {
+    if !report.known.copies_agree {
         problems.push(
             "the managers' states differ: let those with another HASH than the majority leave and join again"
                 .to_owned(),
         );
     }
-    verdict(&report, &problems)
+    verdict(report.known.good, &problems)
 }
 
 /// Returns success, or an error with the problems.
-fn verdict(report: &Value, problems: &[String]) -> anyhow::Result<ExitCode> {
-    if report["good"] == true {
+fn verdict(is_good: bool, problems: &[String]) -> anyhow::Result<ExitCode> {
+    if is_good {
         return Ok(ExitCode::SUCCESS);
     }
     bail!("the verification found problems:\n  {}", problems.join("\n  "))

@@ -12,13 +12,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use serde_json::{Value, json};
+use pontoon_admin_types::cluster::status::Status;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use super::install::{EnvironmentFile, Layout, copy_binary, require_root, systemd};
 use crate::binaries::Binaries;
 use crate::cli::{self, Global};
 use crate::client::DaemonClient;
-use crate::output::{self, note, text};
+use crate::output::{self, note};
 
 /// The interval of health checks of the new daemon.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,13 +60,13 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
     let status = match get_with_timeout(&client, "/pontoon/v1/status").await {
         // A broken daemon may be the reason for the rollback. Then there is nothing to compare
         // with.
-        Err(_) if options.rollback && !options.all => Value::Null,
+        Err(_) if options.rollback && !options.all => Status::default(),
         status => status.context(
             "get this node's status; if its daemon does not run, use `install` instead of `upgrade`",
         )?,
     };
     compatible::check(&next.0, &version, &settings, &status)?;
-    let this_node = status["node"].as_str().unwrap_or("this node").to_owned();
+    let this_node = status.node.as_deref().unwrap_or("this node").to_owned();
     let (nodes, foreign) = match options.all {
         true => rolling::plan(&client, &binaries).await?,
         false => (vec![this_node.clone()], BTreeMap::new()),
@@ -163,7 +165,7 @@ async fn install_and_restart(
     binary: &Path,
     layout: &Layout,
     client: &DaemonClient,
-    before: &Value,
+    before: &Status,
     version: Option<&str>,
 ) -> anyhow::Result<()> {
     if compatible::accepts(binary, &["install"]).is_err() {
@@ -203,12 +205,12 @@ async fn install_and_restart(
     bail!("the node is not healthy after {} s: {problem}", waited.as_secs())
 }
 
-/// The status, once a manager knows the cluster's problems; null if the daemon does not answer.
-async fn diagnosed_status(client: &DaemonClient) -> Value {
-    let mut status = Value::Null;
+/// The status, once a manager knows the cluster's problems; empty if the daemon does not answer.
+async fn diagnosed_status(client: &DaemonClient) -> Status {
+    let mut status = Status::default();
     for _ in 0..CHECKS_MAX {
         status = get_with_timeout(client, "/pontoon/v1/status").await.unwrap_or_default();
-        if status["diagnosed"] != false || status["problem"].is_string() {
+        if status.diagnosed != Some(false) || status.problem.is_some() {
             break;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -220,42 +222,47 @@ async fn diagnosed_status(client: &DaemonClient) -> Value {
 ///
 /// # Errors
 /// When it does not answer in time, or returns an error.
-pub(super) async fn get_with_timeout(client: &DaemonClient, path: &str) -> anyhow::Result<Value> {
-    tokio::time::timeout(REQUEST_TIMEOUT, client.get(path))
-        .await
-        .context("the daemon does not answer")?
+pub(super) async fn get_with_timeout<T: DeserializeOwned>(
+    client: &DaemonClient,
+    path: &str,
+) -> anyhow::Result<T> {
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, client.get(path)).await;
+    let response = response.context("the daemon does not answer")??;
+    T::deserialize(&response).context("read the daemon's response")
 }
 
 /// The first health problem in the status `now` that did not exist in the status `before`.
-fn new_problem(before: &Value, now: &Value, version: Option<&str>) -> Option<String> {
-    if version.is_some_and(|version| now["version"] != version) {
-        return Some(format!("the daemon still has version {}", text(&now["version"])));
+fn new_problem(before: &Status, now: &Status, version: Option<&str>) -> Option<String> {
+    if version.is_some_and(|version| now.version != version) {
+        return Some(format!("the daemon still has version {}", now.version));
     }
-    if before["cluster"].is_string() && now["cluster"] != before["cluster"] {
+    if before.cluster.is_some() && now.cluster != before.cluster {
         return Some("the node is not in its cluster".to_owned());
     }
-    if now["leader"] == "none" {
+    if now.leader.as_deref() == Some("none") {
         return Some("the node has no leader".to_owned());
     }
-    if now["ready"] == false && before["ready"] != false {
-        let waits_for = now["waitsFor"].as_array().into_iter().flatten().map(text);
-        return Some(waits_for.collect::<Vec<_>>().join("; "));
+    if now.ready.get() == Some(&false) && before.ready.get() != Some(&false) {
+        return Some(now.waits_for.as_deref().unwrap_or_default().join("; "));
     }
-    if now["diagnosed"] == false && before["diagnosed"] != false {
+    if now.diagnosed == Some(false) && before.diagnosed != Some(false) {
         return Some("the manager has not diagnosed the cluster yet".to_owned());
     }
     own_problem(now).filter(|_| own_problem(before).is_none()).map(str::to_owned)
 }
 
 /// The problem in a status, without that of the backups: the restart itself can fail a backup.
-fn own_problem(status: &Value) -> Option<&str> {
-    let (all, backups) = (status["problem"].as_str()?, status["backups"]["problem"].as_str());
+fn own_problem(status: &Status) -> Option<&str> {
+    let all = status.problem.as_deref()?;
+    let backups = status.backups.as_ref().and_then(|backups| backups.problem.as_deref());
     let own = backups.and_then(|backups| all.strip_suffix(backups)).unwrap_or(all);
     Some(own.trim_end_matches("; ")).filter(|own| !own.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -274,10 +281,11 @@ mod tests {
     #[test]
     fn a_node_must_be_as_healthy_as_before() {
         let before = json!({ "version": "1", "cluster": "c", "leader": "a", "problem": null });
+        let before: Status = serde_json::from_value(before).unwrap();
         let with_field = |name: &str, value: Value| {
             let mut now = json!({ "version": "2", "cluster": "c", "leader": "b", "problem": null });
             now[name] = value;
-            now
+            serde_json::from_value::<Status>(now).unwrap()
         };
         assert_eq!(new_problem(&before, &with_field("leader", json!("b")), Some("2")), None);
         for (name, value) in [

@@ -76,8 +76,8 @@ pub struct Status {
     /// The protocol version that the managers have agreed on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_protocol: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub secrets_encrypted: Option<bool>,
+    #[serde(skip_serializing_if = "is_omitted")]
+    pub secrets_encrypted: Omittable<bool>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
     pub backups: Option<BackupOverview>,
     #[serde(skip_serializing_if = "is_omitted")]

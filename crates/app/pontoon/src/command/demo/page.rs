@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
+use pontoon_admin_types::services::dashboard::SignInLink;
 use pontoon_machine::Machine;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -9,15 +10,15 @@ use tokio::sync::oneshot;
 use crate::client::DaemonClient;
 use crate::command::machine::progress;
 use crate::command::page::LINKS;
-use crate::output::text;
 
 /// Prints a link to the page on this machine. Unless the demo is `unattended`, waits until the user
 /// has opened it.
 pub(super) async fn invite(machine: &Machine, unattended: bool) -> anyhow::Result<()> {
-    let link = DaemonClient::new(&machine.run_dir()).post(LINKS, &json!({})).await?;
+    let link =
+        DaemonClient::new(&machine.run_dir()).post_as::<SignInLink>(LINKS, &json!({})).await?;
     progress(&format!(
         "watch the cluster in a browser on this computer, and accept the cluster's certificate:\n\n    {}\n",
-        text(&link["url"])
+        link.known.url
     ));
     if unattended || !io::stdin().is_terminal() {
         return Ok(());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::paths::fold;
 use pontoon_diagnosis::words::clause;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::cli::OutputFormat;
 use crate::client::DaemonClient;
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable, or_dash, text};
 
 /// The check that has all paths in JSON.
 const CHECK: &str = "paths";
@@ -26,8 +27,8 @@ struct Path<'s> {
 }
 
 /// An empty survey if the server is not a member, or its daemon measures no paths.
-pub(super) async fn survey(client: &DaemonClient, status: &Value) -> PathSurvey {
-    if status["paths"].as_object().is_none_or(serde_json::Map::is_empty) {
+pub(super) async fn survey(client: &DaemonClient, status: &Status) -> PathSurvey {
+    if status.paths.as_ref().is_none_or(BTreeMap::is_empty) {
         return PathSurvey::default();
     }
 
@@ -132,7 +133,6 @@ impl Path<'_> {
 
     fn cells(&self) -> Vec<String> {
         let status = self.status;
-        let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
         let relay = status.relay.as_ref().map(|relay| format!(" via {relay}")).unwrap_or_default();
         let remark = if status.is_narrow { " (narrow)" } else { "" };
         // The state is that of VXLAN, and a route is direct only while its own probes pass.
@@ -148,7 +148,7 @@ impl Path<'_> {
             format!("{}{relay}", text(&json!(status.route))),
             or_dash(status.round_trip_ms.map(|millis| format!("{millis:.1} ms"))),
             or_dash(status.mtu.map(|mtu| format!("{mtu}{remark}"))),
-            or_dash(status.address.map(|address| address.to_string())),
+            or_dash(status.address),
         ]
     }
 }

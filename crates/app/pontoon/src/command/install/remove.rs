@@ -4,6 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use clap::Parser;
+use pontoon_admin_types::cluster::membership::LeaveParameters;
+use pontoon_admin_types::cluster::nodes::NodeList;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::DaemonConfig;
 use pontoon_daemon::daemon::Daemon;
 use pontoon_machine::has_local_machines;
@@ -100,7 +103,7 @@ fn remove_installed(layout: &Layout) -> anyhow::Result<()> {
 /// Stops the pods and leaves the cluster. A single-node cluster is kept, because leaving would
 /// delete its state; its ID is returned then.
 async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Result<Option<String>> {
-    let status = match get_with_timeout(client, "/pontoon/v1/status").await {
+    let status: Status = match get_with_timeout(client, "/pontoon/v1/status").await {
         Err(error) if options.force => {
             note(&format!("Stopping the daemon anyway: {error:#}"));
             return Ok(None);
@@ -109,9 +112,9 @@ async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Resul
             "get this node's status; nothing was removed yet, and --force continues anyway",
         )?,
     };
-    let Some(cluster) = status["cluster"].as_str() else { return Ok(None) };
-    let is_only_manager =
-        status["role"] == "manager" && status["managers"].as_array().map(Vec::len) == Some(1);
+    let Some(cluster) = status.cluster.as_deref() else { return Ok(None) };
+    let is_only_manager = status.role.as_deref() == Some("manager")
+        && status.managers.as_ref().map(Vec::len) == Some(1);
     let is_alone = is_only_manager
         && match is_only_node(client).await {
             // For example, its log is damaged. Keep the state.
@@ -125,7 +128,8 @@ async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Resul
         return Ok(Some(cluster.to_owned()));
     }
     let spinner = output::spinner("leaving the cluster …");
-    let response = client.post("/pontoon/v1/leave", &json!({ "force": options.force })).await;
+    let response =
+        client.post("/pontoon/v1/leave", &json!(LeaveParameters { force: options.force })).await;
     drop(spinner);
     response.context("leave the cluster; nothing was removed yet, and --force continues anyway")?;
     Ok(None)
@@ -133,8 +137,8 @@ async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Resul
 
 /// Whether this node, a manager, is the only node.
 async fn is_only_node(client: &DaemonClient) -> anyhow::Result<bool> {
-    let nodes = client.get("/pontoon/v1/nodes").await?;
-    Ok(nodes["nodes"].as_array().is_none_or(|nodes| nodes.len() <= 1))
+    let nodes = client.get_as::<NodeList>("/pontoon/v1/nodes").await?;
+    Ok(nodes.known.nodes.len() <= 1)
 }
 
 /// The daemon's configuration, which says what must be cleaned up.

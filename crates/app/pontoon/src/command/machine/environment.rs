@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_machine::{Machine, MachineError, MachineState, shell_quoted};
 use serde_json::{Map, Value, json};
 
@@ -65,7 +66,7 @@ async fn local(machine: &Machine) -> anyhow::Result<(String, Option<PathBuf>)> {
     if machine.state() != MachineState::Running {
         return Err(MachineError::Stopped(machine.name.clone()).into());
     }
-    let status = DaemonClient::new(&machine.run_dir()).get("/pontoon/v1/status").await?;
+    let status = DaemonClient::new(&machine.run_dir()).get_as("/pontoon/v1/status").await?.known;
     let kubeconfig = std::path::absolute(machine.host_data_dir().join("admin.kubeconfig"));
     let kubeconfig = kubeconfig.context("find the current directory")?;
     let is_worker = explain_worker(&machine.name, &status);
@@ -73,8 +74,8 @@ async fn local(machine: &Machine) -> anyhow::Result<(String, Option<PathBuf>)> {
 }
 
 /// Whether the node is a worker, which has no Kubernetes API; says so.
-pub(super) fn explain_worker(name: &str, status: &Value) -> bool {
-    let is_worker = status["role"] == "worker";
+pub(super) fn explain_worker(name: &str, status: &Status) -> bool {
+    let is_worker = status.role.as_deref() == Some("worker");
     if is_worker {
         note(&format!("{name} is a worker: KUBECONFIG stays as it is; use that of a manager"));
     }

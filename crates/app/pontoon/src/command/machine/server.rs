@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_files::write_private;
 use pontoon_machine::{SshDestination, SshMachine, shell_quoted};
 use pontoon_units::format_size;
@@ -217,7 +218,7 @@ fn run_pontoon(machine: &SshMachine, words: &str) -> anyhow::Result<String> {
 }
 
 /// The status of the server's node.
-fn status(machine: &SshMachine) -> anyhow::Result<Value> {
+fn status(machine: &SshMachine) -> anyhow::Result<Status> {
     let status = run_pontoon(machine, "status --output json")?;
     serde_json::from_str(&status).context("read the status of the server's node")
 }
@@ -271,7 +272,7 @@ pub(super) fn remove(machine: &SshMachine, options: &MachineRemoval) -> anyhow::
 
 /// Lets the node leave its cluster, if it is in one.
 fn leave(machine: &SshMachine, force: &str) -> anyhow::Result<()> {
-    if status(machine)?["cluster"].is_null() {
+    if status(machine)?.cluster.is_none() {
         return Ok(());
     }
     run_pontoon(machine, &format!("leave{force}")).map(drop)
@@ -283,7 +284,7 @@ pub(super) async fn environment(machine: &SshMachine) -> anyhow::Result<(String,
     let status = status(machine).with_context(|| format!("reach {}", machine.name))?;
     machine.forward_socket().await?;
     let socket = socket_url(&machine.local_socket());
-    if status["cluster"].is_null() {
+    if status.cluster.is_none() {
         note(&format!(
             "{0} is in no cluster yet; for kubectl, run `pontoon machine env {0}` again when it is",
             machine.name

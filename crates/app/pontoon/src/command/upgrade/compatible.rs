@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, bail};
-use serde_json::Value;
+use pontoon_admin_types::cluster::status::Status;
 
 use crate::command::install::EnvironmentFile;
 
@@ -17,7 +17,7 @@ pub(super) fn check(
     binary: &Path,
     version: &str,
     settings: &EnvironmentFile,
-    status: &Value,
+    status: &Status,
 ) -> anyhow::Result<()> {
     let options = settings.options();
     let arguments: Vec<&str> =
@@ -28,7 +28,7 @@ pub(super) fn check(
         )
     })?;
     // The status of a worker has none, because workers do not use the managers' protocol.
-    let protocol = status["clusterProtocol"].as_u64().unwrap_or(1);
+    let protocol = status.cluster_protocol.unwrap_or(1);
     if protocol > 1 && accepts(binary, &["daemon", &format!("--protocol={protocol}")]).is_err() {
         bail!(
             "the managers have agreed on protocol version {protocol}, which pontoon {version} does not support, so it cannot \
@@ -58,8 +58,6 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
-    use serde_json::json;
-
     use super::*;
     use crate::command::install::Layout;
 
@@ -78,16 +76,17 @@ mod tests {
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         fs::create_dir_all(root.path().join("etc/default")).unwrap();
         let layout = Layout::new(root.path(), Path::new("/usr/local"));
-        let check = |options: &str, status: Value| {
+        let check = |options: &str, cluster_protocol: Option<u32>| {
+            let status = Status { cluster_protocol, ..Status::default() };
             let text = format!("PONTOON_OPTIONS=\"{options}\"\n");
             fs::write(root.path().join("etc/default/pontoon"), text).unwrap();
             check(&binary, "0.1.0", &EnvironmentFile::read(&layout).unwrap(), &status)
         };
-        check("--node-name=a", json!({ "clusterProtocol": 1 })).unwrap();
-        check("", Value::Null).unwrap();
-        let refused = format!("{:#}", check("--max-pods=9", Value::Null).unwrap_err());
+        check("--node-name=a", Some(1)).unwrap();
+        check("", None).unwrap();
+        let refused = format!("{:#}", check("--max-pods=9", None).unwrap_err());
         assert!(refused.contains("/etc/default/pontoon") && refused.contains("'--max-pods=9'"));
-        let refused = check("", json!({ "clusterProtocol": 2 })).unwrap_err().to_string();
+        let refused = check("", Some(2)).unwrap_err().to_string();
         assert!(refused.contains("version 2") && refused.contains("backup"), "{refused}");
     }
 }

@@ -12,16 +12,16 @@ use futures::TryStreamExt;
 use http::Method;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use pontoon_admin_types::cluster::nodes::{NodeList, NodeSummary, UpgradeProgress};
+use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_http::Body;
 use pontoon_http::percent::encode;
 use pontoon_units::format_span;
-use serde_json::Value;
 use tokio_util::io::ReaderStream;
 
 use super::get_with_timeout;
 use crate::binaries::{Binaries, is_own};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
-use crate::output::text;
 
 /// The interval of checks of another node's upgrade.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,22 +36,22 @@ pub(super) async fn plan(
     client: &DaemonClient,
     binaries: &Binaries,
 ) -> anyhow::Result<(Vec<String>, BTreeMap<String, PathBuf>)> {
-    let nodes = client.get("/pontoon/v1/nodes").await?;
+    let nodes = client.get_as::<NodeList>("/pontoon/v1/nodes").await?.known;
     Ok((upgrade_order(&nodes)?, foreign_binaries(&nodes, binaries)?))
 }
 
 fn foreign_binaries(
-    nodes: &Value,
+    nodes: &NodeList,
     binaries: &Binaries,
 ) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let mut foreign = BTreeMap::new();
-    for node in nodes["nodes"].as_array().into_iter().flatten() {
+    for node in &nodes.nodes {
         // Earlier versions do not list it.
-        let Some(architecture) = node["architecture"].as_str().filter(|it| !is_own(it)) else {
+        let Some(architecture) = node.architecture.as_deref().filter(|it| !is_own(it)) else {
             continue;
         };
 
-        let name = text(&node["name"]);
+        let name = node.name.clone();
         let Some(file) = binaries.find(architecture) else {
             bail!(
                 "{name} needs a binary for {architecture}, so no node was upgraded: give a file for \
@@ -64,14 +64,15 @@ fn foreign_binaries(
 }
 
 /// Managers first, because new workers may need new managers. The leader is the last manager.
-fn upgrade_order(nodes: &Value) -> anyhow::Result<Vec<String>> {
+fn upgrade_order(nodes: &NodeList) -> anyhow::Result<Vec<String>> {
     let mut order = Vec::new();
-    for node in nodes["nodes"].as_array().into_iter().flatten() {
-        let name = text(&node["name"]);
+    for node in &nodes.nodes {
+        let name = node.name.clone();
         if !keeps_pods(node) {
             bail!("{name} is not ready; all nodes must be ready for an upgrade of the cluster");
         }
-        let rank = match (node["role"] == "manager", node["managerStatus"] == "Leader") {
+        let rank = match (node.role == "manager", node.manager_status.as_deref() == Some("Leader"))
+        {
             (true, false) => 0,
             (true, true) => 1,
             (false, _) => 2,
@@ -84,9 +85,9 @@ fn upgrade_order(nodes: &Value) -> anyhow::Result<Vec<String>> {
 
 /// Whether the node can run pods. It does not have to take new ones: an upgrade does not wait until
 /// someone opens the node's firewall.
-fn keeps_pods(node: &Value) -> bool {
+fn keeps_pods(node: &NodeSummary) -> bool {
     // The first release does not report `keepsPods`.
-    node["status"] == "Ready" || node["keepsPods"] == true
+    node.status == "Ready" || node.keeps_pods
 }
 
 /// Uploads the binary to another node, which upgrades itself, and waits until the node is ready.
@@ -110,7 +111,7 @@ pub(super) async fn upgrade_node(
     for _ in 0..CHECKS_MAX {
         tick.tick().await;
         if !has_ended {
-            let progress = match get_with_timeout(client, &path).await {
+            let progress: UpgradeProgress = match get_with_timeout(client, &path).await {
                 Ok(progress) => progress,
                 // This is a downgrade to the first release, which has no such request: it runs now.
                 Err(error) if is_not_found(&error) => {
@@ -120,8 +121,8 @@ pub(super) async fn upgrade_node(
                 // The daemon is restarting.
                 Err(_) => continue,
             };
-            has_ended = progress["running"] == false;
-            let output = text(&progress["said"]);
+            has_ended = !progress.running;
+            let output = progress.said.unwrap_or_default();
             // The node runs `pontoon upgrade --output json`, whose result has this field.
             let has_succeeded = output.contains("\"to\":");
             if has_ended && !has_succeeded {
@@ -145,12 +146,14 @@ fn reason<'a>(output: &'a str, node: &str) -> &'a str {
 }
 
 /// Whether the node is ready, apart from what it waited for `before` the upgrade.
-async fn is_ready(client: &DaemonClient, node: &str, before: &[Value]) -> bool {
-    let Ok(nodes) = get_with_timeout(client, "/pontoon/v1/nodes").await else { return false };
-    let mut nodes = nodes["nodes"].as_array().into_iter().flatten();
-    let node_entry = nodes.find(|entry| entry["name"] == node);
-    let is_ready =
-        node_entry.is_some_and(|node| keeps_pods(node) && node["managerStatus"] != "Unreachable");
+async fn is_ready(client: &DaemonClient, node: &str, before: &[String]) -> bool {
+    let Ok(list) = get_with_timeout::<NodeList>(client, "/pontoon/v1/nodes").await else {
+        return false;
+    };
+    let node_entry = list.nodes.iter().find(|entry| entry.name == node);
+    let is_ready = node_entry.is_some_and(|node| {
+        keeps_pods(node) && node.manager_status.as_deref() != Some("Unreachable")
+    });
     let conditions = waits_for(client, node).await;
     is_ready
         && conditions
@@ -158,15 +161,15 @@ async fn is_ready(client: &DaemonClient, node: &str, before: &[Value]) -> bool {
 }
 
 /// What the node is waiting for, such as raft replication or pods. `None` if it does not answer.
-async fn waits_for(client: &DaemonClient, node: &str) -> Option<Vec<Value>> {
+async fn waits_for(client: &DaemonClient, node: &str) -> Option<Vec<String>> {
     let path = format!("/pontoon/v1/nodes/{}/ready", encode(node));
-    let readiness = get_with_timeout(client, &path).await.ok()?;
-    Some(readiness["waitsFor"].as_array().cloned().unwrap_or_default())
+    let readiness: NodeReadiness = get_with_timeout(client, &path).await.ok()?;
+    Some(readiness.waits_for)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -175,6 +178,7 @@ mod tests {
         let binaries = Binaries::read(&["/proc/self/exe".into()]).unwrap();
         let with = |architecture: Value| {
             let nodes = json!({"nodes": [{"name": "pi", "architecture": architecture}]});
+            let nodes = serde_json::from_value(nodes).unwrap();
             foreign_binaries(&nodes, &binaries).map_err(|error| error.to_string())
         };
         assert_eq!(with(json!(std::env::consts::ARCH)), Ok(BTreeMap::new()));
@@ -193,16 +197,17 @@ mod tests {
     #[test]
     fn managers_go_first_and_the_leader_last_of_them() {
         let node = |name: &str, role: &str, manager_status: Value| json!({ "name": name, "role": role, "managerStatus": manager_status, "status": "Ready" });
-        let mut nodes = json!({ "nodes": [
+        let nodes = json!({ "nodes": [
             node("a", "worker", Value::Null),
             node("b", "manager", json!("Leader")),
             node("c", "manager", json!("Reachable")),
             node("d", "manager", json!("Reachable")),
         ]});
+        let mut nodes: NodeList = serde_json::from_value(nodes).unwrap();
         assert_eq!(upgrade_order(&nodes).unwrap(), ["c", "d", "b", "a"]);
-        nodes["nodes"][0]["status"] = json!("NotReady");
+        nodes.nodes[0].status = "NotReady".to_owned();
         assert!(upgrade_order(&nodes).unwrap_err().to_string().contains("a is not ready"));
-        nodes["nodes"][0]["keepsPods"] = json!(true);
+        nodes.nodes[0].keeps_pods = true;
         assert_eq!(upgrade_order(&nodes).unwrap(), ["c", "d", "b", "a"]);
     }
 }
