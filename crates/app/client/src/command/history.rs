@@ -1,8 +1,11 @@
 //! `pontoon problems` and `pontoon changes`.
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::services::history::{
+    ChangeList, ListedProblem, ListedSubject, ProblemList,
+};
 use pontoon_http::percent::encode;
-use serde_json::Value;
+use serde_json::json;
 
 use crate::cli::{Global, HistoryOptions, OutputFormat};
 use crate::client::DaemonClient;
@@ -10,81 +13,95 @@ use crate::output::{self, TextTable, age, text};
 
 const CHANGES_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 
-/// Prints a list as a table, or says that it is empty.
-async fn print(
-    global: &Global,
-    options: &HistoryOptions,
-    (list, since): (&str, Option<Timestamp>),
-    table: impl FnOnce(&[Value]) -> TextTable,
-) -> anyhow::Result<()> {
+fn path(list: &str, options: &HistoryOptions, since: Option<Timestamp>) -> String {
     let given =
         [options.namespace.clone(), options.name.clone(), since.map(|time| time.to_string())];
     let [namespace, name, time] = given.map(|value| encode(&value.unwrap_or_default()));
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    let all = client
-        .get(&format!("/pontoon/v1/{list}?namespace={namespace}&name={name}&since={time}"))
-        .await?;
-
-    let rows = all[list].as_array().map_or(&[][..], Vec::as_slice);
-    if rows.is_empty() && matches!(global.output, OutputFormat::Table | OutputFormat::Wide) {
-        // An outdated empty list must not read as an all-clear.
-        if let Some(warning) = all["warning"].as_str() {
-            anyhow::bail!("{warning}");
-        }
-        let when = since.map_or("now; --since lists earlier ones".to_owned(), |time| {
-            format!("since {time:.0}")
-        });
-        return Ok(output::print_line(&format!("no {list} {when}"))?);
-    }
-    output::print(global.output, &all, |_| table(rows))
+    format!("/pontoon/v1/{list}?namespace={namespace}&name={name}&since={time}")
 }
 
-fn name(row: &Value) -> String {
-    match text(&row["kind"]).as_str() {
-        kind @ ("Node" | "Stack") => format!("{} {}", kind.to_lowercase(), text(&row["title"])),
-        "PersistentVolumeClaim" => format!("volume {}", text(&row["title"])),
-        _ => text(&row["title"]),
+fn is_table(output: OutputFormat) -> bool {
+    matches!(output, OutputFormat::Table | OutputFormat::Wide)
+}
+
+fn print_empty(list: &str, since: Option<Timestamp>) -> anyhow::Result<()> {
+    let when = since
+        .map_or("now; --since lists earlier ones".to_owned(), |time| format!("since {time:.0}"));
+    Ok(output::print_line(&format!("no {list} {when}"))?)
+}
+
+fn name(ListedSubject { kind, title, .. }: &ListedSubject) -> String {
+    match kind.as_str() {
+        "Node" | "Stack" => format!("{} {title}", kind.to_lowercase()),
+        "PersistentVolumeClaim" => format!("volume {title}"),
+        _ => title.clone(),
     }
 }
 
 pub(super) async fn problems(global: &Global, options: &HistoryOptions) -> anyhow::Result<()> {
-    let table = |problems: &[Value]| {
-        let headings = ["NAMESPACE", "NAME", "PROBLEM", "BEGAN", "STATE", "CAUSE", "KIND", "SINCE"];
-        let (mut table, now) = (TextTable::new(&headings).with_wide_columns(2), Timestamp::now());
-        for problem in problems {
-            let end = problem["ended"].as_str().and_then(|time| time.parse().ok());
-            let state = match end {
-                Some(end) => format!("over after {}", age(&problem["since"], end)),
-                None if problem["isRecovering"] == true => "recovering".to_owned(),
-                None if problem["silencedUntil"].is_string() => "silenced".to_owned(),
-                None => text(&problem["severity"]),
-            };
-            let [namespace, verdict, cause, kind, since] =
-                ["namespace", "verdict", "cause", "kind", "since"]
-                    .map(|field| text(&problem[field]));
-            // A problem that could not be recorded may have only the time of this request.
-            let began = match problem["id"] == 0 && problem["since"] == problem["opened"] {
-                true => "unknown".to_owned(),
-                false => format!("{} ago", age(&problem["since"], now)),
-            };
-            table.row(vec![namespace, name(problem), verdict, began, state, cause, kind, since]);
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    let list = client.get_as::<ProblemList>(&path("problems", options, options.since)).await?;
+    if list.known.problems.is_empty() && is_table(global.output) {
+        // An outdated empty list must not read as an all-clear.
+        if let Some(warning) = &list.known.warning {
+            anyhow::bail!("{warning}");
         }
-        table
-    };
-    print(global, options, ("problems", options.since), table).await
+        return print_empty("problems", options.since);
+    }
+    output::print(global.output, list.document(), |_| problem_table(&list.known.problems))
+}
+
+fn problem_table(problems: &[ListedProblem]) -> TextTable {
+    let headings = ["NAMESPACE", "NAME", "PROBLEM", "BEGAN", "STATE", "CAUSE", "KIND", "SINCE"];
+    let mut table = TextTable::new(&headings).with_wide_columns(2);
+    let now = Timestamp::now();
+    for problem in problems {
+        let since = json!(problem.since);
+        let state = match problem.ended {
+            Some(end) => format!("over after {}", age(&since, end)),
+            None if problem.is_recovering => "recovering".to_owned(),
+            None if problem.silenced_until.is_some() => "silenced".to_owned(),
+            None => problem.severity.clone(),
+        };
+        // A problem that could not be recorded may have only the time of this request.
+        let began = match problem.id == 0 && problem.since == Some(problem.opened) {
+            true => "unknown".to_owned(),
+            false => format!("{} ago", age(&since, now)),
+        };
+        table.row(vec![
+            problem.subject.namespace.clone(),
+            name(&problem.subject),
+            problem.verdict.clone(),
+            began,
+            state,
+            problem.cause.clone(),
+            problem.subject.kind.clone(),
+            text(&since),
+        ]);
+    }
+    table
 }
 
 pub(super) async fn changes(global: &Global, options: &HistoryOptions) -> anyhow::Result<()> {
-    let table = |changes: &[Value]| {
+    let since = options.since.unwrap_or_else(|| Timestamp::now() - CHANGES_DEFAULT);
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    let list = client.get_as::<ChangeList>(&path("changes", options, Some(since))).await?;
+    if list.known.changes.is_empty() && is_table(global.output) {
+        return print_empty("changes", Some(since));
+    }
+
+    output::print(global.output, list.document(), |_| {
         let mut table =
             TextTable::new(&["TIME", "NAMESPACE", "NAME", "CHANGE", "KIND"]).with_wide_columns(1);
-        for change in changes {
-            let [at, namespace, what, kind] =
-                ["at", "namespace", "what", "kind"].map(|field| text(&change[field]));
-            table.row(vec![at, namespace, name(change), what, kind]);
+        for change in &list.known.changes {
+            table.row(vec![
+                change.at.to_string(),
+                change.subject.namespace.clone(),
+                name(&change.subject),
+                change.what.clone(),
+                change.subject.kind.clone(),
+            ]);
         }
         table
-    };
-    let since = options.since.unwrap_or_else(|| Timestamp::now() - CHANGES_DEFAULT);
-    print(global, options, ("changes", Some(since)), table).await
+    })
 }

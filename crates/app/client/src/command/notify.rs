@@ -5,15 +5,19 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use http::Method;
 use jiff::Timestamp;
+use pontoon_admin_types::services::alerts::{
+    ChannelList, ListedChannel, NewSilence, Silence, SilenceList,
+};
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::secret;
 use crate::cli::{
     ChannelName, Global, NewChannel, NotifyCommand, NotifyOptions, OutputFormat, SilenceSubject,
 };
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, Whole};
 use crate::output::{self, TextTable, age, text};
 
 const CHANNELS: &str = "/pontoon/v1/channels";
@@ -93,16 +97,10 @@ async fn add(client: &DaemonClient, output: OutputFormat, new: NewChannel) -> an
     output::print_result(output, &result, &format!("the channel {} {effect}{tested}", channel.name))
 }
 
-fn items<'v>(list: &'v Value, field: &str) -> &'v [Value] {
-    list[field].as_array().map_or(&[], Vec::as_slice)
-}
-
 /// What a silence is about.
-fn silenced(silence: &Value) -> String {
-    let name = silence["name"].as_str().unwrap_or("everything");
-    silence["namespace"]
-        .as_str()
-        .map_or(name.to_owned(), |namespace| format!("{name} in {namespace}"))
+fn silenced(silence: &Silence) -> String {
+    let name = silence.name.as_deref().unwrap_or("everything");
+    silence.namespace.as_ref().map_or(name.to_owned(), |namespace| format!("{name} in {namespace}"))
 }
 
 async fn list(
@@ -110,6 +108,7 @@ async fn list(
     output: OutputFormat,
     namespace: Option<&str>,
 ) -> anyhow::Result<()> {
+    // Filter the raw JSON, so that `--output json` keeps the fields of a newer manager.
     let mut all = client.get(CHANNELS).await?;
     all["silences"] = client.get(SILENCES).await?["silences"].take();
     for field in ["channels", "silences"] {
@@ -118,47 +117,49 @@ async fn list(
         }
     }
 
-    output::print(output, &all, |all| {
-        let (mut table, now) = (
-            TextTable::new(&["NAME", "TYPE", "TO", "ABOUT", "LAST SENT", "STATE"]),
-            Timestamp::now(),
-        );
-        for channel in items(all, "channels") {
-            let state = match (channel["invalid"].as_str(), channel.get("failure")) {
-                (Some(why), _) => format!("invalid: {why}"),
-                (_, Some(it)) => {
-                    format!("failing for {}: {}", age(&it["since"], now), text(&it["message"]))
-                }
-                _ => channel["refused"]
-                    .as_str()
-                    .map_or("ok".to_owned(), |who| format!("refused: {who}")),
-            };
-            let logs = if channel["logs"] == true { ", with logs" } else { "" };
-            let live = if channel["deployments"] == true { ", with deployments" } else { "" };
-            let [name, kind, target] =
-                ["name", "type", "target"].map(|field| text(&channel[field]));
-            let about = scope(channel["namespace"].as_str()) + logs + live;
-            table.row(vec![name, kind, target, about, age(&channel["lastSent"], now), state]);
-        }
-        table
-    })?;
+    let ChannelList { channels } = ChannelList::deserialize(&all)?;
+    let SilenceList { silences } = SilenceList::deserialize(&all)?;
+    output::print(output, &all, |_| table(&channels))?;
 
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
-        if namespace.is_none() && items(&all, "channels").is_empty() {
+        if namespace.is_none() && channels.is_empty() {
             output::note("nobody is told of problems; see `pontoon notify add --help`");
         }
-        for silence in items(&all, "silences") {
-            let comment = silence["comment"]
-                .as_str()
-                .map(|comment| format!(": {comment}"))
-                .unwrap_or_default();
-            let (until, user) = (text(&silence["until"]), text(&silence["user"]));
+        for silence in &silences {
+            let Silence { user, until, comment, .. } = silence;
+            let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
             let line =
-                format!("{user} has silenced {} until {until:.19}Z{comment}", silenced(silence));
+                format!("{user} has silenced {} until {until:.0}{comment}", silenced(silence));
             output::print_line(&output::one_line(&line))?;
         }
     }
     Ok(())
+}
+
+fn table(channels: &[ListedChannel]) -> TextTable {
+    let mut table = TextTable::new(&["NAME", "TYPE", "TO", "ABOUT", "LAST SENT", "STATE"]);
+    let now = Timestamp::now();
+    for channel in channels {
+        let state = match (&channel.invalid, &channel.failure, &channel.refused) {
+            (Some(why), _, _) => format!("invalid: {why}"),
+            (_, Some(failure), _) => {
+                format!("failing for {}: {}", age(&json!(failure.since), now), failure.message)
+            }
+            (_, _, Some(recipients)) => format!("refused: {recipients}"),
+            _ => "ok".to_owned(),
+        };
+        let logs = if channel.logs { ", with logs" } else { "" };
+        let deployments = if channel.deployments { ", with deployments" } else { "" };
+        table.row(vec![
+            channel.name.clone(),
+            text(&json!(channel.kind)),
+            text(&json!(channel.target)),
+            scope(Some(&channel.namespace)) + logs + deployments,
+            age(&json!(channel.last_sent), now),
+            state,
+        ]);
+    }
+    table
 }
 
 async fn silence(
@@ -174,13 +175,12 @@ async fn silence(
         Some((namespace, name)) => (Some(namespace.to_owned()), Some(name.to_owned())),
         None => (subject.namespace, subject.name.clone()),
     };
-    let body =
-        json!({"namespace": namespace, "name": name, "seconds": seconds, "comment": comment});
-    let result = client.call(Method::PUT, SILENCES, Some(&body)).await?;
+    let body = json!(NewSilence { namespace, name, seconds, comment });
+    let result = Whole::<Silence>::new(client.call(Method::PUT, SILENCES, Some(&body)).await?)?;
 
     let message = match seconds {
-        0 => format!("ended the silence of {}", silenced(&result)),
-        _ => format!("silenced {} until {:.19}Z", silenced(&result), text(&result["until"])),
+        0 => format!("ended the silence of {}", silenced(&result.known)),
+        _ => format!("silenced {} until {:.0}", silenced(&result.known), result.known.until),
     };
-    output::print_result(output, &result, &message)
+    output::print_result(output, result.document(), &message)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_admin_types::services::history::PodReason;
 use pontoon_codec::Codec;
 use pontoon_http::percent::encode;
 use serde_json::Value;
@@ -27,7 +28,7 @@ pub fn decode(pod: &Value) -> Option<Pod> {
 /// Why a pod does not run or is not ready. `None` if it is fine, or has been deleted meanwhile.
 pub async fn look_up(client: &DaemonClient, namespace: &str, name: &str) -> Option<String> {
     let path = format!("/pontoon/v1/pods/{}/{}/reason", encode(namespace), encode(name));
-    client.get(&path).await.ok()?["reason"].as_str().map(str::to_owned)
+    client.get_as::<PodReason>(&path).await.ok()?.known.reason
 }
 
 /// Prints to standard error why the pods in a table do not run, each reason once. The table is the

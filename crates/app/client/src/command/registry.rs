@@ -6,15 +6,16 @@ use std::io::IsTerminal;
 use anyhow::{Context, ensure};
 use http::Method;
 use jiff::Timestamp;
+use pontoon_admin_types::services::registries::{LoginList, NewLogin, RemovedLogin, StoredLogin};
 use pontoon_build_wire::LocalProject;
 use pontoon_http::percent::encode;
 use pontoon_image_name::{DefaultRegistry, ImageReference, RegistryCredentials};
 use pontoon_model::registry_logins::LOGINS_PATH;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cli::{Global, RegistryCommand, RegistryOptions};
-use crate::client::DaemonClient;
-use crate::output::{self, TextTable, age, text};
+use crate::client::{DaemonClient, Whole};
+use crate::output::{self, TextTable, age};
 
 fn path(namespace: &str, registry: &str) -> String {
     format!("{LOGINS_PATH}{}/{}", encode(namespace), encode(registry))
@@ -25,8 +26,9 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
     let namespace = &options.namespace.namespace;
     match options.command {
         RegistryCommand::Ls => {
-            let list = cluster.get(&format!("{LOGINS_PATH}{}", encode(namespace))).await?;
-            output::print(global.output, &list, table)
+            let list =
+                cluster.get_as::<LoginList>(&format!("{LOGINS_PATH}{}", encode(namespace))).await?;
+            output::print(global.output, list.document(), |_| table(&list.known))
         }
         RegistryCommand::Login { registry, username, .. } => {
             ensure!(
@@ -37,36 +39,50 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
                 std::io::read_to_string(std::io::stdin()).context("read the password")?;
             let password = password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
 
-            let login = json!({"username": username, "password": password});
-            let stored =
-                cluster.call(Method::PUT, &path(namespace, &registry), Some(&login)).await?;
-            if let Some(warning) = stored["warning"].as_str() {
+            let login = NewLogin {
+                username: username.clone(),
+                password: password.to_owned(),
+                is_automatic: false,
+            };
+            let stored = store(&cluster, namespace, &registry, &login).await?;
+            if let Some(warning) = &stored.known.warning {
                 output::note(&format!("warning: {warning}"));
             }
 
             let note = format!(
                 "the namespace {namespace} pulls from {} as {username}",
-                text(&stored["registry"])
+                stored.known.registry
             );
-            output::print_result(global.output, &stored, &note)
+            output::print_result(global.output, stored.document(), &note)
         }
         RegistryCommand::Logout { registry } => {
             let removed = cluster.call(Method::DELETE, &path(namespace, &registry), None).await?;
-            let note = format!("the login to {} is removed", text(&removed["registry"]));
-            output::print_result(global.output, &removed, &note)
+            let removed = Whole::<RemovedLogin>::new(removed)?;
+            let note = format!("the login to {} is removed", removed.known.registry);
+            output::print_result(global.output, removed.document(), &note)
         }
     }
 }
 
-fn table(list: &Value) -> TextTable {
+async fn store(
+    cluster: &DaemonClient,
+    namespace: &str,
+    registry: &str,
+    login: &NewLogin,
+) -> anyhow::Result<Whole<StoredLogin>> {
+    let stored = cluster.call(Method::PUT, &path(namespace, registry), Some(&json!(login))).await?;
+    Ok(Whole::new(stored)?)
+}
+
+fn table(list: &LoginList) -> TextTable {
     let mut table = TextTable::new(&["REGISTRY", "USERNAME", "STORED BY", "AGE"]);
-    for login in list["logins"].as_array().into_iter().flatten() {
-        let how = if login["isAutomatic"] == true { " (deploy)" } else { "" };
+    for login in &list.logins {
+        let how = if login.is_automatic { " (deploy)" } else { "" };
         table.row(vec![
-            text(&login["registry"]),
-            text(&login["username"]),
-            text(&login["storedBy"]) + how,
-            age(&login["storedAt"], Timestamp::now()),
+            login.registry.clone(),
+            login.username.clone(),
+            login.stored_by.clone() + how,
+            age(&json!(login.stored_at), Timestamp::now()),
         ]);
     }
     table
@@ -89,9 +105,9 @@ pub(super) async fn store_own_logins(
         let Some(RegistryCredentials { username, password }) = project.login(&registry) else {
             continue;
         };
-        let login = json!({"username": username, "password": password, "isAutomatic": true});
-        match cluster.call(Method::PUT, &path(namespace, &registry), Some(&login)).await {
-            Ok(answer) if answer["isStored"] == true => output::note(&format!(
+        let login = NewLogin { username, password, is_automatic: true };
+        match store(cluster, namespace, &registry, &login).await {
+            Ok(answer) if answer.known.is_stored => output::note(&format!(
                 "stored your login to {registry} in the namespace {namespace}, for its pulls; --no-registry-auth declines that"
             )),
             Ok(_) => {}

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use pontoon_admin_types::services::projects::TemplateList;
 use pontoon_build_wire::ProjectScope;
 use pontoon_http::percent::encode;
 use pontoon_model::docker_volumes::docker_name;
@@ -76,11 +77,12 @@ pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Re
 }
 
 async fn all(client: &DaemonClient) -> anyhow::Result<Vec<Template>> {
-    let mut list = project::list(client, "templates", &StackName::default()).await?;
-    if list["isComplete"] == false {
+    let list = project::list(client, "templates", &StackName::default()).await?;
+    let list: TemplateList<Template> = serde_json::from_value(list)?;
+    if list.is_complete == Some(false) {
         output::note("your roles show only the built-in templates; the others are ConfigMaps");
     }
-    Ok(serde_json::from_value(list["templates"].take())?)
+    Ok(list.templates)
 }
 
 async fn find(client: &DaemonClient, name: &str) -> anyhow::Result<Template> {

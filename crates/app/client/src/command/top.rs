@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use pontoon_http::percent::encode;
 use pontoon_model::quantity;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::namespaces::{self, Listing};
@@ -14,8 +15,30 @@ use crate::client::{DaemonClient, is_refusal};
 use crate::output::{self, TextTable};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
-const CPU: &str = "cpuNanocores";
-const MEMORY: &str = "memoryBytes";
+
+#[derive(Clone, Copy, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Resources {
+    cpu_nanocores: Option<u64>,
+    memory_bytes: Option<u64>,
+}
+
+/// The usage of a node, pod or container.
+#[derive(Default, Serialize)]
+struct Row {
+    name: String,
+    #[serde(flatten)]
+    usage: Resources,
+    /// Only for nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    allocatable: Option<Resources>,
+    /// Only for pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    /// Only for pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    containers: Option<Vec<Row>>,
+}
 
 /// `pontoon top`.
 ///
@@ -50,9 +73,7 @@ pub(super) async fn run(global: &Global, top: Top) -> anyhow::Result<()> {
         output::note("none found; a pod has metrics a few seconds after its start");
         return Ok(());
     }
-    output::print(output, &json!({"pods": rows}), |all| {
-        pod_table(&all["pods"], has_namespaces, containers)
-    })
+    output::print(output, &json!({"pods": rows}), |_| pod_table(&rows, has_namespaces, containers))
 }
 
 async fn print_nodes(
@@ -64,7 +85,7 @@ async fn print_nodes(
     let nodes = client.get(&format!("/api/v1/nodes{query}")).await?;
     let metrics = client.get(&format!("{METRICS}/nodes{query}")).await?;
     let rows = sorted(node_rows(&nodes, &metrics), order);
-    output::print(output, &json!({"nodes": rows}), |all| node_table(&all["nodes"]))
+    output::print(output, &json!({"nodes": rows}), |_| node_table(&rows))
 }
 
 fn each(list: &Value) -> impl Iterator<Item = &Value> {
@@ -72,88 +93,106 @@ fn each(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The nanocores and the bytes in a list of resources.
-fn amounts(resources: &Value) -> [Option<u64>; 2] {
+fn amounts(resources: &Value) -> Resources {
     let cpu = resources["cpu"].as_str().and_then(|text| quantity::nanos(text).ok());
     let memory = resources["memory"].as_str().and_then(|text| quantity::bytes(text).ok());
-    [cpu, memory.map(i128::from)].map(|amount| u64::try_from(amount?).ok())
+    let [cpu_nanocores, memory_bytes] =
+        [cpu, memory.map(i128::from)].map(|amount| u64::try_from(amount?).ok());
+    Resources { cpu_nanocores, memory_bytes }
 }
 
 /// A row for each node, also for those without a sample.
-fn node_rows(nodes: &Value, metrics: &Value) -> Vec<Value> {
+fn node_rows(nodes: &Value, metrics: &Value) -> Vec<Row> {
     let by_name: HashMap<_, _> =
         each(&metrics["items"]).map(|item| (item["metadata"]["name"].as_str(), item)).collect();
     let row = |node: &Value| {
         let name = &node["metadata"]["name"];
-        let [cpu, memory] =
-            by_name.get(&name.as_str()).map_or([None; 2], |of| amounts(&of["usage"]));
-        let [all_cpu, all_memory] = amounts(&node["status"]["allocatable"]);
-        json!({
-            "name": name, CPU: cpu, MEMORY: memory,
-            "allocatable": {CPU: all_cpu, MEMORY: all_memory},
-        })
+        let usage = by_name.get(&name.as_str()).map(|sample| amounts(&sample["usage"]));
+        Row {
+            name: output::text(name),
+            usage: usage.unwrap_or_default(),
+            allocatable: Some(amounts(&node["status"]["allocatable"])),
+            ..Row::default()
+        }
     };
     each(&nodes["items"]).map(row).collect()
 }
 
-fn pod_row(pod: &Value) -> Value {
-    let container = |container: &Value| {
-        let [cpu, memory] = amounts(&container["usage"]);
-        json!({"name": container["name"], CPU: cpu, MEMORY: memory})
+fn pod_row(pod: &Value) -> Row {
+    let container = |container: &Value| Row {
+        name: output::text(&container["name"]),
+        usage: amounts(&container["usage"]),
+        ..Row::default()
     };
-    let containers: Vec<Value> = each(&pod["containers"]).map(container).collect();
-    let [cpu, memory] = [CPU, MEMORY].map(|field| {
-        containers
-            .iter()
-            .filter_map(|container| container[field].as_u64())
-            .fold(0, u64::saturating_add)
-    });
-    let meta = &pod["metadata"];
-    json!({
-        "namespace": meta["namespace"], "name": meta["name"], CPU: cpu, MEMORY: memory,
-        "containers": containers,
-    })
+    let containers: Vec<Row> = each(&pod["containers"]).map(container).collect();
+    let total = |amount: fn(&Row) -> Option<u64>| {
+        Some(containers.iter().filter_map(amount).fold(0, u64::saturating_add))
+    };
+    Row {
+        name: output::text(&pod["metadata"]["name"]),
+        usage: Resources {
+            cpu_nanocores: total(|row| row.usage.cpu_nanocores),
+            memory_bytes: total(|row| row.usage.memory_bytes),
+        },
+        allocatable: None,
+        namespace: Some(output::text(&pod["metadata"]["namespace"])),
+        containers: Some(containers),
+    }
 }
 
-fn sorted(mut rows: Vec<Value>, order: Option<TopOrder>) -> Vec<Value> {
+fn sorted(mut rows: Vec<Row>, order: Option<TopOrder>) -> Vec<Row> {
     match order {
-        Some(TopOrder::Cpu) => rows.sort_by_key(|row| Reverse(row[CPU].as_u64())),
-        Some(TopOrder::Memory) => rows.sort_by_key(|row| Reverse(row[MEMORY].as_u64())),
+        Some(TopOrder::Cpu) => rows.sort_by_key(|row| Reverse(row.usage.cpu_nanocores)),
+        Some(TopOrder::Memory) => rows.sort_by_key(|row| Reverse(row.usage.memory_bytes)),
         None => {}
     }
     rows
 }
 
 /// The cells of CPU and memory, in the units of `kubectl top`.
-fn cells(row: &Value) -> [String; 2] {
-    let cpu = row[CPU].as_u64().map(|nanocores| format!("{}m", nanocores.div_ceil(1_000_000)));
-    let memory = row[MEMORY].as_u64().map(|bytes| format!("{}Mi", bytes >> 20));
+fn cells(row: &Row) -> [String; 2] {
+    let cpu =
+        row.usage.cpu_nanocores.map(|nanocores| format!("{}m", nanocores.div_ceil(1_000_000)));
+    let memory = row.usage.memory_bytes.map(|bytes| format!("{}Mi", bytes >> 20));
     [cpu, memory].map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }
 
-fn node_table(rows: &Value) -> TextTable {
+fn node_table(rows: &[Row]) -> TextTable {
     let mut table = TextTable::new(&["NAME", "CPU", "CPU%", "MEMORY", "MEMORY%"]);
-    for row in each(rows) {
-        let share = |field: &str| match (row[field].as_f64(), row["allocatable"][field].as_f64()) {
-            (Some(used), Some(all)) if all > 0.0 => format!("{:.0}%", used / all * 100.0),
+    for row in rows {
+        let share = |used: Option<u64>, all: Option<u64>| match (used, all) {
+            (Some(used), Some(all)) if all > 0 => {
+                format!("{:.0}%", used as f64 / all as f64 * 100.0)
+            }
             _ => "-".to_owned(),
         };
         let [cpu, memory] = cells(row);
-        table.row(vec![output::text(&row["name"]), cpu, share(CPU), memory, share(MEMORY)]);
+        let all = row.allocatable.unwrap_or_default();
+        table.row(vec![
+            row.name.clone(),
+            cpu,
+            share(row.usage.cpu_nanocores, all.cpu_nanocores),
+            memory,
+            share(row.usage.memory_bytes, all.memory_bytes),
+        ]);
     }
     table
 }
 
-fn pod_table(rows: &Value, has_namespaces: bool, has_containers: bool) -> TextTable {
+fn pod_table(rows: &[Row], has_namespaces: bool, has_containers: bool) -> TextTable {
     let is_shown = [has_namespaces, true, has_containers, true, true];
     let headings = ["NAMESPACE", "NAME", "CONTAINER", "CPU", "MEMORY"];
     let mut table = TextTable::new(&shown(headings, is_shown));
-    for pod in each(rows) {
-        let parts = if has_containers { each(&pod["containers"]).collect() } else { vec![pod] };
+    for pod in rows {
+        let parts =
+            if has_containers { pod.containers.iter().flatten().collect() } else { vec![pod] };
         for part in parts {
-            let [namespace, name, container] =
-                [&pod["namespace"], &pod["name"], &part["name"]].map(output::text);
+            let namespace = pod.namespace.clone().unwrap_or_default();
             let [cpu, memory] = cells(part);
-            table.row(shown([namespace, name, container, cpu, memory], is_shown));
+            table.row(shown(
+                [namespace, pod.name.clone(), part.name.clone(), cpu, memory],
+                is_shown,
+            ));
         }
     }
     table
@@ -182,6 +221,10 @@ mod tests {
         let rows = node_rows(&json!({"items": [node("a"), node("b")]}), &metrics);
         let rows = sorted(rows, Some(TopOrder::Memory));
         assert_eq!(rows.iter().map(cells).collect::<Vec<_>>(), [["2m", "2Mi"], ["-", "-"]]);
-        assert_eq!(rows[1]["allocatable"], json!({CPU: 2_000_000_000, MEMORY: 1 << 30}));
+        let expected = json!({
+            "name": "a", "cpuNanocores": null, "memoryBytes": null,
+            "allocatable": {"cpuNanocores": 2_000_000_000, "memoryBytes": 1 << 30},
+        });
+        assert_eq!(json!(rows[1]), expected);
     }
 }

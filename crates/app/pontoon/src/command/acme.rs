@@ -1,5 +1,7 @@
 //! `pontoon acme`. The commands write and read Secrets in `kube-system`; the leader asks the CA.
 
+mod status;
+
 use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
@@ -9,10 +11,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Method;
 use jiff::Timestamp;
 use pontoon_acme::{
-    Account, Backoff, Budget, CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin,
-    ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, PREVIEWS_MAX, Record, STATE_KEY, Stored,
-    TsigKey, terms_of_service,
+    Account, Backoff, CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin, ExternalAccount,
+    LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Record, STATE_KEY, Stored, TsigKey, terms_of_service,
 };
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
 use pontoon_model::rehearsal::{Outlet, Rehearsal};
@@ -20,10 +22,11 @@ use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use self::status::AcmeStatus;
 use super::secret;
 use crate::cli::{AcmeCommand, AcmeOptions, OutputFormat};
 use crate::client::{DaemonClient, is_not_found};
-use crate::output::{self, TextTable, text};
+use crate::output::{self, text};
 
 /// How long `enable` waits for the leader, and how often it looks.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(90);
@@ -46,7 +49,7 @@ pub(super) async fn run(
             delete(client, Config::NAME).await?;
             output::print_result(output, &json!({"enabled": false}), DISABLED)
         }
-        AcmeCommand::Status => print_status(output, &status(client).await?),
+        AcmeCommand::Status => AcmeStatus::read(client).await?.print(output),
         AcmeCommand::Retry { host } => retry(client, output, host).await,
     }
 }
@@ -83,7 +86,7 @@ async fn enable(
     }
     let message =
         format!("{server} now certifies the hosts of Ingresses; `pontoon ingress ls` shows them.");
-    output::print_result(output, &status(client).await?, &message)
+    output::print_result(output, &json!(AcmeStatus::read(client).await?), &message)
 }
 
 /// Fails if the leader would not register an account.
@@ -102,11 +105,8 @@ async fn check_protocol(client: &DaemonClient, config: &Config) -> anyhow::Resul
         return Ok(());
     }
 
-    let status = client.get("/pontoon/v1/status").await?;
-    if status["clusterProtocol"]
-        .as_u64()
-        .is_some_and(|protocol| protocol < STACK_SECRETS_PROTOCOL.into())
-    {
+    let status = client.get_as::<Status>("/pontoon/v1/status").await?;
+    if status.known.cluster_protocol.is_some_and(|protocol| protocol < STACK_SECRETS_PROTOCOL) {
         bail!("Cloudflare works once all managers have run a version that supports it for an hour");
     }
     Ok(())
@@ -203,112 +203,6 @@ async fn undo(client: &DaemonClient, failed: &Config) -> anyhow::Result<()> {
         delete(client, &name).await?;
     }
     Ok(())
-}
-
-/// The state, without keys.
-async fn status(client: &DaemonClient) -> anyhow::Result<Value> {
-    let Some(config) = read::<Config>(client, Config::NAME).await? else {
-        return Ok(json!({"enabled": false, "orders": []}));
-    };
-    let account = read::<Account>(client, &config.account_name()).await?.unwrap_or_default();
-    let budget = read::<Budget>(client, &config.budget_name()).await?.unwrap_or_default();
-    let used = budget.used(Timestamp::now());
-    let previews =
-        json!({"limit": PREVIEWS_MAX, "used": budget.used_by_previews(Timestamp::now())});
-    let records = list::<Record>(client).await?;
-    let orders: Vec<Value> = records.iter().filter_map(|(_, record)| describe(record)).collect();
-    let dns = config.dns.as_ref().map(|dns| {
-        let DnsConfig { server, login, wait_seconds, all_names } = dns;
-        let key = match login {
-            DnsLogin::Key(key) => Some(&key.name),
-            DnsLogin::Cloudflare(_) => None,
-        };
-        json!({"server": server, "keyName": key, "waitSeconds": wait_seconds, "allNames": all_names})
-    });
-    Ok(json!({
-        "enabled": true,
-        "server": config.server,
-        "termsAcceptedAt": format!("{:.0}", config.accepted_at),
-        "account": account.is_registered(&config).then_some(&account.url),
-        "problem": account.failed(&config).map(|failed| &failed.problem),
-        "email": config.email,
-        "externalAccount": config.external_account.as_ref().map(|external| &external.id),
-        "profile": config.profile,
-        "privateNames": config.private_names,
-        "dns": dns,
-        "budget": config.orders_max().map(|limit| json!({"limit": limit, "used": used})),
-        "previewBudget": config.orders_max().map(|_| previews),
-        "orders": orders,
-    }))
-}
-
-/// An order that is in progress or has failed.
-fn describe(record: &Record) -> Option<Value> {
-    let (order, backoff) = (record.order.as_ref(), record.backoff.as_ref());
-    let hosts = order.map(|order| &order.request.hosts).or(backoff.map(|b| &b.hosts))?;
-    let next_attempt = backoff.map(|backoff| backoff.until).filter(|at| Timestamp::now() < *at);
-    let state = match order {
-        _ if next_attempt.is_some() => "failed",
-        Some(order) if order.is_validating => "validating",
-        _ => "ordering",
-    };
-    Some(json!({
-        "namespace": record.namespace,
-        "secret": record.secret,
-        "hosts": hosts,
-        "state": state,
-        "url": order.and_then(|order| order.url.as_ref()),
-        "failures": backoff.map_or(0, |backoff| backoff.refusals.saturating_add(backoff.outages)),
-        "nextAttempt": next_attempt.map(|at| format!("{at:.0}")),
-        "problem": backoff.map(|backoff| &backoff.problem),
-    }))
-}
-
-fn print_status(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
-    if status["enabled"] == false {
-        return output::print_result(output, status, DISABLED);
-    }
-    let dns = &status["dns"];
-    let names = if dns["allNames"] == true { "all names" } else { "wildcards" };
-    let dns = json!(dns["server"].as_str().map(|server| format!("{server}, for {names}")));
-    let [budget, previews] =
-        [("budget", "3 hours"), ("previewBudget", "a week")].map(|(field, span)| {
-            let budget = status[field].as_object();
-            json!(
-                budget.map(|budget| format!("{} of {} in {span}", budget["used"], budget["limit"]))
-            )
-        });
-    let fields = [
-        ("Server:", &status["server"]),
-        ("Terms accepted:", &status["termsAcceptedAt"]),
-        ("Account:", &status["account"]),
-        ("Problem:", &status["problem"]),
-        ("Email:", &status["email"]),
-        ("External account:", &status["externalAccount"]),
-        ("Profile:", &status["profile"]),
-        ("Private names:", &status["privateNames"]),
-        ("DNS-01:", &dns),
-        ("Orders:", &budget),
-        ("For previews:", &previews),
-    ];
-    let fields = fields.iter().filter(|(_, value)| !value.is_null());
-    let lines: Vec<_> = fields.map(|(name, value)| format!("{name:18}{}", text(value))).collect();
-    output::print_result(output, status, &lines.join("\n"))?;
-    let orders = status["orders"].as_array().map_or(&[][..], Vec::as_slice);
-    if orders.is_empty() || matches!(output, OutputFormat::Json | OutputFormat::Yaml) {
-        return Ok(());
-    }
-    output::print_line("")?;
-    output::print(output, status, |_| {
-        let mut table = TextTable::new(&["NAMESPACE", "HOSTS", "STATE", "NEXT ATTEMPT", "PROBLEM"]);
-        for order in orders {
-            let hosts: Vec<_> = order["hosts"].as_array().into_iter().flatten().map(text).collect();
-            let [namespace, state, next, problem] =
-                ["namespace", "state", "nextAttempt", "problem"].map(|field| text(&order[field]));
-            table.row(vec![namespace, hosts.join(","), state, next, problem]);
-        }
-        table
-    })
 }
 
 async fn retry(

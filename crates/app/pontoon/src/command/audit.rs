@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::audit_log_in;
 use pontoon_model::names::{ANNOTATION_AUDIT_API, ANNOTATION_AUDIT_COUNT};
 use serde_json::Value;
@@ -29,9 +30,9 @@ pub(super) async fn run(
     client: &DaemonClient,
     query: &AuditQuery,
 ) -> anyhow::Result<()> {
-    let status = client.get("/pontoon/v1/status").await.unwrap_or_default();
+    let status = client.get_as::<Status>("/pontoon/v1/status").await.unwrap_or_default();
     // The file is the daemon's option. Without a daemon, try the default.
-    let file = status["auditLog"].as_str().map(PathBuf::from);
+    let file = status.known.audit_log.get().cloned();
     let file = file.unwrap_or_else(|| audit_log_in(&global.data_dir));
     let since =
         query.since.map(|seconds| Timestamp::now() - SignedDuration::from_secs(seconds.into()));

@@ -4,17 +4,19 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use http::Method;
+use pontoon_admin_types::services::images::{AddedImages, ImageList, PullRequest, PulledImage};
 use pontoon_client::command::transfer::{copy_archive, upload};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use pontoon_units::format_size;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::{ImageCommand, OutputFormat};
 use crate::client::{DaemonClient, error_for_status, follow_progress, request};
-use crate::output::{self, Stdout, TextTable, text};
+use crate::output::{self, Stdout, TextTable};
 
 /// The size limit of a password or token.
 const PASSWORD_BYTES_MAX: u64 = 64 << 10;
@@ -32,7 +34,7 @@ pub(super) async fn run(
         ImageCommand::Ls => list(client, output).await,
         ImageCommand::Load { file } => {
             let response = upload(client, "/pontoon/v1/images/load", &file).await?;
-            output::print_result(output, &response, &format!("loaded {}", names(&response)))
+            output::print_result(output, &response, &format!("loaded {}", names(&response)?))
         }
         ImageCommand::Save { references, file } => {
             save(client, output, &references, file.as_deref()).await
@@ -57,7 +59,7 @@ pub(super) async fn run(
                 }
             }
             let response = upload(client, &path, &file).await?;
-            output::print_result(output, &response, &format!("imported {}", names(&response)))
+            output::print_result(output, &response, &format!("imported {}", names(&response)?))
         }
         // clap requires --username and --password-stdin together.
         ImageCommand::Pull { reference, username, password_stdin: _ } => {
@@ -74,18 +76,18 @@ pub(super) async fn run(
 
 /// `pontoon image ls`.
 async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
-    let images = client.get("/pontoon/v1/images").await?;
-    output::print(output, &images, |images| {
+    let images = client.get_as::<ImageList>("/pontoon/v1/images").await?;
+    output::print(output, images.document(), |_| {
         let now = jiff::Timestamp::now();
         let mut table = TextTable::new(&["REFERENCE", "DIGEST", "SIZE", "AGE"]);
-        for image in images["images"].as_array().into_iter().flatten() {
+        for image in &images.known.images {
             let digest: String =
-                text(&image["digest"]).trim_start_matches("sha256:").chars().take(12).collect();
+                image.digest.trim_start_matches("sha256:").chars().take(12).collect();
             table.row(vec![
-                text(&image["reference"]),
+                image.reference.clone(),
                 digest,
-                format_size(image["size"].as_u64().unwrap_or(0)),
-                output::age(&image["created"], now),
+                format_size(image.size),
+                output::age(&json!(image.created), now),
             ]);
         }
         table
@@ -93,10 +95,8 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
 }
 
 /// The image names in a response.
-fn names(response: &Value) -> String {
-    let references: Vec<String> =
-        response["references"].as_array().into_iter().flatten().map(text).collect();
-    references.join(", ")
+fn names(response: &Value) -> anyhow::Result<String> {
+    Ok(AddedImages::deserialize(response)?.references.join(", "))
 }
 
 /// Writes an archive to a new file, or to standard output.
@@ -133,7 +133,7 @@ async fn save(
 }
 
 /// The credentials for a registry, with the password from standard input.
-fn read_credentials(username: String) -> anyhow::Result<Value> {
+fn read_credentials(username: String) -> anyhow::Result<PullRequest> {
     let mut content = Vec::new();
     // One byte more than allowed shows that it is too long.
     let result = io::stdin().lock().take(PASSWORD_BYTES_MAX + 1).read_to_end(&mut content);
@@ -147,7 +147,7 @@ fn read_credentials(username: String) -> anyhow::Result<Value> {
     if password.is_empty() {
         bail!("standard input has no password; use: pontoon image pull … --password-stdin < FILE");
     }
-    Ok(json!({ "username": username, "password": password }))
+    Ok(PullRequest { username, password: password.to_owned() })
 }
 
 /// Pulls an image. The daemon streams progress as JSON lines; the last one has the result.
@@ -155,16 +155,16 @@ async fn pull(
     client: &DaemonClient,
     output: OutputFormat,
     reference: &str,
-    credentials: Option<Value>,
+    credentials: Option<PullRequest>,
 ) -> anyhow::Result<()> {
     let path = format!("/pontoon/v1/images/pull?reference={}", encode(reference));
     let body = full(json!(credentials).to_string());
     let response =
         error_for_status(client.send(request(Method::POST, &path, body)?).await?).await?;
-    let result = follow_progress(response).await?;
-    ensure!(result["digest"].is_string(), "the daemon stopped before the image was pulled");
-    let message = format!("pulled {reference} ({})", text(&result["digest"]));
-    let summary = json!({ "reference": reference, "digest": result["digest"] });
+    let pulled = PulledImage::deserialize(follow_progress(response).await?).unwrap_or_default();
+    let digest = pulled.digest.context("the daemon stopped before the image was pulled")?;
+    let message = format!("pulled {reference} ({digest})");
+    let summary = json!({ "reference": reference, "digest": digest });
     output::print_result(output, &summary, &message)
 }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::cluster::status::Status;
+use pontoon_admin_types::services::ingress::{HostCertificate, HostList, ListedRoute};
 use pontoon_diagnosis::cause::HostCause;
 use pontoon_diagnosis::words::clause;
 use pontoon_proxy::{ACCESS_LOG, ProxyPaths, ROTATED_ACCESS_LOG};
@@ -46,24 +48,21 @@ pub(super) async fn run(
 
 /// Prints a row for each route, and below them the problems in full.
 async fn list(client: &DaemonClient, format: OutputFormat) -> anyhow::Result<()> {
-    let listed = client.get("/pontoon/v1/ingress").await?;
-    let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
-    output::print(format, &listed, |listed| {
+    let listed = client.get_as::<HostList>("/pontoon/v1/ingress").await?;
+    output::print(format, listed.document(), |_| {
         let headings = ["HOST", "PATH", "BACKEND", "READY", "CERTIFICATE", "PROBLEMS", "INGRESS"];
         let mut table = TextTable::new(&headings).with_wide_columns(1);
-        for host in items(&listed["hosts"]) {
-            let problems = items(&host["problems"]).len().to_string();
-            let routes = Some(items(&host["routes"])).filter(|routes| !routes.is_empty());
-            for route in routes.unwrap_or(vec![Value::Null]) {
-                let [path, backend, ready, ingress] =
-                    ["path", "backend", "endpoints", "ingress"].map(|field| text(&route[field]));
+        for host in &listed.known.hosts {
+            let placeholder = host.routes.is_empty().then(|| ["-"; 4].map(str::to_owned));
+            for [path, backend, ready, ingress] in host.routes.iter().map(cells).chain(placeholder)
+            {
                 table.row(vec![
-                    text(&host["host"]),
+                    host.host.clone(),
                     path,
                     backend,
                     ready,
-                    certificate(&host["certificate"]),
-                    problems.clone(),
+                    certificate(host.certificate.as_ref()),
+                    host.problems.len().to_string(),
                     ingress,
                 ]);
             }
@@ -71,7 +70,7 @@ async fn list(client: &DaemonClient, format: OutputFormat) -> anyhow::Result<()>
         table
     })?;
     if !matches!(format, OutputFormat::Json | OutputFormat::Yaml) {
-        for (index, line) in problem_lines(&listed).iter().enumerate() {
+        for (index, line) in problem_lines(&listed.known).iter().enumerate() {
             (index == 0).then(|| output::print_line("")).transpose()?;
             output::print_line(line)?;
         }
@@ -79,20 +78,25 @@ async fn list(client: &DaemonClient, format: OutputFormat) -> anyhow::Result<()>
     Ok(())
 }
 
+fn cells(route: &ListedRoute) -> [String; 4] {
+    let ready = route.endpoints.map_or("-".to_owned(), |count| count.to_string());
+    [route.path.clone(), route.backend.clone(), ready, route.ingress.clone()]
+}
+
 /// Each problem once, after those who have it.
-fn problem_lines(listed: &Value) -> Vec<String> {
+fn problem_lines(listed: &HostList) -> Vec<String> {
     let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for host in listed["hosts"].as_array().into_iter().flatten() {
-        for problem in host["problems"].as_array().into_iter().flatten() {
-            problems.entry(text(problem)).or_default().push(text(&host["host"]));
+    for host in &listed.hosts {
+        for problem in &host.problems {
+            problems.entry(problem.clone()).or_default().push(host.host.clone());
         }
     }
     let unserved = format!("not served: {}", clause(&HostCause::Unserved.sentence()));
-    for (field, problem) in
-        [("unserved", unserved.as_str()), ("unreadTraefikLabels", UNREAD_LABELS)]
+    for (names, problem) in
+        [(&listed.unserved, unserved.as_str()), (&listed.unread_traefik_labels, UNREAD_LABELS)]
     {
-        for name in listed[field].as_array().into_iter().flatten() {
-            problems.entry(problem.to_owned()).or_default().push(text(name));
+        for name in names {
+            problems.entry(problem.to_owned()).or_default().push(name.clone());
         }
     }
     let line = |(problem, names): (String, Vec<String>)| match names.split_at_checked(NAMES_MAX) {
@@ -105,22 +109,20 @@ fn problem_lines(listed: &Value) -> Vec<String> {
 }
 
 /// Who has signed a certificate, and until when it is valid.
-fn certificate(certificate: &Value) -> String {
-    match certificate["notAfter"].as_str() {
+fn certificate(certificate: Option<&HostCertificate>) -> String {
+    match certificate {
         None => "-".to_owned(),
-        Some(_) if certificate["selfSigned"] == true => "self-signed".to_owned(),
-        Some(end) => format!("{}, until {}", text(&certificate["issuer"]), day(end)),
+        Some(certificate) if certificate.self_signed => "self-signed".to_owned(),
+        Some(HostCertificate { issuer, not_after, .. }) => {
+            format!("{issuer}, until {}", not_after.strftime("%Y-%m-%d"))
+        }
     }
 }
 
-fn day(time: &str) -> &str {
-    time.split('T').next().unwrap_or(time)
-}
-
 async fn logs(client: &DaemonClient, global: &Global, options: &IngressLogs) -> anyhow::Result<()> {
-    let status = client.get("/pontoon/v1/status").await.unwrap_or_default();
+    let status = client.get_as::<Status>("/pontoon/v1/status").await.unwrap_or_default();
     // The directory is the daemon's option. Without a daemon, try this command's.
-    let directory = status["ingressLogs"].as_str().map(PathBuf::from);
+    let directory = status.known.ingress_logs.get().map(PathBuf::from);
     let directory = directory.unwrap_or(ProxyPaths::new(&global.data_dir, &global.run_dir).logs);
     let is_wanted = |request: &Value| {
         options.host.as_ref().is_none_or(|host| text(&request["host"]).eq_ignore_ascii_case(host))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use http::{Method, StatusCode, header};
 use http_body_util::BodyExt;
+use pontoon_admin_types::cluster::nodes::NodeList;
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
@@ -98,9 +99,10 @@ pub(super) async fn evict_all(client: &DaemonClient, node: &str) -> anyhow::Resu
 /// Whether `pontoon node ls` shows the node as cordoned but not drained. It counts pods in a cache,
 /// which is a moment behind the API.
 async fn is_listed_with_pods(client: &DaemonClient, node: &str) -> anyhow::Result<bool> {
-    let list = client.get("/pontoon/v1/nodes").await?;
-    let mut nodes = list["nodes"].as_array().into_iter().flatten();
-    Ok(nodes.any(|listed| listed["name"] == node && listed["availability"] == "Cordoned"))
+    let list = client.get_as::<NodeList>("/pontoon/v1/nodes").await?;
+    let mut nodes = list.known.nodes.iter();
+    Ok(nodes
+        .any(|listed| listed.name == node && listed.availability.as_deref() == Some("Cordoned")))
 }
 
 /// Evicts a pod; one that was deleted meanwhile is not an error. Returns the reason if its

@@ -1,6 +1,10 @@
 //! `pontoon ui`: links that sign in to the page, and its host name.
 
 use http::Method;
+use pontoon_admin_types::services::dashboard::{
+    ChangedHost, EndedSessions, NewHost, NewLink, SignInLink,
+};
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::cli::{OutputFormat, UiOptions};
@@ -22,12 +26,13 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     if options.sign_out_all {
         let response = client.call(Method::DELETE, SESSIONS, None).await?;
-        let message = format!("ended all sessions ({}) and links", text(&response["sessions"]));
+        let EndedSessions { sessions } = EndedSessions::deserialize(&response)?;
+        let message = format!("ended all sessions ({sessions}) and links");
         return output::print_result(output, &response, &message);
     }
     if options.no_host {
         let response = client.call(Method::DELETE, HOST, None).await?;
-        let message = match response["host"].as_str() {
+        let message = match ChangedHost::deserialize(&response)?.host {
             Some(host) => {
                 format!("{host} no longer leads to the page, and all sessions have ended")
             }
@@ -36,28 +41,32 @@ pub(super) async fn run(
         return output::print_result(output, &response, &message);
     }
     if let Some(host) = &options.host {
-        let response = client.call(Method::PUT, HOST, Some(&json!({ "host": host }))).await?;
+        let response =
+            client.call(Method::PUT, HOST, Some(&json!(NewHost { host: host.clone() }))).await?;
         output::print_warning(&response);
         output::note(&format!(
             "published the page: point {host} at the nodes; `pontoon ingress ls` shows its certificate"
         ));
     }
-    let mut body = json!({
-        "user": options.user, "groups": options.group, "readOnly": options.read_only,
-        "lifetime": options.lifetime, "server": options.server,
-    });
-    options.valid.iter().for_each(|seconds| body["valid"] = json!(seconds));
-    let link = client.post(LINKS, &body).await?;
+    let body = NewLink {
+        user: options.user.clone(),
+        groups: options.group.clone(),
+        read_only: options.read_only,
+        lifetime: options.lifetime,
+        valid: options.valid,
+        server: options.server.clone(),
+    };
+    let link = client.post_as::<SignInLink>(LINKS, &body).await?;
     // Only the link goes to standard output, for `xdg-open "$(pontoon ui)"`.
-    output::print_result(output, &link, &text(&link["url"]))?;
+    output::print_result(output, link.document(), &link.known.url)?;
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
-        let user = text(&link["user"]);
+        let user = &link.known.user;
         let end = options.valid.map_or("within five minutes".to_owned(), |_| {
-            format!("until {}", text(&link["expires"]))
+            format!("until {}", text(&json!(link.known.expires)))
         });
         output::note(&format!("The link signs in as {user}, once, {end}."));
         output::note("Open it in a browser, or give it to `pontoon login`.");
-        if link["host"].is_null() {
+        if link.known.host.is_none() {
             output::note(
                 "Browsers warn of a manager's own certificate; `pontoon ui --host NAME` gets a real one.",
             );

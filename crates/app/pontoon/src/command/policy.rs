@@ -5,17 +5,40 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use pontoon_admin_types::services::ingress::HostList;
 use pontoon_discovery::policy::explain::{Connection, Decision, Objects, gateway};
 use pontoon_discovery::services::{ObjectKey, ObjectMap};
 use pontoon_model::networks::attachments;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::Typed;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::resolver;
 use crate::cli::{OutputFormat, PolicyCommand, PolicyQuestion};
 use crate::client::DaemonClient;
-use crate::output::{self, text};
+use crate::output;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Explanation {
+    allowed: bool,
+    client: Ipv4Addr,
+    server: Ipv4Addr,
+    port: u16,
+    protocol: String,
+    egress: Verdict,
+    ingress: Verdict,
+    shared_networks: BTreeSet<String>,
+}
+
+/// The decision at one end of a connection.
+#[derive(Serialize)]
+struct Verdict {
+    allowed: bool,
+    reason: String,
+    policies: Vec<String>,
+}
 
 /// Prints what the policies say about a connection.
 ///
@@ -31,14 +54,14 @@ pub(super) async fn run(
         question.server = resolve(client, &question.server, &question.namespace).await?;
     }
 
-    let listed = client.get("/pontoon/v1/ingress").await?;
+    let listed = client.get_as::<HostList>("/pontoon/v1/ingress").await?.known;
     let mut objects = Objects {
         policies: list(client).await?,
         pods: list(client).await?,
         namespaces: list(client).await?,
         nodes: list(client).await?,
         ingresses: list(client).await?,
-        routed: serde_json::from_value(listed["gatewayBackends"].clone()).unwrap_or_default(),
+        routed: listed.gateway_backends.clone(),
         services: list(client).await?,
     };
     let served = served_ingresses(&listed);
@@ -48,20 +71,20 @@ pub(super) async fn run(
     let answer = explain(&objects, &question)?;
     let message = format!(
         "{}: {} to {}:{}/{}\n  egress:  {}\n  ingress: {}",
-        if answer["allowed"] == true { "allowed" } else { "denied" },
-        text(&answer["client"]),
-        text(&answer["server"]),
-        answer["port"],
-        text(&answer["protocol"]),
-        text(&answer["egress"]["reason"]),
-        text(&answer["ingress"]["reason"]),
+        if answer.allowed { "allowed" } else { "denied" },
+        answer.client,
+        answer.server,
+        answer.port,
+        answer.protocol,
+        answer.egress.reason,
+        answer.ingress.reason,
     );
-    if let Some(network) = answer["sharedNetworks"][0].as_str() {
+    if let Some(network) = answer.shared_networks.first() {
         output::note(&format!(
             "both pods are also in the network {network}, where no policy applies"
         ));
     }
-    output::print_result(output, &answer, &message)
+    output::print_result(output, &json!(answer), &message)
 }
 
 /// Replaces the name of an application by that of one of its pods.
@@ -76,10 +99,8 @@ async fn resolve(client: &DaemonClient, given: &str, namespace: &str) -> anyhow:
 }
 
 /// The Ingresses with routes in the nodes' proxies, as `NAMESPACE/NAME`.
-fn served_ingresses(listed: &Value) -> BTreeSet<String> {
-    let hosts = listed["hosts"].as_array().into_iter().flatten();
-    let routes = hosts.filter_map(|host| host["routes"].as_array()).flatten();
-    routes.map(|route| text(&route["ingress"])).collect()
+fn served_ingresses(listed: &HostList) -> BTreeSet<String> {
+    listed.hosts.iter().flat_map(|host| &host.routes).map(|route| route.ingress.clone()).collect()
 }
 
 /// All objects of a kind.
@@ -97,7 +118,7 @@ async fn list<K: Typed>(client: &DaemonClient) -> anyhow::Result<ObjectMap<K>> {
     Ok(items.into_iter().map(with_key).collect())
 }
 
-fn explain(objects: &Objects, question: &PolicyQuestion) -> anyhow::Result<Value> {
+fn explain(objects: &Objects, question: &PolicyQuestion) -> anyhow::Result<Explanation> {
     let client = address(objects, &question.client, &question.namespace)?;
     let server = if question.server == "dns" {
         let node = objects.pod_at(client).and_then(|pod| objects.node_of(pod));
@@ -118,13 +139,16 @@ fn explain(objects: &Objects, question: &PolicyQuestion) -> anyhow::Result<Value
         let all = annotations.map(attachments).unwrap_or_default().into_iter();
         BTreeSet::from_iter(all.map(|one| format!("{}/{}", one.namespace, one.network)))
     };
-    Ok(json!({
-        "sharedNetworks": &networks(client) & &networks(server),
-        "allowed": egress.allows() && ingress.allows(),
-        "client": client, "server": server, "port": port, "protocol": protocol.word(),
-        "egress": describe(&egress, client, "egress"),
-        "ingress": describe(&ingress, server, "ingress"),
-    }))
+    Ok(Explanation {
+        allowed: egress.allows() && ingress.allows(),
+        client,
+        server,
+        port,
+        protocol: protocol.word().to_owned(),
+        egress: describe(&egress, client, "egress"),
+        ingress: describe(&ingress, server, "ingress"),
+        shared_networks: &networks(client) & &networks(server),
+    })
 }
 
 /// The address that an argument stands for.
@@ -146,7 +170,7 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
 }
 
 /// The decision at one end, whose pod is in this namespace.
-fn describe(decision: &Decision, namespace: &str, direction: &str) -> Value {
+fn describe(decision: &Decision, namespace: &str, direction: &str) -> Verdict {
     let mut named = Vec::new();
     let reason = match decision {
         Decision::NoPod => "allowed, because this end is not a pod of the pod network".to_owned(),
@@ -165,5 +189,5 @@ fn describe(decision: &Decision, namespace: &str, direction: &str) -> Value {
             format!("denied, because no rule allows it in {}", named.join(", "))
         }
     };
-    json!({"allowed": decision.allows(), "reason": reason, "policies": named})
+    Verdict { allowed: decision.allows(), reason, policies: named }
 }

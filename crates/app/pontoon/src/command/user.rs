@@ -2,13 +2,14 @@
 
 use std::io::Write;
 
-use anyhow::Context;
+use anyhow::ensure;
 use http::Method;
+use pontoon_admin_types::services::users::{AddedUser, NewUser, RemovedUser, UserList};
 use pontoon_http::percent::encode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cli::{NewUserOptions, OutputFormat, UserCommand};
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, Whole};
 use crate::output::{self, Stdout, TextTable, text};
 
 use super::cluster::write_kubeconfig;
@@ -26,7 +27,10 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         UserCommand::Add(options) => add(client, output, &options).await,
-        UserCommand::Ls => output::print(output, &client.get(PATH).await?, table),
+        UserCommand::Ls => {
+            let users = client.get_as::<UserList>(PATH).await?;
+            output::print(output, users.document(), |_| table(&users.known))
+        }
         UserCommand::Rm { name } => remove(client, output, &name).await,
     }
 }
@@ -37,16 +41,19 @@ async fn add(
     options: &NewUserOptions,
 ) -> anyhow::Result<()> {
     let NewUserOptions { name, role, namespace, group, server, file } = options;
-    let body = json!({
-        "name": name, "role": role, "namespace": namespace, "group": group, "server": server,
-    });
-    let response = client.post(PATH, &body).await?;
-    let config = response["kubeconfig"].as_str().context("read the daemon's response")?;
+    let body = NewUser {
+        name: name.clone(),
+        group: group.clone(),
+        role: role.clone(),
+        namespace: namespace.clone(),
+        server: server.clone(),
+    };
+    let response = client.post_as::<AddedUser>(PATH, &body).await?;
+    let AddedUser { kubeconfig: config, other_groups, .. } = &response.known;
+    ensure!(!config.is_empty(), "the daemon's response has no kubeconfig");
     if file.is_some() || output != OutputFormat::Json {
-        output::print_warning(&response);
+        output::print_warning(response.document());
     }
-    let other_groups: Vec<String> =
-        response["otherGroups"].as_array().into_iter().flatten().map(text).collect();
     if !other_groups.is_empty() {
         output::note(&format!(
             "this kubeconfig lacks groups that {name} has in others: {}; `--group` adds one",
@@ -55,7 +62,7 @@ async fn add(
     }
     let Some(file) = file else {
         return match output {
-            OutputFormat::Json => output::print_document(output, &response),
+            OutputFormat::Json => output::print_document(output, response.document()),
             // The kubeconfig is YAML already.
             _ => Ok(Stdout.write_all(config.as_bytes())?),
         };
@@ -68,37 +75,28 @@ async fn add(
 
 async fn remove(client: &DaemonClient, output: OutputFormat, name: &str) -> anyhow::Result<()> {
     let path = format!("{PATH}/{}", encode(name));
-    let response = client.call(Method::DELETE, &path, None).await?;
+    let response = Whole::<RemovedUser>::new(client.call(Method::DELETE, &path, None).await?)?;
     let mut message = format!("removed user {name}, whose certificates are revoked");
-    let others: Vec<String> =
-        response["otherBindings"].as_array().into_iter().flatten().map(text).collect();
+    let others = &response.known.other_bindings;
     if !others.is_empty() {
         message += &format!(
             "\nA new user of this name would have permissions again by these, which `user add` has not created: {}",
             others.join(", ")
         );
     }
-    output::print_result(output, &response, &message)
+    output::print_result(output, response.document(), &message)
 }
 
-fn table(users: &Value) -> TextTable {
+fn table(list: &UserList) -> TextTable {
     let mut table = TextTable::new(&["NAME", "GROUPS", "ROLES", "EXPIRES"]);
-    let join = |list: &Value, describe: fn(&Value) -> String| {
-        let parts: Vec<String> = list.as_array().into_iter().flatten().map(describe).collect();
-        parts.join(", ")
-    };
-    for user in users["users"].as_array().into_iter().flatten() {
-        let (groups, roles) = (join(&user["groups"], text), join(&user["roles"], role));
-        table.row(vec![text(&user["name"]), groups, roles, text(&user["expires"])]);
+    for user in &list.users {
+        let roles = Vec::from_iter(user.roles.iter().map(ToString::to_string)).join(", ");
+        table.row(vec![
+            user.name.clone(),
+            user.groups.join(", "),
+            roles,
+            text(&json!(user.expires)),
+        ]);
     }
     table
-}
-
-/// `view`, or `view in shop` for a namespace.
-fn role(role: &Value) -> String {
-    let name = text(&role["name"]);
-    match role["namespace"].as_str() {
-        Some(namespace) => format!("{name} in {namespace}"),
-        None => name,
-    }
 }

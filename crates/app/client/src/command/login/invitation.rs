@@ -7,10 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::HOST;
 use http::{Method, Uri};
-use jiff::Timestamp;
+use pontoon_admin_types::services::dashboard::{Credentials, LoginRequest, LoginServer};
 use pontoon_dial::tls::{self, Trust};
 use pontoon_http::{BoxedStream, client, full};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -32,34 +31,20 @@ struct Invitation<'l> {
     secret: &'l str,
 }
 
-/// What a manager gives for an invitation.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Credentials {
-    user: String,
-    expires: Timestamp,
-    cookie: String,
-    session_key: String,
-    certificate: Option<String>,
-    certificate_key: Option<String>,
-    api_port: u16,
-    managers: Vec<String>,
-}
-
 /// Uses up an invitation. Its secret goes only to a verified server.
 pub(super) async fn redeem(link: &str) -> anyhow::Result<ClusterContext> {
     let invitation = Invitation::parse(link)?;
     let ca = invitation.fetch_ca().await?;
     let (stream, is_public) = invitation.connect_verified(&ca).await?;
 
-    let body = json!({ "once": invitation.secret }).to_string();
+    let body = json!(LoginRequest { once: invitation.secret.to_owned() }).to_string();
     let answer = invitation.ask(stream, Method::POST, body).await?;
     let given: Credentials = serde_json::from_value(answer).context("read the manager's answer")?;
 
     let (url, host) = (invitation.origin.to_owned(), host_of(&invitation.url));
     let login = Login {
         user: given.user,
-        expires: Some(given.expires),
+        expires: given.expires,
         other_servers: given.managers.iter().map(|ip| server_url(ip, given.api_port)).collect(),
         session: Some(PageSession { url, is_public, cookie: given.cookie, key: given.session_key }),
         ..Login::default()
@@ -100,13 +85,13 @@ impl<'l> Invitation<'l> {
         let answer = self.ask(stream, Method::GET, String::new()).await;
         let answer = answer.with_context(|| format!("ask {origin} for its CA"))?;
 
-        let ca = answer["ca"].as_str().unwrap_or_default();
+        let LoginServer { ca, .. } = serde_json::from_value(answer).unwrap_or_default();
         ensure!(
-            URL_SAFE_NO_PAD.encode(Sha256::digest(ca)) == self.secret[RANDOM_LENGTH..],
+            URL_SAFE_NO_PAD.encode(Sha256::digest(&ca)) == self.secret[RANDOM_LENGTH..],
             "{origin} does not have the CA that the link names: it is another cluster, or its CA \
              was rotated; ask for a new invitation"
         );
-        Ok(ca.to_owned())
+        Ok(ca)
     }
 
     /// Connects to a manager of this CA, or else to a host that a browser would trust. Returns

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::process::Stdio;
 
 use anyhow::{Context, bail, ensure};
-use serde_json::Value;
+use pontoon_admin_types::services::users::{AddedUser, UserList};
 use tokio::io::AsyncReadExt;
 
 use crate::client::ssh::{self, SshHost};
@@ -30,8 +30,8 @@ pub(super) struct NewUser {
 pub(super) struct Answer {
     pub is_root: bool,
     /// The JSON of `pontoon user add`, and of `pontoon user ls` after it.
-    pub added: Value,
-    pub users: Value,
+    pub added: AddedUser,
+    pub users: UserList,
 }
 
 pub(super) async fn run(host: &SshHost, user: &NewUser) -> anyhow::Result<Answer> {
@@ -119,7 +119,8 @@ fn before_marker(printed: &[u8]) -> &[u8] {
 
 fn parse(printed: &str) -> Option<Answer> {
     let documents = serde_json::Deserializer::from_str(printed.rsplit_once(MARKER)?.1);
-    let (user_id, added, users) = documents.into_iter::<(u32, Value, Value)>().next()?.ok()?;
+    let (user_id, added, users) =
+        documents.into_iter::<(u32, AddedUser, UserList)>().next()?.ok()?;
     Some(Answer { is_root: user_id == 0, added, users })
 }
 

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, ensure};
 use http::Uri;
+use pontoon_admin_types::services::users::{AddedUser, ListedUser};
 use serde_json::Value;
 
 use super::script::{self, Answer, NewUser};
@@ -29,11 +30,11 @@ pub(super) async fn add_user(
 
     let Answer { is_root, added, users } = script::run(&host, &user).await?;
     host.uses_sudo = !is_root;
-    let mut users = users["users"].as_array().into_iter().flatten();
-    let listed = users.find(|listed| listed["name"] == user.name).unwrap_or(&Value::Null);
-    note_rights(&user.name, listed, &added);
+    let listed =
+        users.users.into_iter().find(|listed| listed.name == user.name).unwrap_or_default();
+    note_rights(&user.name, &listed, &added);
 
-    let document = serde_saphyr::from_str::<Value>(&text(&added["kubeconfig"])).ok();
+    let document = serde_saphyr::from_str::<Value>(&added.kubeconfig).ok();
     let document = document.context("the server's answer has no kubeconfig")?;
     let clusters = document["clusters"].as_array().into_iter().flatten();
     let other_servers = clusters.map(|entry| text(&entry["cluster"]["server"])).collect();
@@ -50,7 +51,7 @@ pub(super) async fn add_user(
     let login = Login {
         user: user.name,
         is_own_user,
-        expires: listed["expires"].as_str().and_then(|time| time.parse().ok()),
+        expires: listed.expires,
         other_servers,
         ssh: Some(host),
         ssh_servers,
@@ -118,18 +119,14 @@ fn default_name(user: &str, host: &str) -> String {
     format!("{}@{}", part(user, "user"), part(first_label, "computer"))
 }
 
-fn note_rights(name: &str, listed: &Value, added: &Value) {
-    let describe = |role: &Value| match role["namespace"].as_str() {
-        Some(namespace) => format!("{} in {namespace}", text(&role["name"])),
-        None => text(&role["name"]),
-    };
-    let roles = Vec::from_iter(listed["roles"].as_array().into_iter().flatten().map(describe));
+fn note_rights(name: &str, listed: &ListedUser, added: &AddedUser) {
+    let roles = Vec::from_iter(listed.roles.iter().map(ToString::to_string));
     output::note(&match roles.is_empty() {
         true => format!("warning: {name} has no role; log in again with --role ROLE"),
         false => format!("roles of {name}: {}", roles.join(", ")),
     });
 
-    for group in added["otherGroups"].as_array().into_iter().flatten().map(text) {
+    for group in &added.other_groups {
         output::note(&format!("warning: this login lacks the group {group}, and its roles"));
     }
 }

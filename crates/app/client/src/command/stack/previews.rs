@@ -8,6 +8,7 @@ use pontoon_http::percent::encode;
 use pontoon_model::stack::{LABEL_PREVIEW_OF, Stack, StackName};
 use pontoon_model::stack_previews::{Preview, PreviewSettings, SITE_USER};
 use pontoon_units::format_span;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::chosen::ChosenStack;
@@ -17,7 +18,7 @@ use crate::cli::{
     Global, OutputFormat, PreviewChanges, PreviewCommand, PreviewsOptions, StackAction,
 };
 use crate::client::{DaemonClient, already_exists};
-use crate::output::{self, TextTable, text};
+use crate::output::{self, TextTable};
 
 /// How long the leader may take to act on new settings, and how often that is checked.
 const TIMEOUT: Duration = Duration::from_secs(150);
@@ -245,16 +246,41 @@ fn describe(settings: &PreviewSettings) -> String {
     )
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedPreview {
+    name: String,
+    is_of_branch: bool,
+    state: String,
+    /// `None` for a branch that is over the preview limit.
+    #[serde(flatten)]
+    deployed: Option<DeployedPreview>,
+}
+
+#[derive(Default, Serialize)]
+struct DeployedPreview {
+    stack: Option<String>,
+    urls: Vec<String>,
+    login: Option<String>,
+    expires: Option<Timestamp>,
+}
+
 fn list(parent: Stack, previews: &[Stack], output: OutputFormat) -> anyhow::Result<()> {
     let (settings, status) = (parent.spec.previews, parent.status.previews.unwrap_or_default());
     let item = |stack: &Stack| {
         let Preview { name, is_of_branch, password, .. } = stack.preview()?;
-        Some(json!({
-            "name": name, "isOfBranch": is_of_branch, "stack": stack.metadata.name,
-            "state": show::summary(stack, &Value::Null)["state"], "urls": stack.status.urls,
-            "login": (!password.is_empty()).then(|| format!("{SITE_USER}:{password}")),
-            "expires": settings.as_ref().map(|settings| settings.expiry(stack.changed_at())),
-        }))
+        let deployed = DeployedPreview {
+            stack: stack.metadata.name.clone(),
+            urls: stack.status.urls.clone(),
+            login: (!password.is_empty()).then(|| format!("{SITE_USER}:{password}")),
+            expires: settings.as_ref().map(|settings| settings.expiry(stack.changed_at())),
+        };
+        Some(ListedPreview {
+            name: name.clone(),
+            is_of_branch: *is_of_branch,
+            state: show::state(stack),
+            deployed: Some(deployed),
+        })
     };
     for stack in previews {
         let of_commit =
@@ -266,7 +292,12 @@ fn list(parent: Stack, previews: &[Stack], output: OutputFormat) -> anyhow::Resu
         }
     }
 
-    let waiting = |name: &String| json!({"name": name, "isOfBranch": true, "state": "OverLimit"});
+    let waiting = |name: &String| ListedPreview {
+        name: name.clone(),
+        is_of_branch: true,
+        state: "OverLimit".to_owned(),
+        deployed: None,
+    };
     let items = previews.iter().filter_map(item).chain(status.waiting.iter().map(waiting));
     let items = Vec::from_iter(items);
 
@@ -274,14 +305,12 @@ fn list(parent: Stack, previews: &[Stack], output: OutputFormat) -> anyhow::Resu
     let document = json!({"settings": settings, "previews": items, "warning": warning});
     output::print(output, &document, |_| {
         let mut table = TextTable::new(&["NAME", "STACK", "STATE", "EXPIRES", "URLS", "LOGIN"]);
-        for item in &items {
-            let end = text(&item["expires"]).parse::<Timestamp>();
-            let left = end.map(|end| end.duration_since(Timestamp::now()).as_secs().max(0));
+        for ListedPreview { name, state, deployed, .. } in items {
+            let DeployedPreview { stack, urls, login, expires } = deployed.unwrap_or_default();
+            let left = expires.map(|end| end.duration_since(Timestamp::now()).as_secs().max(0));
             let left = left.map(|seconds| format!("in {}", format_span(seconds)));
-            let [name, stack, state, login] =
-                ["name", "stack", "state", "login"].map(|field| text(&item[field]));
-            let urls = show::joined(&item["urls"]);
-            table.row(vec![name, stack, state, left.unwrap_or_default(), urls, login]);
+            let [stack, login] = [stack, login].map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+            table.row(vec![name, stack, state, left.unwrap_or_default(), urls.join(", "), login]);
         }
         table
     })

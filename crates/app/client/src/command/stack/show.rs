@@ -1,10 +1,16 @@
 //! Prints stacks and their deployments.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_admin_types::services::projects::StackProblems;
 use pontoon_model::grant;
 use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackName, StackVersion};
-use serde_json::{Value, json};
+use pontoon_model::stack_plan::DeploymentPlan;
+use serde::Serialize;
+use serde_json::json;
 
 use super::client::{API, StackClient};
 use super::{plan, sleep};
@@ -18,49 +24,77 @@ fn is_document(output: OutputFormat) -> bool {
 }
 
 /// The sentences about what is wrong, by namespace and stack.
-async fn problems(cluster: &DaemonClient, stacks: &StackName) -> anyhow::Result<Value> {
+async fn problems(cluster: &DaemonClient, stacks: &StackName) -> anyhow::Result<StackProblems> {
     match project::list(cluster, "problems", stacks).await {
         Err(error) if error.is::<ManagerTooOld>() => {
             output::note("warning: the manager is too old to name the problems of stacks");
-            Ok(Value::Null)
+            Ok(StackProblems::new())
         }
-        problems => problems,
+        problems => Ok(serde_json::from_value(problems?)?),
     }
 }
 
 /// What a list shows of a stack: no file and no variable.
-pub(super) fn summary(stack: &Stack, problems: &Value) -> Value {
+#[derive(Serialize)]
+struct Summary<'s> {
+    namespace: String,
+    name: String,
+    grants: Option<&'s [String]>,
+    state: String,
+    current: u32,
+    latest: u32,
+    urls: &'s [String],
+    since: Option<Timestamp>,
+    repository: Option<&'s str>,
+    branch: Option<&'s str>,
+    problems: Vec<String>,
+}
+
+fn summary<'s>(stack: &'s Stack, problems: &StackProblems) -> Summary<'s> {
     let StackName { namespace, name } = StackName::of(stack);
-    let (git, status) = (stack.spec.git.as_ref(), &stack.status);
+    let git = stack.spec.git.as_ref();
+    let problems = problems.get(&namespace).and_then(|stacks| stacks.get(&name));
+    Summary {
+        namespace,
+        name,
+        grants: stack.spec.grants.as_deref(),
+        state: state(stack),
+        current: stack.status.current,
+        latest: stack.status.latest,
+        urls: &stack.status.urls,
+        since: stack.status.since,
+        repository: git.map(|git| git.url.as_str()),
+        branch: git.map(|git| git.branch.as_str()),
+        problems: problems.cloned().unwrap_or_default(),
+    }
+}
+
+pub(super) fn state(stack: &Stack) -> String {
+    let status = &stack.status;
     let state = match &status.git {
-        _ if stack.metadata.deletion_timestamp.is_some() => json!("Removing"),
-        Some(git) if git.is_building => json!("Building"),
-        Some(git) if !git.fetch_error.is_empty() => json!("FetchFailed"),
-        Some(git) if !git.needs.is_empty() || !git.harms.is_empty() => json!("AwaitingApproval"),
-        Some(git) if !git.build_error.is_empty() => json!("BuildFailed"),
-        _ if !status.drift.is_empty() => json!("Drifted"),
+        _ if stack.metadata.deletion_timestamp.is_some() => "Removing",
+        Some(git) if git.is_building => "Building",
+        Some(git) if !git.fetch_error.is_empty() => "FetchFailed",
+        Some(git) if !git.needs.is_empty() || !git.harms.is_empty() => "AwaitingApproval",
+        Some(git) if !git.build_error.is_empty() => "BuildFailed",
+        _ if !status.drift.is_empty() => "Drifted",
         _ if stack.spec.version.stopped && status.phase == Some(DeploymentPhase::Succeeded) => {
-            json!("Stopped")
+            "Stopped"
         }
         _ if stack.spec.version.controls.maintenance
             && status.phase == Some(DeploymentPhase::Succeeded) =>
         {
-            json!("Maintenance")
+            "Maintenance"
         }
-        _ if status.asleep_since.is_some() => json!("Asleep"),
-        _ => status.phase.map_or(json!("Pending"), |phase| json!(phase)),
+        _ if status.asleep_since.is_some() => "Asleep",
+        _ if status.phase.is_none() => "Pending",
+        _ => return text(&json!(status.phase)),
     };
-    json!({
-        "namespace": stack.metadata.namespace, "grants": stack.spec.grants,
-        "name": stack.metadata.name, "state": state, "current": status.current, "latest": status.latest,
-        "urls": status.urls, "since": status.since,
-        "repository": git.map(|git| &git.url), "branch": git.map(|git| &git.branch),
-        "problems": problems[namespace][name].as_array().cloned().unwrap_or_default(),
-    })
+    state.to_owned()
 }
 
-pub(super) fn joined(list: &Value) -> String {
-    Vec::from_iter(list.as_array().into_iter().flatten().map(text)).join(", ")
+fn joined<'t>(list: impl IntoIterator<Item = &'t String>) -> String {
+    Vec::from_iter(list.into_iter().map(String::as_str)).join(", ")
 }
 
 /// Lists the stacks of a namespace, or of all.
@@ -75,24 +109,24 @@ pub(super) async fn list(
         cluster.get(&format!("{API}{scope}/stacks")).await.map_err(suggest)?["items"].take();
     let stacks: Vec<Stack> = serde_json::from_value(stacks)?;
     let all = StackName::new(namespace.map_or("", String::as_str), "");
-    let problems = if is_document(output) { problems(cluster, &all).await? } else { Value::Null };
+    let problems =
+        if is_document(output) { problems(cluster, &all).await? } else { StackProblems::new() };
     let summaries = Vec::from_iter(stacks.iter().map(|stack| summary(stack, &problems)));
 
     let hidden = usize::from(namespace.is_some());
-    output::print(output, &json!({"stacks": summaries}), |list| {
+    output::print(output, &json!({"stacks": summaries}), |_| {
         let headings = ["NAMESPACE", "NAME", "STATE", "RUNS", "AGE", "URLS", "REPOSITORY"];
         let mut table = TextTable::new(&headings[hidden..]).with_wide_columns(1);
-        for stack in list["stacks"].as_array().into_iter().flatten() {
-            let runs = if stack["current"] == 0 { String::new() } else { text(&stack["current"]) };
-            let age = age(&stack["since"], Timestamp::now());
+        for stack in summaries {
+            let runs = if stack.current == 0 { String::new() } else { stack.current.to_string() };
             let cells = [
-                text(&stack["namespace"]),
-                text(&stack["name"]),
-                text(&stack["state"]),
+                stack.namespace,
+                stack.name,
+                stack.state,
                 runs,
-                age,
-                joined(&stack["urls"]),
-                text(&stack["repository"]),
+                age(&json!(stack.since), Timestamp::now()),
+                joined(stack.urls),
+                stack.repository.unwrap_or("-").to_owned(),
             ];
             table.row(cells[hidden..].to_vec());
         }
@@ -138,24 +172,24 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
     let fields = [
         ("Name", client.name.to_owned()),
         ("Namespace", client.namespace.to_owned()),
-        ("State", text(&summary["state"])),
+        ("State", summary.state),
         ("Runs", number(stack.status.current)),
         ("Latest", number(stack.status.latest)),
         ("Sleeps", sleep::describe(&stack)),
-        ("URLs", joined(&summary["urls"])),
-        ("Repository", summary["repository"].as_str().unwrap_or_default().to_owned()),
-        ("Branch", summary["branch"].as_str().unwrap_or_default().to_owned()),
+        ("URLs", joined(summary.urls)),
+        ("Repository", summary.repository.unwrap_or_default().to_owned()),
+        ("Branch", summary.branch.unwrap_or_default().to_owned()),
         ("Directory", stack.spec.git.as_ref().map(|git| git.directory.clone()).unwrap_or_default()),
         ("Commit", format!("{} {}", version.commit, version.message).trim().to_owned()),
         ("Options", options(version)),
-        ("Builds", joined(&json!(Vec::from_iter(images)))),
-        ("Files", joined(&json!(Vec::from_iter(files)))),
+        ("Builds", joined(images)),
+        ("Files", joined(files)),
         ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
-        ("Variables", joined(&json!(Vec::from_iter(version.variables.keys())))),
+        ("Variables", joined(version.variables.keys())),
         ("Domains", Vec::from_iter(domains).join(", ")),
-        ("Grants", joined(&summary["grants"])),
+        ("Grants", joined(summary.grants.unwrap_or_default())),
         ("To approve", approval.unwrap_or_default()),
-        ("Problem", joined(&summary["problems"])),
+        ("Problem", joined(&summary.problems)),
     ];
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
         print_line(&format!("{:<12}{}", format!("{name}:"), one_line(value)))?;
@@ -163,48 +197,76 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
     Ok(())
 }
 
-fn entry(deployment: &StackDeployment, current: u32) -> Value {
-    let (spec, status) = (&deployment.spec, &deployment.status);
-    json!({
-        "number": spec.number, "isCurrent": spec.number == current, "phase": status.phase,
-        "user": spec.user, "created": deployment.metadata.creation_timestamp, "finished": status.finished_at,
-        "commit": spec.version.commit, "rollbackTo": spec.rollback_to, "images": status.images, "cause": status.cause,
-        "message": spec.version.message, "isStopped": spec.version.stopped, "plan": status.plan,
-        "adjustment": spec.version.controls.adjustment.as_ref().map(ToString::to_string),
-    })
+/// A deployment in `pontoon stack history`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HistoryEntry<'d> {
+    number: u32,
+    is_current: bool,
+    phase: DeploymentPhase,
+    user: &'d str,
+    created: Option<&'d Time>,
+    finished: Option<Timestamp>,
+    commit: &'d str,
+    rollback_to: Option<u32>,
+    images: &'d BTreeMap<String, String>,
+    cause: &'d str,
+    message: &'d str,
+    is_stopped: bool,
+    plan: Option<&'d DeploymentPlan>,
+    adjustment: Option<String>,
+}
+
+impl<'d> HistoryEntry<'d> {
+    fn new(deployment: &'d StackDeployment, current: u32) -> Self {
+        let StackDeployment { metadata, spec, status, .. } = deployment;
+        Self {
+            number: spec.number,
+            is_current: spec.number == current,
+            phase: status.phase,
+            user: &spec.user,
+            created: metadata.creation_timestamp.as_ref(),
+            finished: status.finished_at,
+            commit: &spec.version.commit,
+            rollback_to: spec.rollback_to,
+            images: &status.images,
+            cause: &status.cause,
+            message: &spec.version.message,
+            is_stopped: spec.version.stopped,
+            plan: status.plan.as_ref(),
+            adjustment: spec.version.controls.adjustment.as_ref().map(ToString::to_string),
+        }
+    }
+
+    fn note(&self) -> String {
+        let current = self.is_current.then(|| "current".to_owned());
+        let stopped = self.is_stopped.then(|| "stopped".to_owned());
+        let rollback = self.rollback_to.map(|number| format!("back to {number}"));
+        let message = (!self.message.is_empty()).then(|| format!("{:.50}", self.message));
+        let what = stopped.or(self.adjustment.clone()).or(rollback).or(message);
+        let cause = self.cause.lines().next();
+        let cause = cause.map(|line| line.trim_end_matches(", after printing:").to_owned());
+        joined([current, what, cause].iter().flatten())
+    }
 }
 
 pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
     let (current, history) = (client.get().await?.status.current, client.history().await?);
-    let entries = Vec::from_iter(history.iter().map(|deployment| entry(deployment, current)));
-    output::print(output, &json!({ "deployments": entries }), |list| {
+    let entries =
+        Vec::from_iter(history.iter().map(|deployment| HistoryEntry::new(deployment, current)));
+    output::print(output, &json!({ "deployments": entries }), |_| {
         let headings = ["NUMBER", "PHASE", "AGE", "USER", "COMMIT", "CHANGES", "NOTE", "IMAGES"];
         let mut table = TextTable::new(&headings).with_wide_columns(1);
-        for one in list["deployments"].as_array().into_iter().flatten() {
-            let cause = one["cause"].as_str().and_then(|cause| cause.lines().next());
-            let cause = cause.map(|line| line.trim_end_matches(", after printing:").to_owned());
-            let adjustment = one["adjustment"].as_str().map(str::to_owned);
-            let back = one["rollbackTo"].as_u64().map(|number| format!("back to {number}"));
-            let message = one["message"].as_str().filter(|message| !message.is_empty());
-            let message = message.map(|message| format!("{message:.50}"));
-            let what = (one["isStopped"] == true)
-                .then(|| "stopped".to_owned())
-                .or(adjustment)
-                .or(back)
-                .or(message);
-            let plan = serde_json::from_value(one["plan"].clone()).unwrap_or_default();
-            let runs = (one["isCurrent"] == true).then(|| "current".to_owned());
-            let images =
-                one["images"].as_object().into_iter().flatten().map(|(_, image)| text(image));
+        for entry in &entries {
             table.row(vec![
-                text(&one["number"]),
-                text(&one["phase"]),
-                age(&one["created"], Timestamp::now()),
-                text(&one["user"]),
-                format!("{:.12}", text(&one["commit"])),
-                plan::summary(&plan),
-                Vec::from_iter([runs, what, cause].into_iter().flatten()).join(", "),
-                Vec::from_iter(images).join(", "),
+                entry.number.to_string(),
+                text(&json!(entry.phase)),
+                age(&json!(entry.created), Timestamp::now()),
+                entry.user.to_owned(),
+                format!("{:.12}", entry.commit),
+                plan::summary(entry.plan.unwrap_or(&DeploymentPlan::default())),
+                entry.note(),
+                joined(entry.images.values()),
             ]);
         }
         table
