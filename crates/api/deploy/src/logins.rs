@@ -9,6 +9,9 @@ use http::{Method, Request, Response, StatusCode};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use pontoon_admin_types::services::registries::{
+    ListedLogin, LoginList, NewLogin, RemovedLogin, StoredLogin,
+};
 use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::{KubernetesApi, MountedApi};
@@ -78,19 +81,19 @@ impl Logins {
                 let is_stored = self
                     .change(&user, namespace, |logins| store(logins, &registry, &login))
                     .await?;
-                json!({"registry": registry, "isStored": is_stored, "warning": warning})
+                json!(StoredLogin { registry, is_stored, warning })
             }
             _ => {
                 let missing = || {
                     RpcError::not_found(format!(
-                        "the namespace {namespace} has no login to {registry}"
+                        "the namespace {namespace} has no registry credentials for {registry}"
                     ))
                 };
                 self.change(&user, namespace, |logins| {
                     logins.auths.remove(&registry).map(|_| true).ok_or_else(missing)
                 })
                 .await?;
-                json!({"registry": registry})
+                json!(RemovedLogin { registry })
             }
         };
         Ok(json(&answer))
@@ -107,7 +110,7 @@ impl Logins {
             return Err(RpcError::new(StatusCode::UNAUTHORIZED, "Unauthorized"));
         }
         if namespace.is_empty() {
-            return Err(RpcError::bad_request("the path lacks the namespace"));
+            return Err(RpcError::bad_request("the namespace is missing from the path"));
         }
         let (group, resource) = (STACKS.group, RESOURCE_LOGINS);
         let request = AccessRequest::Resource { verb, group, resource, subresource: "", name };
@@ -140,9 +143,9 @@ impl Logins {
                 return Err(RpcError::bad_request(error.to_string()));
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("{host} does not answer"),
+            Err(_) => format!("{host} is not responding"),
         };
-        Ok(Some(format!("the login is stored unchecked: {why}")))
+        Ok(Some(format!("the credentials were saved, but could not be verified: {why}")))
     }
 
     /// A missing Secret is an empty one without a uid.
@@ -190,7 +193,7 @@ impl Logins {
                 }
             }
         }
-        Err(RpcError::conflict("others keep changing the logins; try again"))
+        Err(RpcError::conflict("someone else is changing the registry credentials; try again"))
     }
 }
 
@@ -211,15 +214,21 @@ fn scope(encoded: &str) -> Result<String, RpcError> {
     })
 }
 
-fn checked(login: RegistryLogin, user: &Identity) -> Result<RegistryLogin, RpcError> {
+fn checked(login: NewLogin, user: &Identity) -> Result<RegistryLogin, RpcError> {
     let bytes = login.username.len() + login.password.len();
     if login.username.is_empty() || login.password.is_empty() || bytes > LOGIN_BYTES_MAX {
         let most = LOGIN_BYTES_MAX >> 10;
         return Err(RpcError::bad_request(format!(
-            "a login needs a username and a password, of up to {most} KiB"
+            "registry credentials need a username and a password, of up to {most} KiB"
         )));
     }
-    Ok(RegistryLogin { stored_by: user.user.clone(), stored_at: Some(Timestamp::now()), ..login })
+    Ok(RegistryLogin {
+        username: login.username,
+        password: login.password,
+        is_automatic: login.is_automatic,
+        stored_by: user.user.clone(),
+        stored_at: Some(Timestamp::now()),
+    })
 }
 
 /// Returns whether the logins have changed. One that a person has chosen for the cluster is not
@@ -240,20 +249,22 @@ fn store(
     logins.auths.insert(registry.to_owned(), login.clone());
     match logins.auths.len() > LOGINS_MAX {
         true => Err(RpcError::bad_request(format!(
-            "a namespace has at most {LOGINS_MAX} logins; remove one first"
+            "a namespace can store credentials for at most {LOGINS_MAX} registries; remove some \
+             with `pontoon registry logout`"
         ))),
         false => Ok(true),
     }
 }
 
 fn listing(logins: &RegistryLogins) -> serde_json::Value {
-    let entry = |(registry, login): (&String, &RegistryLogin)| {
-        json!({
-            "registry": registry, "username": login.username, "storedBy": login.stored_by,
-            "storedAt": login.stored_at, "isAutomatic": login.is_automatic,
-        })
+    let entry = |(registry, login): (&String, &RegistryLogin)| ListedLogin {
+        registry: registry.clone(),
+        username: login.username.clone(),
+        stored_by: login.stored_by.clone(),
+        stored_at: login.stored_at,
+        is_automatic: login.is_automatic,
     };
-    json!({"logins": Vec::from_iter(logins.auths.iter().map(entry))})
+    json!(LoginList { logins: logins.auths.iter().map(entry).collect() })
 }
 
 #[cfg(test)]

@@ -8,6 +8,9 @@ use futures::future::BoxFuture;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_admin_types::services::dashboard::{
+    ChangedHost, EndedSessions, NewHost, NewLink, SignInLink,
+};
 use pontoon_cluster::rpc::{RpcError, decode_json, read_json};
 use pontoon_cluster::users::check_user;
 use pontoon_config::is_host;
@@ -37,29 +40,6 @@ const INVITATION_SECONDS: u32 = 3 * 86_400;
 /// The user and the group of `--read-only`. Default bindings give the group its roles.
 const VIEWER: (&str, &str) = ("pontoon:viewer", "pontoon:viewers");
 
-/// The options of `pontoon ui`.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct NewLink {
-    user: Option<String>,
-    #[serde(default)]
-    groups: Vec<String>,
-    #[serde(default)]
-    read_only: bool,
-    /// In seconds.
-    lifetime: Option<u32>,
-    /// How many seconds the link waits for its use.
-    valid: Option<u32>,
-    /// A manager's name, or `HOST[:PORT]`.
-    server: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewHost {
-    host: String,
-}
-
 pub(super) struct PageCommands {
     pub(super) sessions: Arc<Sessions>,
     pub(super) backend: Arc<ManagerBackend>,
@@ -75,8 +55,9 @@ impl PageCommands {
         let store = &self.backend.manager.store;
         if store.protocol() < PAGE_PROTOCOL {
             return Err(RpcError::conflict(format!(
-                "the managers use protocol version {}, but the page needs {PAGE_PROTOCOL}: upgrade all managers \
-                 (`pontoon node ls -o wide` shows their versions); they use it an hour later",
+                "the managers use protocol version {}, but the dashboard needs {PAGE_PROTOCOL}: \
+                 upgrade all managers (`pontoon node ls -o wide` shows their versions), then wait \
+                 an hour",
                 store.protocol()
             )));
         }
@@ -86,31 +67,33 @@ impl PageCommands {
                 let sessions = end_sessions(store, None).await?;
                 let ledger = self.sessions.ledger(Read::Linearizable).await?;
                 revoke_certificates(store, &ledger).await?;
-                Ok(json!({"sessions": sessions}))
+                Ok(json!(EndedSessions { sessions }))
             }
             (&Method::PUT, HOST) => {
                 let NewHost { host } = read_json(request.into_body()).await?;
                 publish::publish(&self.backend, &host).await?;
-                Ok(json!({"host": host}))
+                Ok(json!(ChangedHost { host: Some(host) }))
             }
-            (&Method::DELETE, HOST) => Ok(json!({"host": publish::withdraw(&self.backend).await?})),
+            (&Method::DELETE, HOST) => {
+                Ok(json!(ChangedHost { host: publish::withdraw(&self.backend).await? }))
+            }
             _ => Err(no_such_request(&request)),
         }
     }
 
     async fn link(&self, new: NewLink, own: Result<SocketAddr, String>) -> Result<Value, RpcError> {
-        let grant = new.grant()?;
+        let grant = grant_for(&new)?;
         let ledger = self.sessions.ledger(Read::Linearizable).await?;
         let authority = self.authority(&ledger, new.server.as_deref(), &own)?;
         let seconds = new.valid.map_or(LINK_SECONDS, i64::from);
         let once = self.sessions.create_link(&grant, seconds, &self.backend.ca()).await?;
-        Ok(json!({
-            "url": link(&authority, &once),
-            "user": grant.user,
-            "groups": grant.groups,
-            "expires": Timestamp::from_second(Timestamp::now().as_second() + seconds).ok(),
-            "host": ledger.host.as_ref().filter(|host| **host == authority),
-            "warning": own.err(),
+        Ok(json!(SignInLink {
+            url: link(&authority, &once),
+            user: grant.user,
+            groups: grant.groups,
+            expires: Timestamp::from_second(Timestamp::now().as_second() + seconds).ok(),
+            host: ledger.host.clone().filter(|host| *host == authority),
+            warning: own.err()
         }))
     }
 
@@ -127,7 +110,7 @@ impl PageCommands {
         serving.splice(..0, own.iter().map(|own| (self.sessions.manager().to_owned(), *own)));
         let Some((_, first)) = serving.first() else {
             let why = own.as_ref().err().cloned().unwrap_or_default();
-            return Err(RpcError::conflict(format!("no manager serves the page. {why}")));
+            return Err(RpcError::conflict(format!("no manager serves the dashboard. {why}")));
         };
         let Some(server) = server else {
             return Ok(ledger.host.clone().unwrap_or_else(|| first.to_string()));
@@ -138,7 +121,8 @@ impl PageCommands {
         }
         if !server.contains(['.', ':']) || !is_host(server) {
             return Err(RpcError::not_found(format!(
-                "--server {server:?} is neither a manager that serves the page nor an address HOST.DOMAIN[:PORT] or ADDR[:PORT]"
+                "--server {server:?} is neither a manager that serves the dashboard nor an \
+                 address in the form HOST.DOMAIN[:PORT] or ADDR[:PORT]"
             )));
         }
         Ok(with_port(server, serving[0].1.port()))
@@ -167,7 +151,7 @@ impl Endpoint for PageCommands {
             }
             // The link has whatever roles its user has, or gets later.
             if !user.permissions.allows(&Action::ANYTHING) {
-                return Err(respond::forbidden("only the role cluster-admin invites users"));
+                return Err(respond::forbidden("you need the cluster-admin role to invite users"));
             }
 
             let invited = async {
@@ -190,23 +174,21 @@ impl Endpoint for PageCommands {
     }
 }
 
-impl NewLink {
-    fn grant(&self) -> Result<Grant, RpcError> {
-        let (user, groups) = match (&self.user, self.read_only, self.groups.is_empty()) {
-            (Some(user), false, _) => {
-                check_user(user, &self.groups)?;
-                (user.as_str(), self.groups.clone())
-            }
-            (None, true, true) => (VIEWER.0, vec![VIEWER.1.to_owned()]),
-            (None, false, true) => ("admin", vec![MASTERS.to_owned()]),
-            _ => {
-                return Err(RpcError::bad_request(
-                    "groups need a user, and a link for a user cannot be read-only",
-                ));
-            }
-        };
-        Ok(Grant { user: user.to_owned(), groups, lifetime: self.lifetime })
-    }
+fn grant_for(new: &NewLink) -> Result<Grant, RpcError> {
+    let (user, groups) = match (&new.user, new.read_only, new.groups.is_empty()) {
+        (Some(user), false, _) => {
+            check_user(user, &new.groups)?;
+            (user.as_str(), new.groups.clone())
+        }
+        (None, true, true) => (VIEWER.0, vec![VIEWER.1.to_owned()]),
+        (None, false, true) => ("admin", vec![MASTERS.to_owned()]),
+        _ => {
+            return Err(RpcError::bad_request(
+                "groups need a user, and a link for a user cannot be read-only",
+            ));
+        }
+    };
+    Ok(Grant { user: user.to_owned(), groups, lifetime: new.lifetime })
 }
 
 /// Adds a port to a name or address that has none.
@@ -225,7 +207,7 @@ mod tests {
     #[test]
     fn only_a_link_without_options_is_an_administrators() {
         let groups = |options: Value| {
-            let grant = serde_json::from_value::<NewLink>(options).unwrap().grant();
+            let grant = grant_for(&serde_json::from_value(options).unwrap());
             grant.ok().map(|grant| grant.groups.join(","))
         };
         assert_eq!(groups(json!({})).unwrap(), MASTERS);
