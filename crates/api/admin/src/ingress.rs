@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use pontoon_admin_types::cluster::status::CertificateOverview;
 use pontoon_admin_types::services::ingress::{HostCertificate, HostList, ListedHost, ListedRoute};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::ingress::{self, HostSummary};
+use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary};
 use pontoon_controllers::label_routes::with_unread_traefik_labels;
 use pontoon_diagnosis::cause::HostCause;
 use pontoon_diagnosis::host::idle_backends;
-use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
 use crate::listeners;
@@ -43,15 +43,7 @@ fn listed_host(HostSummary { host, routes, certificate, problems }: HostSummary)
         backend: route.backend,
         endpoints: route.endpoints,
     });
-    let certificate = certificate.map(|certificate| HostCertificate {
-        secret: certificate.secret,
-        names: certificate.names,
-        issuer: certificate.issuer,
-        self_signed: certificate.self_signed,
-        not_before: certificate.not_before,
-        not_after: certificate.not_after,
-        problem: certificate.problem,
-    });
+    let certificate = certificate.map(host_certificate);
     ListedHost { host, routes: routes.collect(), certificate, problems }
 }
 
@@ -66,11 +58,23 @@ fn hosts_with_problems(cache: &Cache) -> Vec<HostSummary> {
     hosts
 }
 
-/// Adds the number of certificates to the status, with the one that expires first.
-pub(crate) fn add_certificates(manager: &Manager, status: &mut Value) {
+fn host_certificate(certificate: CertificateSummary) -> HostCertificate {
+    HostCertificate {
+        secret: certificate.secret,
+        names: certificate.names,
+        issuer: certificate.issuer,
+        self_signed: certificate.self_signed,
+        not_before: certificate.not_before,
+        not_after: certificate.not_after,
+        problem: certificate.problem,
+    }
+}
+
+/// Counts the certificates, and finds the next to expire. `None` if there are no certificates.
+pub(crate) fn certificate_overview(manager: &Manager) -> Option<CertificateOverview> {
     let all = ingress::certificates(&manager.view.read());
-    let Some(first) = all.iter().min_by_key(|certificate| certificate.not_after) else { return };
+    let count = all.len();
     let self_signed = all.iter().filter(|certificate| certificate.self_signed).count();
-    status["certificates"] =
-        json!({"count": all.len(), "selfSigned": self_signed, "firstToExpire": first});
+    let first = all.into_iter().min_by_key(|certificate| certificate.not_after)?;
+    Some(CertificateOverview { count, self_signed, first_to_expire: host_certificate(first) })
 }

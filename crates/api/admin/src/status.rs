@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use pontoon_admin_types::cluster::status::{
-    BackupOverview, CertificateOverview, KnownManager, NetworkProblem, NodePorts, Status,
+    BackupOverview, KnownManager, NetworkProblem, NodePorts, Status,
 };
 use pontoon_admin_types::data::variant_name;
 use pontoon_backup::offsite::partial_status;
@@ -13,7 +13,6 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
-use pontoon_controllers::ingress;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::cause::{Reach, Topic};
 use pontoon_diagnosis::node::Conditions;
@@ -28,8 +27,8 @@ use serde_json::{Value, json};
 
 use crate::caller::Caller;
 use crate::daemon::{Daemon, NodeStatus};
-use crate::member::{Manager, Member};
-use crate::{network_problems, paths};
+use crate::member::Member;
+use crate::{ingress, network_problems, paths};
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
@@ -145,7 +144,7 @@ async fn add_member(status: &mut Status, member: &Member) -> Result<(), RpcError
         status.backups = Some(BackupOverview { summary, ..BackupOverview::default() });
         let rehearsal = Rehearsal::of(manager.view.read().setting_annotations());
         status.rehearsal = typed(json!(rehearsal.as_ref().map(Rehearsal::describe)))?;
-        status.certificates = certificate_overview(manager)?;
+        status.certificates = ingress::certificate_overview(manager);
     }
 
     let mut dialects = json!({});
@@ -155,21 +154,9 @@ async fn add_member(status: &mut Status, member: &Member) -> Result<(), RpcError
     Ok(())
 }
 
-/// Converts a part of the status that another crate returns as JSON.
+/// Converts a part of the status that another crate builds.
 fn typed<T: DeserializeOwned>(part: Value) -> Result<T, RpcError> {
     serde_json::from_value(part).map_err(|error| RpcError::internal(&error))
-}
-
-fn certificate_overview(manager: &Manager) -> Result<Option<CertificateOverview>, RpcError> {
-    let all = ingress::certificates(&manager.view.read());
-    let Some(first) = all.iter().min_by_key(|certificate| certificate.not_after) else {
-        return Ok(None);
-    };
-    Ok(Some(CertificateOverview {
-        count: all.len(),
-        self_signed: all.iter().filter(|certificate| certificate.self_signed).count(),
-        first_to_expire: typed(json!(first))?,
-    }))
 }
 
 /// Adds the node's conditions, and the cluster's problems; `None` if the index is not ready.
