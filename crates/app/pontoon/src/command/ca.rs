@@ -20,22 +20,23 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The message after the start of a rotation.
 const STARTED: &str =
-    "The cluster has a new certificate authority. The former one is still trusted. Next:
+    "The cluster has a new certificate authority. The old CA is still trusted. Next:
   - replace all kubeconfigs (`pontoon kubeconfig`), and on managers the files of `pontoon etcd-env`
   - restart pods that use the Kubernetes API and read its ca.crt only at startup
   - wait until `pontoon ca status` shows all nodes as ready
 Then run `pontoon ca rotate --finish`.";
 /// The message after the end of a rotation.
-const FINISHED: &str = "The former certificate authority is no longer trusted. `pontoon kubeconfig` prints a valid kubeconfig. \
-                        Take a new backup: older ones contain the former CA.";
+const FINISHED: &str = "The old certificate authority is no longer trusted. Run `pontoon kubeconfig` to get a \
+         valid kubeconfig. Take a new backup too, because older backups contain the old CA.";
 
 /// The message after a rotation of the key of tokens.
-const KEY_REPLACED: &str = "A new key signs the tokens of service accounts. Those of the former key stay valid until they expire, a year at most. \
-                            `pontoon ca rotate --token-key --finish` ends them. Before that wait for a day, until all pods have new tokens, and \
-                            restart those that read theirs only at startup.";
+const KEY_REPLACED: &str = "Service account tokens are now signed with a new key. Existing tokens stay valid \
+         until they expire, for up to a year. Wait a day for all pods to get new tokens, and \
+         restart any pods that only read their token at startup. Then run `pontoon ca rotate \
+         --token-key --finish` to revoke the old tokens.";
 /// The message after the end of the former keys.
-const KEYS_DROPPED: &str = "Tokens of the former keys are invalid. Secrets with a token of a service account have a new one: copy it to where \
-                            the former one was used.";
+const KEYS_DROPPED: &str = "Tokens signed with the old keys no longer work. Service account token Secrets now \
+         contain new tokens, so update any copies you use elsewhere.";
 
 /// Runs a `pontoon ca` command.
 ///
@@ -86,10 +87,7 @@ async fn name_silent_nodes(client: &DaemonClient) {
         .map(|member| member.name)
         .collect();
     if !silent.is_empty() {
-        output::note(&format!(
-            "waiting some seconds for {}, no answer so far …",
-            silent.join(", ")
-        ));
+        output::note(&format!("waiting a few seconds for {} to respond …", silent.join(", ")));
     }
 }
 

@@ -26,13 +26,13 @@ pub(super) async fn run(
     let response =
         client.post_as::<RevokedCertificates>("/pontoon/v1/certificates/revoke", &body).await?;
     let revoked = match all {
-        true => "all certificates that exist".to_owned(),
+        true => "all certificates".to_owned(),
         false => response.known.revoked.join(" and "),
     };
     let message = format!(
-        "Revoked {revoked}. Whoever has a kubeconfig with such a certificate needs a new one: \
-         `pontoon kubeconfig` prints the administrator's, `pontoon user add` those of others. Users keep their roles until \
-         `pontoon user rm`."
+        "Revoked {revoked}. Kubeconfigs with a revoked certificate no longer work. To get a \
+         new kubeconfig, run `pontoon kubeconfig` for the administrator, or `pontoon user add` \
+         for other users. Users keep their roles until you run `pontoon user rm`."
     );
     output::print_result(output, response.document(), &message)
 }

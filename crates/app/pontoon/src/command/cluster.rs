@@ -50,10 +50,10 @@ pub(super) async fn init(
     drop(spinner);
     let message = format!(
         "This node ({node}) is the first manager of a new cluster.\n\n\
-         To add another server as a worker, run there\n\n    pontoon up --join {worker}@{address}\n\n\
-         or, if `pontoon daemon` runs there already,\n\n    pontoon join --token {worker} {address}\n\n\
+         To add another server as a worker, run this on that server:\n\n    pontoon up --join {worker}@{address}\n\n\
+         Or, if `pontoon daemon` is already running there:\n\n    pontoon join --token {worker} {address}\n\n\
          To add it as a manager, use the token that `pontoon join-token manager` prints.\n\
-         For the page in a browser: pontoon ui\n\
+         To open the dashboard: pontoon ui\n\
          For kubectl: pontoon kubeconfig --file ~/.kube/config",
         node = cluster.known.node,
         worker = cluster.known.worker_token,
@@ -78,13 +78,13 @@ pub(super) async fn note_other_addresses(cluster: &NewCluster) {
 }
 
 /// How the managers return that a restore or a forced cluster has removed.
-pub(super) const RETURN_ADVICE: &str = "Keep their data directories, which have volumes. Start only one at a time, \
-    since two could be a quorum of the old cluster, and return it with the command that `pontoon join-token manager` \
-    prints, and --force.";
+pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because they contain your volumes. Start them one at a \
+         time, or they could form a quorum of the old cluster. To rejoin a manager, run the \
+         command from `pontoon join-token manager` with --force.";
 
 /// `pontoon init --force-new-cluster`.
 async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
-    let spinner = output::spinner("creating a cluster of this manager alone …");
+    let spinner = output::spinner("creating a new cluster with only this manager …");
     let cluster =
         client.post_as::<ForcedCluster>("/pontoon/v1/force-new-cluster", &Value::Null).await?;
     drop(spinner);
@@ -106,7 +106,9 @@ pub(super) fn join_options(options: &cli::UpOptions) -> anyhow::Result<Option<cl
     let Some((token, manager)) = options.join.clone() else { return Ok(None) };
     let token = match (token, &options.token_file) {
         (Some(_), Some(_)) => {
-            anyhow::bail!("--join {manager} has a token already; omit that or --token-file")
+            anyhow::bail!(
+                "--join {manager} already includes a token, so you can't use --token-file"
+            )
         }
         (None, Some(file)) => Some(secret::read(file)?),
         (token, None) => token,
@@ -181,7 +183,8 @@ pub(super) async fn leave(
     drop(spinner);
     let remaining = response.known.remaining.clone();
     remaining.unwrap_or_default().to_string().lines().for_each(output::note);
-    let mut message = "This node has left its cluster. Its volumes, their copies, its images and its audit log remain."
+    let mut message =
+        "This node has left its cluster. Volumes, snapshots, images and the audit log were kept."
             .to_owned();
     if options.force {
         message.push_str(
@@ -221,7 +224,7 @@ pub(super) async fn stop_pods(client: &DaemonClient, output: OutputFormat) -> an
 /// response.
 ///
 /// # Errors
-/// When containers still run after they were killed, or the daemon does not answer.
+/// When containers still run after they were killed, or the daemon is not responding.
 pub(super) async fn stop_pods_of(
     client: &DaemonClient,
     node: &str,
@@ -229,7 +232,7 @@ pub(super) async fn stop_pods_of(
     // The server's shutdown waits for this command, so a daemon that hangs must not block it.
     let status = client.get_as::<Status>("/pontoon/v1/status");
     let status = tokio::time::timeout(STOP_PODS_MARGIN, status).await;
-    let status = status.context("the daemon does not answer")??;
+    let status = status.context("the daemon is not responding")??;
     let grace = status.known.shutdown_grace_period_seconds.unwrap_or_default();
     let _spinner = output::spinner(format!(
         "stopping the pods of {node}, which have up to {grace} s to end …"
@@ -237,7 +240,7 @@ pub(super) async fn stop_pods_of(
     let response = client.post_as::<StoppedPods>("/pontoon/v1/stop-pods", &Value::Null);
     let response =
         tokio::time::timeout(STOP_PODS_MARGIN + Duration::from_secs(grace), response).await;
-    response.context("the daemon does not answer")?
+    response.context("the daemon is not responding")?
 }
 
 /// `pontoon join-token`.
@@ -260,7 +263,7 @@ pub(super) async fn join_token(
         token.clone()
     } else {
         format!(
-            "To add a server as a {role}, run there\n\n    pontoon up --join {token}@{address}\n\nor, if `pontoon daemon` runs there already,\n\n    pontoon join --token {token} {address}\n\n{}",
+            "To add a server as a {role}, run this on that server:\n\n    pontoon up --join {token}@{address}\n\nOr, if `pontoon daemon` is already running there:\n\n    pontoon join --token {token} {address}\n\n{}",
             expiry_text(*expires)
         )
     };
@@ -352,7 +355,7 @@ pub(super) async fn kubeconfig(
     let Some(file) = &options.file else { return Ok(Stdout.write_all(config.as_bytes())?) };
     write_kubeconfig(file, config)?;
     let message =
-        format!("wrote {}: whoever has it can do everything in the cluster", file.display());
+        format!("wrote {}: anyone with this file has full access to the cluster", file.display());
     output::print_result(output, &json!({ "file": file.display().to_string() }), &message)
 }
 
@@ -370,7 +373,7 @@ pub(super) fn write_kubeconfig(file: &Path, config: &str) -> anyhow::Result<()> 
     };
     if !is_replaceable(&String::from_utf8_lossy(&existing), config) {
         anyhow::bail!(
-            "{} has other content, which would be lost; give another name, and list both files in KUBECONFIG",
+            "{} already exists and would be overwritten; choose another name, and list both files in KUBECONFIG",
             file.display()
         );
     }

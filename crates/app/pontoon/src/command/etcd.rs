@@ -52,7 +52,7 @@ pub(super) async fn env(
     let status = client.get_as::<Status>("/pontoon/v1/status").await?.known.dialects;
     let Some(url) = status.etcd.get() else {
         bail!(
-            "this node does not serve etcd's API; it does while it is a manager and its daemon was started with --etcd-listen"
+            "this node does not serve etcd's API; a node only serves it while it is a manager and runs with --etcd-listen"
         );
     };
     let endpoints = endpoints(url, &status.etcd_endpoints.unwrap_or_default());

@@ -91,7 +91,7 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
         let message = match status.known.cluster.is_some() {
             true => "Pontoon runs as a service; this node is in a cluster already.",
             false => {
-                "Pontoon runs as a service; `pontoon init` creates a cluster, `pontoon join` joins one."
+                "Pontoon runs as a service. Run `pontoon init` to create a cluster, or `pontoon join` to join one."
             }
         };
         return output::print_result(global.output, status.document(), message);

@@ -123,7 +123,7 @@ async fn create(
     check_new_names(store, &options.names)?;
     match (options.driver, options.ssh.ssh_host.is_some()) {
         (Some(MachineDriver::Local), true) => {
-            bail!("--driver local creates no server: omit it, or --ssh-host")
+            bail!("--driver local can't be used with --ssh-host")
         }
         (Some(MachineDriver::Ssh), false) => {
             bail!("--driver ssh needs the server's address: --ssh-host HOST")
@@ -277,7 +277,7 @@ pub(super) async fn start(machines: &Machines, name: &str) -> anyhow::Result<Mac
         );
     }
     bail!(
-        "the daemon of machine {name} does not listen after 30 s{}",
+        "the daemon of machine {name} did not start within 30 s{}",
         end_of_log(&machine.log_file())
     )
 }

@@ -71,8 +71,8 @@ async fn note_volumes(client: &DaemonClient, node: &str) {
     let names = Vec::from_iter(volumes.filter_map(|volume| volume.name)).join(", ");
     if !names.is_empty() {
         output::note(&format!(
-            "these volumes stay on {node}, and evicted pods wait for them: {names}; `pontoon volume \
-             move VOLUME NODE` takes one to another node"
+            "these volumes stay on {node}, and evicted pods can't start without them: {names}; to \
+         move a volume, run `pontoon volume move VOLUME NODE`"
         ));
     }
 }

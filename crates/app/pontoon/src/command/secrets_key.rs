@@ -29,8 +29,8 @@ pub(super) async fn run(
         }
         SecretsKeyCommand::Disable => {
             let status = client.post("/pontoon/v1/encryption/disable", &Value::Null).await?;
-            let message = "Secrets are stored as plain text from now on. `pontoon secrets-key status` shows when the existing ones are \
-                           decrypted, too.";
+            let message = "Secrets are stored as plain text from now on. Run `pontoon secrets-key status` to see \
+         when the existing Secrets have been decrypted.";
             output::print_result(output, &status, message)
         }
         SecretsKeyCommand::Rm { key, delete_secrets } => {
@@ -48,12 +48,12 @@ fn rotated(status: &EncryptionStatus) -> String {
     let key = or_dash(status.current.as_ref());
     let file = status.file.display();
     let mut message = format!(
-        "The key {key} encrypts Secrets from now on; the existing ones follow in the background.\n\
-         Copy {file} to a safe place away from the backups: whoever restores a backup needs it, too."
+        "The key {key} encrypts Secrets from now on; existing Secrets are re-encrypted in the background.\n\
+         Copy {file} to a safe place separate from your backups. You need it to restore a backup."
     );
     if status.keys.len() > 1 {
         message.push_str(
-            "\nWhen `pontoon secrets-key status` shows no Secrets for a former key, `pontoon secrets-key rm KEY` can remove it. \
+            "\nWhen `pontoon secrets-key status` shows no Secrets for an old key, you can remove it with `pontoon secrets-key rm KEY`. \
              Older backups still need it.",
         );
     }

@@ -74,7 +74,7 @@ fn is_on(setting: Setting, namespace: &Value) -> bool {
 
 /// Fails with the diagnosis if encryption would cut nodes off from each other.
 async fn try_tunnel(client: &DaemonClient, allows_relays: bool) -> anyhow::Result<()> {
-    let spinner = output::spinner("Trying the tunnel between the nodes");
+    let spinner = output::spinner("Testing the tunnel between the nodes");
     let verdict = match client.post_as("/pontoon/v1/tunnel-trial", &json!({})).await {
         Err(error) if is_not_found(&error) => {
             let warning = "skipped the tunnel test, because this daemon runs an older version";

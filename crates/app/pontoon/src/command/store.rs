@@ -93,7 +93,7 @@ async fn remind_of_key(client: &DaemonClient) {
     if let Some(key) = &status.known.current {
         let file = status.known.file.display();
         output::note(&format!(
-            "The Secrets in the snapshot are encrypted with the key {key}: keep a copy of {file}, too, but in another place."
+            "The Secrets in the snapshot are encrypted with the key {key}. Back up {file} too, and store it separately."
         ));
     }
 }
@@ -190,7 +190,7 @@ async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
 pub(super) fn former_state_note(response: &Value) -> String {
     response["formerState"].as_str().map_or_else(String::new, |dir| {
         format!(
-            "\nThe former state is in {dir}. It has the cluster's keys: delete it when all works."
+            "\nThe previous state is in {dir}. It contains the cluster's keys, so delete it once everything works."
         )
     })
 }
@@ -255,7 +255,7 @@ async fn verify_managers(client: &DaemonClient, output: OutputFormat) -> anyhow:
     }
     if !report.known.copies_agree {
         problems.push(
-            "the managers' states differ: let those with another HASH than the majority leave and join again"
+            "the managers' states differ: if a manager's HASH doesn't match the majority, run `pontoon leave` on it and join it again"
                 .to_owned(),
         );
     }

@@ -42,8 +42,8 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
     };
     if layout.is_packaged() {
         bail!(
-            "Pontoon was installed from a package: install the other version's package, as in `apt install \
-             ./pontoon_VERSION_ARCH.deb`, for a rollback with --allow-downgrades; or with dnf"
+            "Pontoon was installed from a package, so upgrade it with dnf or `apt install \
+         ./pontoon_VERSION_ARCH.deb`. To roll back with apt, add --allow-downgrades"
         );
     }
     let _install_lock = layout.lock()?;
@@ -205,7 +205,7 @@ async fn install_and_restart(
     bail!("the node is not healthy after {} s: {problem}", waited.as_secs())
 }
 
-/// The status, once a manager knows the cluster's problems; empty if the daemon does not answer.
+/// The status, once a manager knows the cluster's problems; empty if the daemon is not responding.
 async fn diagnosed_status(client: &DaemonClient) -> Status {
     let mut status = Status::default();
     for _ in 0..CHECKS_MAX {
@@ -227,7 +227,7 @@ pub(super) async fn get_with_timeout<T: DeserializeOwned>(
     path: &str,
 ) -> anyhow::Result<T> {
     let response = tokio::time::timeout(REQUEST_TIMEOUT, client.get(path)).await;
-    let response = response.context("the daemon does not answer")??;
+    let response = response.context("the daemon is not responding")??;
     T::deserialize(&response).context("read the daemon's response")
 }
 

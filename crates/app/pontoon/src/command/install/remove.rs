@@ -230,6 +230,6 @@ mod tests {
         };
         assert_eq!(leave("--force").await.unwrap(), None);
         let refused = format!("{:#}", leave("--purge").await.unwrap_err());
-        assert!(refused.contains("--force") && refused.contains("does not answer"), "{refused}");
+        assert!(refused.contains("--force") && refused.contains("not responding"), "{refused}");
     }
 }

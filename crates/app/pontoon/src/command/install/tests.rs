@@ -102,7 +102,7 @@ fn a_token_can_be_read_from_a_file_and_is_not_saved() {
     assert_eq!(join.token.as_deref(), Some("PNTN-1-secret"));
     assert!(join.manager.starts_with("192.0.2.1"), "{}", join.manager);
     let error = join_options("PNTN-1-other@192.0.2.1").err().unwrap().to_string();
-    assert!(error.contains("has a token already"), "{error}");
+    assert!(error.contains("already includes a token"), "{error}");
     let files = tree(&root.path().join("server"));
     assert!(!files.is_empty() && files.values().all(|text| !text.contains("PNTN-1-")));
 }

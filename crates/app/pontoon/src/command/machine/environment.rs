@@ -77,7 +77,9 @@ async fn local(machine: &Machine) -> anyhow::Result<(String, Option<PathBuf>)> {
 pub(super) fn explain_worker(name: &str, status: &Status) -> bool {
     let is_worker = status.role.as_deref() == Some("worker");
     if is_worker {
-        note(&format!("{name} is a worker: KUBECONFIG stays as it is; use that of a manager"));
+        note(&format!(
+            "{name} is a worker: KUBECONFIG wasn't changed; choose a manager to use kubectl"
+        ));
     }
     is_worker
 }

@@ -53,7 +53,7 @@ pub(super) fn create(
     options: NewMachine,
 ) -> anyhow::Result<()> {
     let [name] = options.names.as_slice() else {
-        bail!("a server is one machine: create them one after the other");
+        bail!("you can only add one server at a time");
     };
     let install_options = install_options(name, &options.registries)?;
     let ssh = options.ssh;
@@ -93,7 +93,7 @@ pub(super) fn create(
 fn install_options(name: &str, registries: &Registries) -> anyhow::Result<String> {
     if !registries.registry_ca.is_empty() {
         bail!(
-            "--registry-ca is a file of this computer: copy it to the server, and run `pontoon \
+            "--registry-ca is a local file: copy it to the server, and run `pontoon \
              install --registry-ca` there"
         );
     }
@@ -199,7 +199,7 @@ fn run(mut command: Command) -> anyhow::Result<String> {
     command.stderr(errors.try_clone().context("keep ssh's errors")?);
     // ssh asks questions at the terminal, whatever the standard streams are.
     let out = command.output();
-    let out = out.context("run ssh, which the package openssh-client has")?;
+    let out = out.context("run ssh (from the openssh-client package)")?;
     if out.status.success() {
         return Ok(String::from_utf8_lossy(&out.stdout).into_owned());
     }
@@ -262,7 +262,7 @@ pub(super) fn remove(machine: &SshMachine, options: &MachineRemoval) -> anyhow::
         }
         Err(error) => {
             return Err(error.context(format!(
-                "remove {name}; --force removes it from this computer in any case"
+                "remove {name}; use --force to remove it from this computer anyway"
             )));
         }
     };
@@ -286,7 +286,7 @@ pub(super) async fn environment(machine: &SshMachine) -> anyhow::Result<(String,
     let socket = socket_url(&machine.local_socket());
     if status.cluster.is_none() {
         note(&format!(
-            "{0} is in no cluster yet; for kubectl, run `pontoon machine env {0}` again when it is",
+            "{0} isn't in a cluster yet; to use kubectl, run `pontoon machine env {0}` again after it joins",
             machine.name
         ));
         return Ok((socket, None));

@@ -118,7 +118,7 @@ pub(super) fn copy(store: &MachineStore, options: &MachineCopy) -> anyhow::Resul
         (None, None) => scp(&flags),
     };
     command.arg("--").arg(&source.path).arg(&target.path);
-    let status = command.status().context("run scp, which the package openssh-client has")?;
+    let status = command.status().context("run scp (from the openssh-client package)")?;
     Ok(exit_code(status))
 }
 
