@@ -1,6 +1,6 @@
 //! Where a rollback leads. A history is sorted by the numbers of its deployments.
 
-use crate::stack::{AppSettings, DeploymentPhase, StackDeployment, StackVersion};
+use crate::stack::{Adjustment, AppSettings, DeploymentPhase, StackDeployment, StackVersion};
 
 /// A version without what belongs to the stack, and outlasts a rollback.
 fn source(version: &StackVersion) -> StackVersion {
@@ -55,10 +55,20 @@ pub fn before_adjustments(history: &[StackDeployment]) -> &[StackDeployment] {
 /// Unless the rollback is exact, what it would leave to the stack makes no other version.
 #[must_use]
 pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&StackDeployment> {
-    let (newest, current) = (history.last()?, current(history)?);
+    let last = history.last()?;
+    let is_scale = matches!(last.spec.version.controls.adjustment, Some(Adjustment::Scale(_)));
+    if is_scale && last.status.phase != DeploymentPhase::Succeeded {
+        // This only cancels the scale: the code is not at fault.
+        return current_release(history);
+    }
+
+    let history = before_adjustments(history);
+    let (newest, current) = (history.last()?, current_release(history)?);
     // A version that has only been stopped has proven nothing.
     let has_run = |deployment: &&StackDeployment| {
-        deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped
+        deployment.status.phase == DeploymentPhase::Succeeded
+            && !deployment.spec.version.stopped
+            && !deployment.is_adjustment()
     };
     if current.spec.version.stopped {
         return history.iter().rfind(has_run);
@@ -67,7 +77,6 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
         return Some(current);
     }
 
-    let current = current_release(history).unwrap_or(current);
     let differs_exactly = |version: &StackVersion| {
         let controls = current.spec.version.controls.clone();
         current.spec.version != StackVersion { controls, ..version.clone() }
@@ -83,7 +92,6 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
     history.iter().rfind(|deployment| {
         deployment.spec.number < origin
             && has_run(deployment)
-            && !deployment.is_adjustment()
             && (!has_same_source(&deployment.spec.version, &current.spec.version)
                 || (is_exact && differs_exactly(&deployment.spec.version))
                 || has_other_variables(&deployment.spec.version)
@@ -96,7 +104,7 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
 #[must_use]
 pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
     let Some((last, earlier)) = before_adjustments(history).split_last() else { return false };
-    let Some(before) = current(earlier) else { return false };
+    let Some(before) = current_release(earlier) else { return false };
     let (old, new) = (&before.spec.version, &last.spec.version);
 
     last.status.phase == DeploymentPhase::Succeeded

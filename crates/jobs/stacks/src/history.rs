@@ -117,7 +117,9 @@ pub(crate) fn summary(history: &[StackDeployment]) -> Option<Value> {
 pub(crate) fn partition(
     history: &[StackDeployment],
 ) -> (Vec<&StackDeployment>, Vec<&StackDeployment>) {
-    let good = history.iter().rposition(|one| one.status.phase == DeploymentPhase::Succeeded);
+    let good = history
+        .iter()
+        .rposition(|one| one.status.phase == DeploymentPhase::Succeeded && !one.is_adjustment());
     let before = good.and_then(|position| rollback_target(&history[..=position], false));
     let recent = history.iter().rev().take(KEPT);
     let kept: BTreeSet<u32> = recent
@@ -172,6 +174,20 @@ mod tests {
 
         for is_exact in [false, true] {
             assert_eq!(rollback_target(&kept, is_exact).unwrap().spec.number, 1);
+        }
+    }
+
+    #[test]
+    fn an_adjustment_does_not_change_where_a_rollback_leads() {
+        let restart = Adjustment::Restart([].into());
+        let scale = Adjustment::Scale([].into());
+        for (letters, adjustment, target) in
+            [("abCb", &restart, 2), ("abB", &restart, 1), ("abB", &scale, 2)]
+        {
+            let mut all = history(letters);
+            all.last_mut().unwrap().spec.version.controls.adjustment = Some(adjustment.clone());
+
+            assert_eq!(rollback_target(&all, false).unwrap().spec.number, target, "{letters}");
         }
     }
 

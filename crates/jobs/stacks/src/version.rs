@@ -23,11 +23,11 @@ pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {
 /// a rollback that follows a change of variables, and has nothing else to undo, takes variables back.
 pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackDeployment]) {
     let origin = history::origin(new.rollback_to, &new.version, history);
-    let Some((origin, current)) = origin.zip(history::current(history)) else { return };
+    let Some((origin, current)) = origin.zip(current_release(history)) else { return };
     let (version, served) = (&mut new.version, &current.spec.version);
 
     let last_rollback = match old.version.controls.adjustment {
-        Some(_) => current_release(history).and_then(|release| release.spec.rollback_to),
+        Some(_) => current.spec.rollback_to,
         None => old.rollback_to,
     };
     let undoes_variables = last_rollback.is_none()

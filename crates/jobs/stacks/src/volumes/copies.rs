@@ -50,7 +50,7 @@ impl Copies {
         let mut copies = Self::wanted(desired, &host.view.read());
 
         // After a failure, only the earlier copy has the data that no step has touched.
-        let has_failed = |last: &&StackDeployment| last.status.phase != DeploymentPhase::Succeeded;
+        let has_failed = |last: &&StackDeployment| !ends_migration(last);
         let may_replace = !earlier.iter().rev().take_while(has_failed).any(has_copies);
         let forecast = host.volumes.forecast_migration(&copies.pauses, may_replace, patience).await;
         let forecast = forecast.map_err(|error| format!("find the volumes: {}", error.message))?;
@@ -215,14 +215,18 @@ fn describe(set: &MigrationSet) -> String {
     format!("{size} on node {}, {pause}{replaces}", set.node)
 }
 
+/// Turning on maintenance mode after a failed migration doesn't repair the data.
+fn ends_migration(deployment: &StackDeployment) -> bool {
+    deployment.status.phase == DeploymentPhase::Succeeded && !deployment.is_adjustment()
+}
+
 fn has_copies(deployment: &StackDeployment) -> bool {
     deployment.status.copies.as_ref().is_some_and(|copies| !copies.is_empty())
 }
 
 /// The names of the earlier copies that stay. Of several attempts at a migration, the first counts.
 fn kept_copies(earlier: &[StackDeployment]) -> BTreeSet<String> {
-    let migrations =
-        earlier.split_inclusive(|last| last.status.phase == DeploymentPhase::Succeeded);
+    let migrations = earlier.split_inclusive(ends_migration);
     let firsts =
         migrations.filter_map(|attempts| attempts.iter().find(|attempt| has_copies(attempt)));
     let copies = firsts.rev().take(MIGRATIONS_KEPT).flat_map(|first| &first.status.copies);
