@@ -31,8 +31,14 @@ pub async fn inherit_controls(
     history: &[StackDeployment],
 ) {
     use DeploymentPhase::{Preparing, RollingOut, Succeeded};
-    let last =
-        history.iter().rfind(|one| matches!(one.status.phase, Preparing | RollingOut | Succeeded));
+    let last = history.iter().rfind(|one| match one.status.phase {
+        Succeeded => true,
+        // A scale that hasn't finished may not fit the cluster.
+        Preparing | RollingOut => {
+            !matches!(one.spec.version.controls.adjustment, Some(Adjustment::Scale(_)))
+        }
+        _ => false,
+    });
     version.controls = last.map(|one| one.spec.version.controls.clone()).unwrap_or_default();
     version.controls.adjustment = None;
     if version.controls.scale.is_empty() && version.controls.restarts.is_empty() {
@@ -62,11 +68,11 @@ pub async fn adjust(
     // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
     let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())
         && history::next(old, history).is_none();
-    let corrects_scale = matches!(adjustment, Adjustment::Scale(_))
-        && matches!(old.spec.version.controls.adjustment, Some(Adjustment::Scale(_)));
-    if !is_idle && !corrects_scale {
-        return Err(NotAdjustable::Deploying);
-    }
+    let unfinished = match (&old.spec.version.controls.adjustment, &adjustment) {
+        _ if is_idle => None,
+        (Some(scale @ Adjustment::Scale(_)), Adjustment::Scale(_)) => Some(scale.clone()),
+        _ => return Err(NotAdjustable::Deploying),
+    };
     let current = &history::current(history).ok_or(NotAdjustable::NeverDeployed)?.spec;
     if current.version.stopped && matches!(adjustment, Adjustment::Restart(_)) {
         return Err(NotAdjustable::Stopped(name.argument()));
@@ -74,15 +80,21 @@ pub async fn adjust(
 
     let mut version = current.version.clone();
     version.preview.clone_from(&old.spec.version.preview);
-    if !is_idle {
-        version.controls.clone_from(&old.spec.version.controls);
-    }
+
     let adjusted = off_runtime(move || {
         let app = load_kept(&name, &version).map_err(|why| why.to_string())?;
         app.adjust(&mut version.controls, &adjustment).map_err(|why| why.to_string())?;
         Ok(version)
     });
-    new.spec.version = adjusted.await.map_err(NotAdjustable::Invalid)?;
+    let version = adjusted.await.map_err(NotAdjustable::Invalid)?;
+    if let (Some(Adjustment::Scale(counts)), Some(correction)) =
+        (unfinished, &version.controls.adjustment)
+        && !counts.keys().all(|service| correction.names(service))
+    {
+        return Err(NotAdjustable::Deploying);
+    }
+
+    new.spec.version = version;
     new.spec.rollback_to = Some(current.number);
     Ok(())
 }

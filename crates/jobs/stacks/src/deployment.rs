@@ -257,7 +257,8 @@ impl Run<'_> {
             uploads::number(&mut desired, &present, Some(failed));
         }
         if has_run {
-            rollout::leave_out_ended(&mut desired, &host.view.read());
+            let adjustment = version.controls.adjustment.as_ref().filter(|_| !is_way_back);
+            rollout::leave_out_ended(&mut desired, adjustment, &host.view.read());
         }
         Ok(Arc::new(desired))
     }
@@ -375,6 +376,10 @@ impl Run<'_> {
         }
         let services = site::running(&desired, controls, &host.view.read());
         site::check(host, &services, report).await?;
+        if controls.maintenance && controls.adjustment.is_none() {
+            let text = "maintenance mode is on, so the new version wasn't checked with a request";
+            report(StackEvent::Notice(text.to_owned()));
+        }
         hosts::settle_pins(host, &desired).await?;
         rollout::remove_others(&account, &desired, report).await;
         for warning in site::silent_ports(&desired, &host.view.read()) {

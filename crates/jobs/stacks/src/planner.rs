@@ -62,7 +62,8 @@ impl Planner<'_> {
             images::pin(host, &mut desired, pinning, &report).await?;
         }
         if origin.is_some() {
-            rollout::leave_out_ended(&mut desired, &self.reader.view.read());
+            let adjustment = version.controls.adjustment.as_ref();
+            rollout::leave_out_ended(&mut desired, adjustment, &self.reader.view.read());
         }
 
         let desired = Arc::new(desired);

@@ -193,7 +193,11 @@ async fn probe(
     };
 
     if let Expected::Maintenance(is_on) = service.expected {
-        let has_switched = is_on == (status == StatusCode::SERVICE_UNAVAILABLE);
+        let has_switched = if is_on {
+            status == StatusCode::SERVICE_UNAVAILABLE
+        } else {
+            !status.is_server_error()
+        };
         return if has_switched {
             Ok(())
         } else {

@@ -25,6 +25,12 @@ impl Adjustment {
     /// Whether it starts or stops replicas of a service.
     #[must_use]
     pub fn affects(&self, service: &str) -> bool {
+        self.names(service) || matches!(self, Self::Restart(services) if services.is_empty())
+    }
+
+    /// Whether the user chose this service.
+    #[must_use]
+    pub fn names(&self, service: &str) -> bool {
         match self {
             Self::Scale(counts) => counts.contains_key(service),
             Self::Restart(services) => services.contains(service),
@@ -63,7 +69,7 @@ pub struct StackControls {
     pub restarts: BTreeMap<String, u32>,
     #[serde(skip_serializing_if = "is_default")]
     pub maintenance: bool,
-    /// Set if this is the only difference from the previous version. It names all its services.
+    /// Set if this is the only difference from the previous version.
     #[serde(skip_serializing_if = "is_default")]
     pub adjustment: Option<Adjustment>,
 }

@@ -129,7 +129,7 @@ impl App {
             let count = controls.restarts.entry(name.clone()).or_default();
             *count = count.wrapping_add(1);
         }
-        Ok(Adjustment::Restart(resolved))
+        Ok(Adjustment::Restart(if names.is_empty() { BTreeSet::new() } else { resolved }))
     }
 
     /// Finds a service by its name, with or without the stack's.

@@ -12,7 +12,7 @@ pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChan
     for service in &transition.desired.services {
         let name = &service.spec.name;
         let cause = match &controls.adjustment {
-            Some(Adjustment::Restart(services)) if services.contains(&service.name) => {
+            Some(restart @ Adjustment::Restart(_)) if restart.affects(&service.name) => {
                 "restart".to_owned()
             }
             Some(adjustment @ Adjustment::Maintenance(_)) => adjustment.to_string(),

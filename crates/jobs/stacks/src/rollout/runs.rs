@@ -9,6 +9,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack, Lifetime};
 use pontoon_model::names::ANNOTATION_JOB_ITERATION;
 use pontoon_model::pod_state::{PodExt, PodPhase};
+use pontoon_model::stack::Adjustment;
 use pontoon_services::tasks::{Task, TaskService, TaskSource, TaskState, of_service};
 use pontoon_services::{FoundService, named};
 
@@ -46,7 +47,12 @@ pub(crate) fn needs_restart(service: &DesiredService, namespace: &str, cache: &C
 
 /// Leaves out of a version that has run before those services that have proven to be jobs. An old
 /// migration may fail on a new schema.
-pub(crate) fn leave_out_ended(desired: &mut DesiredStack, cache: &Cache) {
+/// A service that the user restarts or scales by name stays.
+pub(crate) fn leave_out_ended(
+    desired: &mut DesiredStack,
+    adjustment: Option<&Adjustment>,
+    cache: &Cache,
+) {
     let has_ended = |service: &DesiredService| {
         let mut tasks = tasks_named(service, &desired.name.namespace, cache);
         tasks.sort_by_key(|task| task.status.since);
@@ -60,9 +66,11 @@ pub(crate) fn leave_out_ended(desired: &mut DesiredStack, cache: &Cache) {
         is_job(runs, policy.is_some_and(|policy| policy.condition != "none"))
     };
 
-    let jobs = desired
-        .services
-        .extract_if(.., |service| service.lifetime == Lifetime::MayEnd && has_ended(service));
+    let jobs = desired.services.extract_if(.., |service| {
+        service.lifetime == Lifetime::MayEnd
+            && has_ended(service)
+            && !adjustment.is_some_and(|adjustment| adjustment.names(&service.name))
+    });
     let jobs = BTreeSet::from_iter(jobs.map(|job| job.name));
     for service in &mut desired.services {
         service.dependencies.retain(|needed| !jobs.contains(&needed.service));

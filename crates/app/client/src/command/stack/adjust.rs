@@ -1,6 +1,7 @@
 //! `pontoon scale`, `restart` and `maintenance`. The manager applies them to the running version.
 
 use pontoon_model::stack::{ANNOTATION_ADJUST, Adjustment, DeploymentPhase, Stack};
+use pontoon_model::stack_plan::{DeploymentPlan, Harm};
 use serde::Serialize;
 use serde_json::json;
 
@@ -89,18 +90,30 @@ async fn submit(
         annotations.insert(ANNOTATION_ADJUST.to_owned(), json!(adjustment).to_string());
         Ok(())
     };
-    deploy_change(chosen.deployer(plan), request).await?;
+    let deployer = chosen.deployer(plan);
+    let harms = Vec::from_iter(discarded_settings(chosen).await?);
+    deployer.consent(&DeploymentPlan { harms, ..DeploymentPlan::default() })?;
+    deploy_change(deployer, request).await
+}
 
+/// An adjustment replaces a failed version, which may have the only copy of a new password.
+async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<Harm>> {
     let Stack { spec, status, .. } = &chosen.stack;
-    if matches!(status.phase, Some(DeploymentPhase::RolledBack | DeploymentPhase::Failed)) {
-        let running = chosen.running().await?;
-        if running.variables != spec.version.variables || running.domains != spec.version.domains {
-            output::note(&format!(
-                "warning: this discards the variables and domains that the failed deployment {} \
-                 changed; set them again before your next deploy",
-                status.latest
-            ));
-        }
+    if status.current == 0 || status.phase == Some(DeploymentPhase::Succeeded) {
+        return Ok(None);
     }
-    Ok(())
+
+    let running = chosen.running().await?;
+    let variables = spec
+        .version
+        .variables
+        .iter()
+        .filter(|(name, value)| running.variables.get(*name) != Some(value));
+    let domains = spec.version.domains.keys().filter(|host| !running.domains.contains_key(*host));
+    let names = Vec::from_iter(variables.map(|(name, _)| name).chain(domains).cloned()).join(", ");
+    let message = format!(
+        "deployment {} didn't succeed, and this discards its changes to {names}",
+        status.latest
+    );
+    Ok((!names.is_empty()).then(|| Harm::new("discard".to_owned(), message)))
 }
