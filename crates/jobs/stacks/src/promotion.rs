@@ -8,7 +8,7 @@ use pontoon_compose::{APP_SERVICE, kept_builds, private_files};
 use pontoon_model::stack::{StackDeployment, StackName, StackVersion, build_prefix};
 
 use crate::StackHost;
-use crate::source::{embedded_values, repository, retag};
+use crate::source::{embedded_values, is_public, repository, retag};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PromotionError {
@@ -110,6 +110,19 @@ impl Promotion {
     }
 }
 
+/// The values of a service's last build, with the variables that were changed since.
+fn last_values(version: &StackVersion, service: &str) -> BTreeMap<String, String> {
+    let mut values =
+        version.builds.get(service).and_then(|last| last.embedded.clone()).unwrap_or_default();
+    for (name, value) in &version.variables {
+        if values.contains_key(name) || is_public(name) {
+            values.insert(name.clone(), value.clone());
+        }
+    }
+    values.extend(version.build_args.clone());
+    values
+}
+
 fn check_builds(
     source: &StackName,
     from: &StackVersion,
@@ -119,13 +132,13 @@ fn check_builds(
     let planned = kept_builds(target, to).unwrap_or_default();
     for (service, built) in &from.builds {
         let wanted = match planned.iter().find(|build| build.service == *service) {
-            Some(build) => Some(embedded_values(build, &to.build_args, !built.recipe.is_empty())),
+            Some(build) => embedded_values(build, &to.build_args, !built.recipe.is_empty()),
             // A build that needs a secret can't be read again, because stacks don't store those.
-            None => to.builds.get(service).and_then(|last| last.embedded.clone()),
+            None => last_values(to, service),
         };
         // Any other image could be one that the user has no access to.
         let is_own = built.image.starts_with(&build_prefix(&source.namespace, &source.name));
-        let (Some(actual), Some(wanted), true) = (&built.embedded, wanted, is_own) else {
+        let Some(actual) = built.embedded.as_ref().filter(|_| is_own) else {
             return Err(PromotionError::UnknownBuild(service.clone()));
         };
 

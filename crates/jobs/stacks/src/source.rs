@@ -19,7 +19,7 @@ use pontoon_model::stack::{
 };
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
-pub(crate) use self::embedded::embedded_values;
+pub(crate) use self::embedded::{embedded_values, is_public};
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;
 use self::shared::FinishedBuilds;

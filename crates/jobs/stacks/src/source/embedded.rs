@@ -16,6 +16,10 @@ const PUBLIC_PREFIXES: [&str; 8] = [
     "VUE_APP_",
 ];
 
+pub(crate) fn is_public(name: &str) -> bool {
+    PUBLIC_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// The values by name. `is_generated` is also true for a generated Dockerfile that the user kept.
 pub(crate) fn embedded_values(
     wanted: &ImageBuild,
@@ -24,7 +28,7 @@ pub(crate) fn embedded_values(
 ) -> BTreeMap<String, String> {
     // Any Dockerfile may get these from an env file in its context.
     let mut values = wanted.inputs.variables.clone();
-    values.retain(|name, _| PUBLIC_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
+    values.retain(|name, _| is_public(name));
     if is_generated {
         values.extend(wanted.inputs.arguments());
     } else {
