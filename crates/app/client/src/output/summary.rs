@@ -29,7 +29,7 @@ pub fn is_active() -> bool {
 
 /// Managers send their messages as text, and mark warnings with this prefix.
 pub(super) fn is_warning(message: &str) -> bool {
-    message.starts_with("warning: ")
+    message.starts_with("warning: ") || message.starts_with("Warning: ")
 }
 
 /// Returns whether the message will be printed later.

@@ -44,13 +44,23 @@ impl BuildProgress {
     /// Prints only the log of a step that fails.
     fn summarize(&mut self, event: &BuildEvent, text: &[u8]) {
         match event {
-            BuildEvent::Output { step, .. } => self.logs.entry(*step).or_default().push(text),
-            BuildEvent::End { step, outcome } => {
-                if let (Some(log), StepOutcome::Failed(_)) = (self.logs.remove(step), outcome) {
-                    self.write((log.into_text() + "\n").as_bytes());
+            BuildEvent::Begin { step, .. } => drop(self.logs.insert(*step, HiddenLog::default())),
+            BuildEvent::Output { step, bytes, .. } => {
+                // The client's own notices belong to no step.
+                let Some(log) = self.logs.get_mut(step) else { return self.write(text) };
+                log.push(text);
+                if let Some(warning) = bytes.strip_prefix(b"Warning: ") {
+                    let warning = String::from_utf8_lossy(warning);
+                    self.spinner
+                        .note(&format!("warning: {}", warning.lines().next().unwrap_or_default()));
                 }
             }
-            BuildEvent::Begin { .. } | BuildEvent::Transfer { .. } => {}
+            BuildEvent::End { step, outcome } => {
+                if let (Some(log), StepOutcome::Failed(_)) = (self.logs.remove(step), outcome) {
+                    self.write((log.into_text() + "\n").trim_start().as_bytes());
+                }
+            }
+            BuildEvent::Transfer { .. } => {}
         }
     }
 
