@@ -286,20 +286,20 @@ pub enum StackCommand {
         after_help = "Examples:\n  pontoon stack show shop\n  pontoon stack show shop -o yaml     includes all values"
     )]
     Show {
-        /// Stack name
-        stack: String,
+        /// Stack name [default: the stack of the current directory]
+        stack: Option<String>,
     },
     /// Show a stack's deployment history
     #[command(after_help = "Examples:\n  pontoon stack history shop")]
     History {
-        /// Stack name
-        stack: String,
+        /// Stack name [default: the stack of the current directory]
+        stack: Option<String>,
     },
     /// Show a deployment's plan and log, and the build log for the latest commit
     #[command(after_help = "Examples:\n  pontoon stack logs shop\n  pontoon stack logs shop 7")]
     Logs {
-        /// Stack name
-        stack: String,
+        /// Stack name [default: the stack of the current directory]
+        stack: Option<String>,
         /// Deployment number [default: the latest]
         #[arg(value_parser = number::<u32>)]
         number: Option<u32>,
@@ -391,16 +391,16 @@ pub enum StackCommand {
     /// Stop all replicas in a stack. Volumes, environment variables and domains are kept
     #[command(after_help = "Examples:\n  pontoon stack stop shop")]
     Stop {
-        /// Stack name
-        stack: String,
+        /// Stack name [default: the stack of the current directory]
+        stack: Option<String>,
         #[command(flatten)]
         plan: PlanOptions,
     },
     /// Start a stopped stack
     #[command(after_help = "Examples:\n  pontoon stack start shop")]
     Start {
-        /// Stack name
-        stack: String,
+        /// Stack name [default: the stack of the current directory]
+        stack: Option<String>,
         #[command(flatten)]
         plan: PlanOptions,
     },

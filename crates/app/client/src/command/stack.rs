@@ -37,15 +37,25 @@ const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Result<()> {
     let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
     let namespace = &options.namespace.namespace;
+    let chosen = match &options.command {
+        StackCommand::Show { stack }
+        | StackCommand::History { stack }
+        | StackCommand::Logs { stack, .. }
+        | StackCommand::Stop { stack, .. }
+        | StackCommand::Start { stack, .. } => {
+            name_or_current(cluster, namespace, stack.clone()).await?
+        }
+        _ => String::new(),
+    };
     let of = |name| StackClient { cluster, namespace, name };
     let deployer = |name, plan: &PlanOptions| Deployer::new(of(name), *plan, output);
     match &options.command {
         StackCommand::Ls { all_namespaces } => {
             show::list(cluster, (!all_namespaces).then_some(namespace), output).await
         }
-        StackCommand::Show { stack } => show::stack(of(stack), output).await,
-        StackCommand::History { stack } => show::history(of(stack), output).await,
-        StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
+        StackCommand::Show { .. } => show::stack(of(&chosen), output).await,
+        StackCommand::History { .. } => show::history(of(&chosen), output).await,
+        StackCommand::Logs { number, .. } => show::logs(of(&chosen), *number, output).await,
         StackCommand::Set { stack, variables, plan } => {
             env::set(deployer(stack, plan), variables).await
         }
@@ -57,8 +67,8 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         }
         StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
         StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
-        StackCommand::Stop { stack, plan } => set_stopped(deployer(stack, plan), true).await,
-        StackCommand::Start { stack, plan } => set_stopped(deployer(stack, plan), false).await,
+        StackCommand::Stop { plan, .. } => set_stopped(deployer(&chosen, plan), true).await,
+        StackCommand::Start { plan, .. } => set_stopped(deployer(&chosen, plan), false).await,
         StackCommand::Sleep { stack, after, .. } => sleep::set(of(stack), *after, output).await,
         StackCommand::Wake { stack } => sleep::wake(of(stack), output).await,
         StackCommand::Grant { stack, grants } => grants::give(of(stack), grants, output).await,
@@ -66,6 +76,19 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         StackCommand::Previews(options) => previews::run(of(&options.stack), options, output).await,
         StackCommand::Unfollow { stack } => unfollow(of(stack), output).await,
         StackCommand::Rm { stack } => remove(of(stack), output).await,
+    }
+}
+
+async fn name_or_current(
+    cluster: &DaemonClient,
+    namespace: &str,
+    name: Option<String>,
+) -> anyhow::Result<String> {
+    match name {
+        Some(name) => Ok(name),
+        None => project::current_stack(cluster, namespace)
+            .await
+            .context("specify the stack name, or run this in your project's directory"),
     }
 }
 
@@ -221,12 +244,7 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
 pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
     let namespace = &options.namespace.namespace;
-    let name = match options.stack {
-        Some(name) => name,
-        None => project::current_stack(cluster, namespace)
-            .await
-            .context("specify the stack name, or run this in your project's directory")?,
-    };
+    let name = name_or_current(cluster, namespace, options.stack).await?;
     let client = StackClient { cluster, namespace, name: &name };
     let (stack, history) = (client.get().await?, client.history().await?);
 
