@@ -50,7 +50,7 @@ pub(crate) async fn serve(
         _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     };
     if let Some(why) = dns_label(name).first() {
-        return Err(RpcError::bad_request(format!("the name of a channel is invalid: {why}")));
+        return Err(RpcError::bad_request(format!("the channel name is invalid: {why}")));
     }
 
     let own = OneChannel { caller, node, namespace, name };
@@ -140,11 +140,11 @@ impl OneChannel<'_> {
         let existing = all.iter().find(|it| it.metadata.name == Some(self.secret_name())).cloned();
         if existing.is_none() && all.len() >= CHANNELS_MAX {
             return Err(RpcError::conflict(format!(
-                "a namespace has at most {CHANNELS_MAX} channels"
+                "a namespace can have at most {CHANNELS_MAX} channels"
             )));
         }
         if is_tested {
-            self.test(&channel, ", so the channel is not saved").await?;
+            self.test(&channel, ", so the channel was not saved").await?;
         }
 
         let mut secret = existing.unwrap_or_default();
@@ -190,7 +190,7 @@ impl OneChannel<'_> {
         let page = page_url(&manager.store, self.node).await;
         let sent = pontoon_notify::send_test(&manager.view, channel, page).await;
         sent.map_err(|why| {
-            RpcError::conflict(format!("the test message has failed{consequence}: {why}"))
+            RpcError::conflict(format!("the test message failed{consequence}: {why}"))
         })
     }
 
@@ -220,11 +220,11 @@ pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value
         [new.namespace, new.name, new.comment].map(|it| it.filter(|it| !it.is_empty()));
     caller.require("update", SECRETS, namespace.as_deref().unwrap_or(NAMESPACE_SYSTEM))?;
     if new.seconds > SILENCE_SECONDS_MAX {
-        return Err(RpcError::bad_request("a silence lasts 365d at most"));
+        return Err(RpcError::bad_request("a silence can't last longer than 365d"));
     }
     if [&namespace, &name, &comment].into_iter().flatten().any(|text| text.len() > TEXT_BYTES_MAX) {
         return Err(RpcError::bad_request(format!(
-            "a name or comment has at most {TEXT_BYTES_MAX} bytes"
+            "a name or comment can have at most {TEXT_BYTES_MAX} bytes"
         )));
     }
 
@@ -241,7 +241,8 @@ pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value
         Records::new(&caller.manager.with_quorum()?.store).set_silence(silence.clone()).await?;
     if new.seconds == 0 && !had_one {
         return Err(RpcError::not_found(
-            "silence not found, or you may not end it; see `pontoon notify ls`, and pass its namespace with -n",
+            "silence not found, or you don't have permission to end it; see `pontoon notify ls`, \
+             and pass its namespace with -n",
         ));
     }
     Ok(json!(silence))

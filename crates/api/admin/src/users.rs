@@ -122,7 +122,7 @@ async fn bind(
             }
             let kind = resource.kind;
             Err(RpcError::conflict(format!(
-                "the {kind} {name:?} exists, but not for this: delete it"
+                "the {kind} {name:?} already exists for a different user or role; delete it first"
             )))
         }
         Err(status) if status.is_not_found() => {
@@ -155,7 +155,8 @@ async fn issue(
     let now = Timestamp::now().as_second();
     if !records.admin_certificates(Read::Linearizable).await?.has_room_for_user() {
         return Err(RpcError::conflict(
-            "the cluster has too many certificates, see `pontoon cert ls`: also revoked ones count until they expire",
+            "the cluster has too many certificates (revoked certificates count until they \
+             expire); see `pontoon cert ls`",
         ));
     }
     let config = kubeconfig::create_for_user(&records.cluster().await?, address, user)?;

@@ -56,7 +56,8 @@ fn link_in(options: &LoginOptions) -> anyhow::Result<Option<String>> {
     };
     ensure!(
         port.is_none() && identity.is_none() && user.is_none() && role.is_none(),
-        "--port, --identity, --user and --role are for a login with ssh; an invitation names its user"
+        "--port, --identity, --user and --role only apply to SSH logins, and can't be used with \
+         an invitation link"
     );
     Ok(Some(link))
 }
@@ -75,7 +76,7 @@ async fn by_ssh(
     if let Err(error) = find_route(&mut context).await {
         let user = context.login.unwrap_or_default().user;
         bail!(
-            "{error:#}\n{FORWARDING_ADVICE}.\nThe new key was discarded. Its user stays until \
+            "{error:#}\n{FORWARDING_ADVICE}.\nThe new key was discarded. To remove the user, run \
              `pontoon user rm {user}`."
         );
     }

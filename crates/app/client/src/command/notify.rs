@@ -33,7 +33,7 @@ pub(super) async fn run(global: &Global, options: NotifyOptions) -> anyhow::Resu
             output::print_result(
                 output,
                 &result,
-                &format!("{} has taken the test message", channel.name),
+                &format!("sent a test message to {}", channel.name),
             )
         }
         NotifyCommand::Rm(channel) => {
@@ -89,10 +89,10 @@ async fn add(client: &DaemonClient, output: OutputFormat, new: NewChannel) -> an
     let result = client.call(Method::PUT, &path, Some(&Value::Object(data))).await?;
     drop(spinner);
 
-    let tested = if new.no_test { "" } else { "; a test has arrived" };
+    let tested = if new.no_test { "" } else { "; the test message was delivered" };
     let effect = match new.kind.as_str() {
-        "heartbeat" => "gets a request while the cluster works".to_owned(),
-        _ => format!("is told of problems in {}", scope(channel.namespace.as_deref())),
+        "heartbeat" => "will get heartbeats while the cluster is healthy".to_owned(),
+        _ => format!("will get alerts for {}", scope(channel.namespace.as_deref())),
     };
     output::print_result(output, &result, &format!("the channel {} {effect}{tested}", channel.name))
 }
@@ -123,7 +123,9 @@ async fn list(
 
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
         if namespace.is_none() && channels.is_empty() {
-            output::note("nobody is told of problems; see `pontoon notify add --help`");
+            output::note(
+                "no alert channels are set up; to add one, see `pontoon notify add --help`",
+            );
         }
         for silence in &silences {
             let Silence { user, until, comment, .. } = silence;
@@ -179,7 +181,7 @@ async fn silence(
     let result = Whole::<Silence>::new(client.call(Method::PUT, SILENCES, Some(&body)).await?)?;
 
     let message = match seconds {
-        0 => format!("ended the silence of {}", silenced(&result.known)),
+        0 => format!("removed the silence for {}", silenced(&result.known)),
         _ => format!("silenced {} until {:.0}", silenced(&result.known), result.known.until),
     };
     output::print_result(output, result.document(), &message)

@@ -80,7 +80,7 @@ fn summary(pods_by_reason: &BTreeMap<String, Vec<String>>) -> Vec<String> {
     let mut unexplained = pods_by_reason.values().skip(REASONS_MAX).flatten();
     if let Some(first) = unexplained.next() {
         let pods = pods_text(first, unexplained.count());
-        lines.push(format!("{pods}: other problems, which `kubectl describe pod NAME` shows"));
+        lines.push(format!("{pods}: other problems; run `pontoon ps SERVICE` for details"));
     }
     lines
 }

@@ -58,7 +58,7 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
         RegistryCommand::Logout { registry } => {
             let removed = cluster.call(Method::DELETE, &path(namespace, &registry), None).await?;
             let removed = Whole::<RemovedLogin>::new(removed)?;
-            let note = format!("the login to {} is removed", removed.known.registry);
+            let note = format!("removed the registry credentials for {}", removed.known.registry);
             output::print_result(global.output, removed.document(), &note)
         }
     }
@@ -108,12 +108,13 @@ pub(super) async fn store_own_logins(
         let login = NewLogin { username, password, is_automatic: true };
         match store(cluster, namespace, &registry, &login).await {
             Ok(answer) if answer.known.is_stored => output::note(&format!(
-                "stored your login to {registry} in the namespace {namespace}, for its pulls; --no-registry-auth declines that"
+                "saved your registry credentials for {registry} in the namespace {namespace}; \
+                 use --no-registry-auth to skip this"
             )),
             Ok(_) => {}
-            Err(error) => {
-                output::note(&format!("warning: your login to {registry} is not stored: {error:#}"))
-            }
+            Err(error) => output::note(&format!(
+                "warning: could not save your registry credentials for {registry}: {error:#}"
+            )),
         }
     }
 }

@@ -80,7 +80,9 @@ async fn all(client: &DaemonClient) -> anyhow::Result<Vec<Template>> {
     let list = project::list(client, "templates", &StackName::default()).await?;
     let list: TemplateList<Template> = serde_json::from_value(list)?;
     if list.is_complete == Some(false) {
-        output::note("your roles show only the built-in templates; the others are ConfigMaps");
+        output::note(
+            "showing only built-in templates, because you don't have permission to list ConfigMaps",
+        );
     }
     Ok(list.templates)
 }
@@ -117,7 +119,7 @@ pub(super) async fn deploy(
         // Another deployment may have generated passwords, which its data needs by now.
         ensure!(
             (&spec.version, &spec.git) == (&earlier.version, &earlier.git),
-            "somebody has changed {} meanwhile; try again",
+            "someone else changed {} during this deploy; try again",
             client.name
         );
         spec.version = version.known.clone();
@@ -132,7 +134,7 @@ pub(super) async fn deploy(
         output::note(&output::one_line(&template.note.replace("STACK", client.name)));
     }
     output::note(&format!(
-        "`pontoon stack show {} -o yaml` prints the variables",
+        "to see the environment variables, run `pontoon env list --show-values --stack {}`",
         client.id().argument()
     ));
     Ok(Some(stack))
@@ -181,7 +183,11 @@ async fn add(
     if let Some(other) =
         known.iter().find(|template| template.source != name && files.contains_key(&template.name))
     {
-        bail!("there is a template {} already, from {}; rename its file", other.name, other.source);
+        bail!(
+            "template {} already exists in {}; rename your template file",
+            other.name,
+            other.source
+        );
     }
 
     let metadata = json!({"name": format!("{PREFIX}{name}"), "labels": {LABEL_TEMPLATES: name}});

@@ -70,7 +70,7 @@ pub(super) async fn run(global: &Global, top: Top) -> anyhow::Result<()> {
         namespaces::list(&client, &scope, "items", fetch).await?;
     let rows = sorted(each(&metrics["items"]).map(pod_row).collect(), top.sort_by);
     if rows.is_empty() && matches!(output, OutputFormat::Table | OutputFormat::Wide) {
-        output::note("none found; a pod has metrics a few seconds after its start");
+        output::note("no metrics found; they appear a few seconds after a pod starts");
         return Ok(());
     }
     output::print(output, &json!({"pods": rows}), |_| pod_table(&rows, has_namespaces, containers))

@@ -32,7 +32,7 @@ use crate::output::{self, text};
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CA_FILE_BYTES_MAX: u64 = 64 << 10;
-const DISABLED: &str = "No CA issues or renews certificates; `pontoon acme enable` sets one up.";
+const DISABLED: &str = "Automatic certificates are off. Run `pontoon acme enable` to turn them on.";
 
 /// Runs a `pontoon acme` command.
 ///
@@ -68,7 +68,7 @@ async fn enable(
             false => terms_of_service(&config).await?,
         };
         let Some(terms) = terms else {
-            bail!("{server} names no terms; add --accept-terms to use it")
+            bail!("{server} has no terms of service; add --accept-terms to use it")
         };
         bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
     }
@@ -84,8 +84,9 @@ async fn enable(
         undo(client, &config).await.with_context(|| format!("{error}; undo the change"))?;
         bail!("{error}; nothing was changed");
     }
-    let message =
-        format!("{server} now certifies the hosts of Ingresses; `pontoon ingress ls` shows them.");
+    let message = format!(
+        "{server} now issues certificates for your domains. Run `pontoon ingress ls` to see them."
+    );
     output::print_result(output, &json!(AcmeStatus::read(client).await?), &message)
 }
 
@@ -107,7 +108,7 @@ async fn check_protocol(client: &DaemonClient, config: &Config) -> anyhow::Resul
 
     let status = client.get_as::<Status>("/pontoon/v1/status").await?;
     if status.known.cluster_protocol.is_some_and(|protocol| protocol < STACK_SECRETS_PROTOCOL) {
-        bail!("Cloudflare works once all managers have run a version that supports it for an hour");
+        bail!("to use Cloudflare, upgrade all managers and then wait an hour");
     }
     Ok(())
 }
@@ -158,7 +159,7 @@ fn read_ca_file(path: &Path) -> anyhow::Result<String> {
     let read = file.and_then(|file| file.take(CA_FILE_BYTES_MAX + 1).read_to_end(&mut content));
     if read.with_context(|| format!("read {}", path.display()))? as u64 > CA_FILE_BYTES_MAX {
         bail!(
-            "{} has more than {CA_FILE_BYTES_MAX} bytes; give only the CA's root",
+            "{} has more than {CA_FILE_BYTES_MAX} bytes; include only the CA's root certificate",
             path.display()
         );
     }
@@ -179,7 +180,7 @@ async fn wait_for_account(client: &DaemonClient, config: &Config) -> anyhow::Res
             match stored.filter(|stored| stored.accepted_at == config.accepted_at) {
                 Some(stored) if stored.trial.is_none() => return Ok(()),
                 Some(_) => {}
-                None => bail!("the CA has refused the options, or another command replaced them"),
+                None => bail!("the CA rejected the options, or another command replaced them"),
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -44,7 +44,7 @@ pub(super) async fn run(
     let mut log = match open(&file)? {
         Some(log) => log,
         None => bail!(
-            "{} does not exist: the daemon writes it unless --audit-level or --audit-log-path says otherwise",
+            "{} does not exist; check the daemon's --audit-level and --audit-log-path options",
             file.display()
         ),
     };

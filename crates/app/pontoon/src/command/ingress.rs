@@ -135,7 +135,9 @@ async fn logs(client: &DaemonClient, global: &Global, options: &IngressLogs) -> 
         }
     }
     if last.requests.is_empty() && options.tail > 0 {
-        output::note("this node has logged no such request; each node logs those that it serves");
+        output::note(
+            "no matching requests on this node; each node only logs the requests it serves",
+        );
     }
     last.requests.values().try_for_each(|request| print_request(global.output, request))?;
     if !options.follow {

@@ -89,7 +89,7 @@ pub(super) async fn evict_all(client: &DaemonClient, node: &str) -> anyhow::Resu
         }
         if Instant::now() >= deadline {
             let why = refusal.unwrap_or_else(|| "`pontoon ps -A -o wide` shows them".to_owned());
-            bail!("{node} still has pods, and none has gone in five minutes: {why}");
+            bail!("{node} still has pods, and none were evicted in the last five minutes: {why}");
         }
         let pause = if refusal.is_some() { REFUSED_INTERVAL } else { EVICTION_INTERVAL };
         tokio::time::sleep(pause).await;

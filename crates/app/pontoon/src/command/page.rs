@@ -34,9 +34,9 @@ pub(super) async fn run(
         let response = client.call(Method::DELETE, HOST, None).await?;
         let message = match ChangedHost::deserialize(&response)?.host {
             Some(host) => {
-                format!("{host} no longer leads to the page, and all sessions have ended")
+                format!("{host} no longer serves the dashboard, and all sessions have ended")
             }
-            None => "the page is not published".to_owned(),
+            None => "the dashboard is not published".to_owned(),
         };
         return output::print_result(output, &response, &message);
     }
@@ -45,7 +45,8 @@ pub(super) async fn run(
             client.call(Method::PUT, HOST, Some(&json!(NewHost { host: host.clone() }))).await?;
         output::print_warning(&response);
         output::note(&format!(
-            "published the page: point {host} at the nodes; `pontoon ingress ls` shows its certificate"
+            "published the dashboard; point the DNS record for {host} at your nodes, then check \
+             the certificate with `pontoon ingress ls`"
         ));
     }
     let body = NewLink {
@@ -64,11 +65,12 @@ pub(super) async fn run(
         let end = options.valid.map_or("within five minutes".to_owned(), |_| {
             format!("until {}", text(&json!(link.known.expires)))
         });
-        output::note(&format!("The link signs in as {user}, once, {end}."));
+        output::note(&format!("This link signs you in as {user}. You can use it once, {end}."));
         output::note("Open it in a browser, or give it to `pontoon login`.");
         if link.known.host.is_none() {
             output::note(
-                "Browsers warn of a manager's own certificate; `pontoon ui --host NAME` gets a real one.",
+                "Your browser will show a certificate warning. To get a trusted certificate, run \
+                 `pontoon ui --host NAME`.",
             );
         }
     }

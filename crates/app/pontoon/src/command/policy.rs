@@ -166,7 +166,7 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
         format!("pod {name} not found in the namespace {namespace}; `pontoon ps -A` lists them")
     })?;
     let address = pod.address().filter(|_| !pod.is_finished()).and_then(|ip| ip.parse().ok());
-    address.with_context(|| format!("the pod {name} has no address; ask while it runs"))
+    address.with_context(|| format!("the pod {name} has no address; try again when it is running"))
 }
 
 /// The decision at one end, whose pod is in this namespace.

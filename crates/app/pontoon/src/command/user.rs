@@ -56,7 +56,8 @@ async fn add(
     }
     if !other_groups.is_empty() {
         output::note(&format!(
-            "this kubeconfig lacks groups that {name} has in others: {}; `--group` adds one",
+            "this kubeconfig is missing groups from {name}'s other kubeconfigs: {}; use \
+             `--group` to add a group",
             other_groups.join(", ")
         ));
     }
@@ -80,7 +81,8 @@ async fn remove(client: &DaemonClient, output: OutputFormat, name: &str) -> anyh
     let others = &response.known.other_bindings;
     if !others.is_empty() {
         message += &format!(
-            "\nA new user of this name would have permissions again by these, which `user add` has not created: {}",
+            "\nThese role bindings were created separately, and would apply to a new user with \
+             the same name: {}",
             others.join(", ")
         );
     }

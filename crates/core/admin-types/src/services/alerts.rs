@@ -98,7 +98,7 @@ mod tests {
     fn released_fields_keep_their_names() {
         assert_round_trip::<ChannelList>(json!({
             "channels": [
-                {"namespace": "a", "name": "b", "invalid": "c", "logs": false, "deployments": false},
+                {"namespace": "a", "name": "b", "invalid": "", "logs": false, "deployments": false},
             ],
         }));
         assert_round_trip::<ListedChannel>(json!({

@@ -63,12 +63,12 @@ pub(super) async fn redeem(link: &str) -> anyhow::Result<ClusterContext> {
 
 impl<'l> Invitation<'l> {
     fn parse(link: &'l str) -> anyhow::Result<Self> {
-        let usage = "the link of an invitation looks like https://HOST/ui/#once=SECRET";
+        let usage = "an invitation link looks like https://HOST/ui/#once=SECRET";
         let parts = link.split_once("/ui/#once=").filter(|_| link.starts_with("https://"));
         let (origin, secret) = parts.context(usage)?;
         ensure!(
             secret.is_ascii() && secret.len() == RANDOM_LENGTH + DIGEST_LENGTH,
-            "the link was not copied whole, or its manager is too old for `pontoon login LINK`"
+            "the link is incomplete, or the server is too old for `pontoon login LINK`"
         );
         Ok(Self { origin, url: origin.parse().context(usage)?, secret })
     }
@@ -78,8 +78,8 @@ impl<'l> Invitation<'l> {
         let origin = self.origin;
         let stream = self.connect(host_of(&self.url), Trust::Any).await.map_err(|error| {
             anyhow!(
-                "reach {origin}: {error}; if that port is closed, `pontoon ui --host NAME` on a \
-                 manager publishes the page on port 443"
+                "reach {origin}: {error}; if that port is closed, run `pontoon ui --host NAME` \
+                 on a manager to publish the dashboard on port 443"
             )
         })?;
         let answer = self.ask(stream, Method::GET, String::new()).await;
@@ -88,8 +88,8 @@ impl<'l> Invitation<'l> {
         let LoginServer { ca, .. } = serde_json::from_value(answer).unwrap_or_default();
         ensure!(
             URL_SAFE_NO_PAD.encode(Sha256::digest(&ca)) == self.secret[RANDOM_LENGTH..],
-            "{origin} does not have the CA that the link names: it is another cluster, or its CA \
-             was rotated; ask for a new invitation"
+            "{origin} does not have the CA that this link expects, so it is a different cluster \
+             or the CA was rotated; ask for a new invitation"
         );
         Ok(ca)
     }
@@ -104,8 +104,8 @@ impl<'l> Invitation<'l> {
         let connected = self.connect(host_of(&self.url), Trust::system_and(&[])?).await;
         let stream = connected.map_err(|error| {
             anyhow!(
-                "verify {}: {error}; the link is not used up: try again when `pontoon ingress ls` \
-                 shows the host's certificate, or name a private CA in $SSL_CERT_FILE",
+                "verify {}: {error}; the link is still valid, so try again when `pontoon ingress \
+                 ls` shows the host's certificate, or set $SSL_CERT_FILE to your private CA",
                 self.origin
             )
         })?;
@@ -130,7 +130,7 @@ impl<'l> Invitation<'l> {
             let (response, _connection) = client::send(stream, request).await?;
             let body = error_for_status(response).await?.into_body();
             let bytes = client::read_body(body, ANSWER_BYTES_MAX).await?;
-            serde_json::from_slice(&bytes).context("the answer is not from Pontoon")
+            serde_json::from_slice(&bytes).context("the response is not from Pontoon")
         };
         tokio::time::timeout(ANSWER_TIMEOUT, asking).await.context("wait for the manager")?
     }

@@ -46,8 +46,8 @@ pub(super) async fn run(host: &SshHost, user: &NewUser) -> anyhow::Result<Answer
             bail!("Pontoon is not installed on {destination}; run `pontoon install` there first")
         }
         Some(NEEDS_ROOT) => bail!(
-            "{destination} could not run pontoon with sudo; log in as root, in a terminal if sudo \
-             needs a password, or with the link of an invitation"
+            "{destination} could not run pontoon with sudo; log in as root, in a terminal if \
+             sudo needs a password, or with an invitation link"
         ),
         Some(REFUSED) => {
             bail!("Pontoon on {destination} did not add the user, for the reason above")
@@ -77,7 +77,10 @@ async fn execute(
 
     let (mut printed, mut shown) = (Vec::new(), 0);
     while output.read_buf(&mut printed).await.context("read from ssh")? > 0 {
-        ensure!(printed.len() <= OUTPUT_BYTES_MAX, "the server prints more than 4 MiB at a login");
+        ensure!(
+            printed.len() <= OUTPUT_BYTES_MAX,
+            "the server printed more than 4 MiB during login"
+        );
         if has_terminal {
             let prompt = before_marker(&printed[shown..]);
             drop(io::stderr().write_all(prompt));

@@ -62,7 +62,7 @@ pub(super) async fn add_user(
 
 /// Splits `[ssh://][USER@]HOST[:PORT]` into ssh's destination and the port.
 fn parse_target(target: &str) -> anyhow::Result<(String, Option<u16>)> {
-    let usage = || format!("{target:?} is neither [USER@]HOST[:PORT] nor an invitation's link");
+    let usage = || format!("{target:?} is neither [USER@]HOST[:PORT] nor an invitation link");
     let bare = target.strip_prefix("ssh://").unwrap_or(target);
     let (destination, port) = match bare.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => {
@@ -127,7 +127,9 @@ fn note_rights(name: &str, listed: &ListedUser, added: &AddedUser) {
     });
 
     for group in &added.other_groups {
-        output::note(&format!("warning: this login lacks the group {group}, and its roles"));
+        output::note(&format!(
+            "warning: this login doesn't include the group {group} or that group's roles"
+        ));
     }
 }
 

@@ -38,7 +38,7 @@ pub(in crate::command) async fn open(
     let own = wanted.stack_name(client.namespace);
     let client = StackClient { name: &own, ..client };
     if client.find().await?.is_none() {
-        ensure!(!is_dry_run, "a dry run needs its preview; deploy {name} once without --dry-run");
+        ensure!(!is_dry_run, "the preview doesn't exist yet; deploy {name} once without --dry-run");
         let mut stack = Stack::default();
         (stack.metadata.name, stack.spec.version.preview) = (Some(own.clone()), Some(wanted));
         match cluster.post(&collection(client), &json!(stack)).await {
@@ -50,26 +50,30 @@ pub(in crate::command) async fn open(
     let stack = client.get().await?;
     let preview = stack.preview().filter(|found| found.parent == parent.name && found.name == name);
     let preview = preview.with_context(|| format!("{own} is taken; choose another --preview"))?;
-    let command = format!("pontoon stack previews {}", parent.argument());
+    let argument = parent.argument();
     output::note(&format!("the preview is the stack {own}"));
     output::note(&format!(
-        "it gets .env only if named; `{command} --env NAME=VALUE` sets variables"
+        "previews don't load .env by default; set environment variables with `pontoon preview \
+         enable --stack {argument} --env NAME=VALUE`"
     ));
     if preview.copy_volumes {
         output::note(&format!(
-            "its new volumes start as copies; `{command}` shows its site's login"
+            "the preview starts with a copy of your volumes; to see the site's password, run \
+             `pontoon preview list --stack {argument}`"
         ));
     } else if settings.copy_volumes {
         let remove = format!("pontoon stack rm {}", client.id().argument());
         output::note(&format!(
-            "warning: it is older than --copy-volumes; for a copy, `{remove}` first"
+            "warning: this preview was created before you set --copy-volumes; to copy the \
+             volumes, run `{remove}` and deploy again"
         ));
     }
     Ok(own)
 }
 
 fn are_off(client: StackClient<'_>) -> String {
-    let command = format!("pontoon stack previews {} --domain DOMAIN", client.id().argument());
+    let command =
+        format!("pontoon preview enable --stack {} --domain DOMAIN", client.id().argument());
     format!("previews are off for {}; turn them on with `{command}`", client.name)
 }
 
@@ -133,7 +137,8 @@ pub(super) async fn run(
     let is_for_new = domain.is_some() || copy_volumes.is_some() || sleep_after.is_some();
     if is_for_new && !previews.is_empty() {
         output::note(
-            "--domain, --copy-volumes and --sleep-after do not change previews that have run",
+            "--domain, --copy-volumes and --sleep-after don't affect previews that are already \
+             deployed",
         );
     }
     output::note(&parent.spec.previews.as_ref().map_or_else(|| are_off(client), describe));
@@ -188,7 +193,10 @@ async fn change(
             let status = stack.status.previews.clone().unwrap_or_default();
             if Some(status.observed_generation) >= written.metadata.generation {
                 let why = status.fetch_error;
-                ensure!(why.is_empty(), "the settings are saved, but no branch is known: {why}");
+                ensure!(
+                    why.is_empty(),
+                    "the settings are saved, but listing the branches failed: {why}"
+                );
                 return anyhow::Ok(stack);
             }
             tokio::time::sleep(PAUSE).await;
@@ -203,7 +211,7 @@ fn patch(mut present: PreviewSettings, changes: &PreviewChanges) -> anyhow::Resu
     let mut variables = json!({});
     for name in &changes.unset {
         let is_known = present.inherit.remove(name) || present.variables.contains_key(name);
-        ensure!(is_known, "previews have no variable {name}");
+        ensure!(is_known, "previews have no environment variable {name}");
         variables[name] = Value::Null;
     }
     for name in &changes.inherit {
@@ -232,7 +240,7 @@ fn patch(mut present: PreviewSettings, changes: &PreviewChanges) -> anyhow::Resu
 
 fn describe(settings: &PreviewSettings) -> String {
     let source = match settings.branches.join(", ").as_str() {
-        "" => "`pontoon deploy --preview NAME`, and no branch".to_owned(),
+        "" => "`pontoon deploy --preview NAME` only".to_owned(),
         branches => format!("new commits on {branches}"),
     };
     let inherited = settings.inherit.iter().map(|name| format!("{name} (inherited)"));

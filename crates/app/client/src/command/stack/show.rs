@@ -27,7 +27,7 @@ fn is_document(output: OutputFormat) -> bool {
 async fn problems(cluster: &DaemonClient, stacks: &StackName) -> anyhow::Result<StackProblems> {
     match project::list(cluster, "problems", stacks).await {
         Err(error) if error.is::<ManagerTooOld>() => {
-            output::note("warning: the manager is too old to name the problems of stacks");
+            output::note("warning: the manager is too old to report stack problems");
             Ok(StackProblems::new())
         }
         problems => Ok(serde_json::from_value(problems?)?),
