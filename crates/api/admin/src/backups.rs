@@ -3,32 +3,18 @@
 use std::sync::Arc;
 
 use http::{Method, Response};
+use pontoon_admin_types::data::backups::{CheckRequest, VolumeSelection};
 use pontoon_backup::offsite::SetupRequest;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_volumes::VolumeCoordinator;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::caller::Turn;
 use crate::daemon::Daemon;
 use crate::member::Manager;
 use crate::volumes::stream_progress;
-
-/// The volumes to back up or to test. An empty list selects everything.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NowRequest {
-    pub namespace: String,
-    pub volumes: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct CheckRequest {
-    read_data: bool,
-}
 
 /// Handles a request. `path` has the segments after `backups`.
 pub(crate) async fn serve(
@@ -86,7 +72,7 @@ fn setup_request(body: Value) -> Result<SetupRequest, RpcError> {
 /// Starts test restores, and streams their progress.
 pub(crate) fn verify(
     manager: &Manager,
-    request: NowRequest,
+    request: VolumeSelection,
     tenant: Option<Turn>,
 ) -> Result<Response<Body>, RpcError> {
     let backups = manager.with_quorum()?.backups.clone();
@@ -120,10 +106,10 @@ async fn read_files(
 /// push the cluster's states out of the retention.
 pub(crate) fn back_up(
     manager: &Manager,
-    request: NowRequest,
+    request: VolumeSelection,
     tenant: Option<Turn>,
 ) -> Result<Response<Body>, RpcError> {
-    let (backups, NowRequest { namespace, volumes }) =
+    let (backups, VolumeSelection { namespace, volumes }) =
         (manager.with_quorum()?.backups.clone(), request);
     Ok(stream_progress(|report| async move {
         let result = backups.back_up(&namespace, &volumes, tenant.is_none(), report).await;

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use http::{Method, Response, request};
 use jiff::Timestamp;
+use pontoon_admin_types::data::backups::{Backup, BackupList, VolumeSelection};
+use pontoon_admin_types::data::volumes::{DeletedList, Volume, VolumeList};
 use pontoon_backup::offsite::partial_status;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
@@ -15,17 +17,13 @@ use pontoon_model::backup_moment::Moment;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
 use pontoon_volumes::DeletedChoice;
-use serde_json::Value;
 
-use crate::backups::NowRequest;
 use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::{backups, volumes};
 
 /// The options of a restore that concern only the volume's namespace.
 const RESTORE_OPTIONS: [&str; 5] = ["as", "backup", "copy", "only", "skipDamaged"];
-/// Where a snapshot is, which a user who only reads does not learn.
-const PLACE_FIELDS: [&str; 2] = ["repository", "paths"];
 /// Each list of snapshots is a process that reads the target.
 const USER_LISTS_MAX: usize = 4;
 
@@ -47,7 +45,7 @@ pub(crate) async fn serve_backups(
         }
         (&Method::GET, ["snapshots"]) => {
             let snapshots = own_snapshots(caller, namespace, option("volume")).await?;
-            return Ok(json(&serde_json::json!({ "snapshots": snapshots })));
+            return Ok(json(&BackupList { snapshots }));
         }
         (&Method::POST, ["now"]) => {
             let request = own_volumes(caller, body).await?;
@@ -118,8 +116,8 @@ fn require_data(caller: Caller<'_>, namespace: &str, name: &str) -> Result<(), R
 }
 
 /// Reads a request that names volumes, all of which must be the caller's.
-async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<NowRequest, RpcError> {
-    let request: NowRequest = read_json(body).await?;
+async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<VolumeSelection, RpcError> {
+    let request: VolumeSelection = read_json(body).await?;
     if request.volumes.is_empty() {
         return Err(RpcError::forbidden(format!(
             "{} lacks the role cluster-admin; name your own volumes, which `pontoon volume ls` lists",
@@ -164,7 +162,7 @@ async fn require_own_backup(
 
     let claim = caller.manager.with_quorum()?.volumes.resolve(namespace, name).await?;
     let own = own_snapshots(caller, namespace, Some(&claim.name)).await?;
-    let mut ids = own.iter().filter_map(|snapshot| snapshot["id"].as_str());
+    let mut ids = own.iter().map(|snapshot| &snapshot.id);
     let is_own = match moment.parse().map_err(RpcError::bad_request)? {
         Moment::Newest => ids.next().is_some(),
         Moment::Snapshot(start) => ids.any(|id| id.starts_with(&start)),
@@ -201,7 +199,7 @@ async fn own_snapshots(
     caller: Caller<'_>,
     namespace: &str,
     name: Option<&str>,
-) -> Result<Vec<Value>, RpcError> {
+) -> Result<Vec<Backup>, RpcError> {
     let own = match name {
         Some(name) => {
             require_data(caller, namespace, name)
@@ -214,68 +212,62 @@ async fn own_snapshots(
         own.iter().map(|namespace| (namespace.as_str(), caller.past_begins(namespace))).collect();
 
     let _turn = caller.take_turn("lists of backups", USER_LISTS_MAX)?;
-    let mut list = caller.manager.with_quorum()?.backups.list(namespace, name).await?;
-    keep_own_snapshots(&mut list["snapshots"], &begins);
-    let mut snapshots = list["snapshots"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    let BackupList { mut snapshots } =
+        caller.manager.with_quorum()?.backups.list(namespace, name).await?;
+    keep_own_snapshots(&mut snapshots, &begins);
 
     if name.is_none_or(|name| require_data(caller, namespace, name).is_err()) {
-        for snapshot in snapshots.iter_mut().filter_map(Value::as_object_mut) {
-            snapshot.retain(|field, _| !PLACE_FIELDS.contains(&field.as_str()));
+        // Users with read-only access don't learn where a snapshot is stored.
+        for snapshot in &mut snapshots {
+            snapshot.repository = None;
+            snapshot.paths = None;
         }
     }
     Ok(snapshots)
 }
 
-async fn list(caller: Caller<'_>, namespace: Option<&str>) -> Result<Value, RpcError> {
+async fn list(caller: Caller<'_>, namespace: Option<&str>) -> Result<VolumeList, RpcError> {
     caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
     let mut list = caller.manager.with_quorum()?.volumes.list(namespace).await?;
-    keep_own_copies(&mut list["volumes"], caller.past_begins(namespace.unwrap_or_default()));
+    keep_own_copies(&mut list.volumes, caller.past_begins(namespace.unwrap_or_default()));
     Ok(list)
 }
 
-async fn list_deleted(caller: Caller<'_>, namespace: Option<&str>) -> Result<Value, RpcError> {
+async fn list_deleted(
+    caller: Caller<'_>,
+    namespace: Option<&str>,
+) -> Result<DeletedList, RpcError> {
     caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
     let choice = DeletedChoice { namespace: namespace.map(str::to_owned), name: None, id: None };
     let mut list = caller.manager.with_quorum()?.volumes.list_deleted(&choice).await;
 
     let begin = caller.past_begins(namespace.unwrap_or_default());
-    retain(&mut list["deleted"], |volume| is_since(&volume["deleted"], begin));
+    list.deleted.retain(|volume| volume.deleted >= begin);
     Ok(list)
 }
 
 /// Keeps the snapshots of volumes in these namespaces, from each one's beginning on.
-fn keep_own_snapshots(snapshots: &mut Value, begins: &BTreeMap<&str, Timestamp>) {
-    retain(snapshots, |snapshot| {
-        let time = snapshot["time"].clone();
-        retain(&mut snapshot["volumes"], |volume| {
-            let begin = volume["claim"]["namespace"].as_str().and_then(|name| begins.get(name));
-            begin.is_some_and(|begin| is_since(&time, *begin))
+fn keep_own_snapshots(snapshots: &mut Vec<Backup>, begins: &BTreeMap<&str, Timestamp>) {
+    snapshots.retain_mut(|snapshot| {
+        snapshot.volumes.retain(|volume| {
+            let begin = begins.get(volume.claim.namespace.as_str());
+            begin.is_some_and(|begin| snapshot.time >= *begin)
         });
-        snapshot["volumes"][0].is_object()
+        !snapshot.volumes.is_empty()
     });
 }
 
 /// Drops the earlier copies, and the entries that have no claim and only such copies.
-fn keep_own_copies(volumes: &mut Value, begin: Timestamp) {
-    retain(volumes, |volume| {
-        retain(&mut volume["copies"], |copy| is_since(&copy["created"], begin));
-        volume["name"].is_string() || volume["copies"][0].is_object()
+fn keep_own_copies(volumes: &mut Vec<Volume>, begin: Timestamp) {
+    volumes.retain_mut(|volume| {
+        volume.copies.retain(|copy| copy.created >= begin);
+        volume.name.is_some() || !volume.copies.is_empty()
     });
-}
-
-fn retain(list: &mut Value, keep: impl FnMut(&mut Value) -> bool) {
-    if let Some(list) = list.as_array_mut() {
-        list.retain_mut(keep);
-    }
-}
-
-fn is_since(time: &Value, begin: Timestamp) -> bool {
-    time.as_str().and_then(|time| time.parse::<Timestamp>().ok()).is_some_and(|time| time >= begin)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{from_value, json};
 
     use super::*;
 
@@ -286,9 +278,9 @@ mod tests {
     fn snapshots_show_nothing_of_other_or_earlier_namespaces() {
         let snapshot = |time: &str, namespaces: &[&str]| {
             let volumes = namespaces.iter().map(|name| json!({"claim": {"namespace": name}}));
-            json!({"time": time, "volumes": Vec::from_iter(volumes)})
+            from_value::<Backup>(json!({"time": time, "volumes": Vec::from_iter(volumes)})).unwrap()
         };
-        let mut snapshots = json!([
+        let mut snapshots = Vec::from([
             snapshot(BEFORE, &["shop"]),
             snapshot(BEGIN, &[]),
             snapshot(BEGIN, &["blog"]),
@@ -296,16 +288,17 @@ mod tests {
         ]);
 
         keep_own_snapshots(&mut snapshots, &BTreeMap::from([("shop", BEGIN.parse().unwrap())]));
-        assert_eq!(snapshots, json!([snapshot(BEGIN, &["shop"])]));
+        assert_eq!(snapshots, [snapshot(BEGIN, &["shop"])]);
     }
 
     #[test]
     fn copies_of_an_earlier_namespace_are_hidden() {
         let deleted = |time: &str| json!({"claim": "old", "copies": [{"created": time}]});
         let present = json!({"name": "db", "copies": [{"created": BEFORE}]});
-        let mut volumes = json!([present, deleted(BEFORE), deleted(BEGIN)]);
+        let parse = |list| from_value::<Vec<Volume>>(list).unwrap();
+        let mut volumes = parse(json!([present, deleted(BEFORE), deleted(BEGIN)]));
 
         keep_own_copies(&mut volumes, BEGIN.parse().unwrap());
-        assert_eq!(volumes, json!([{"name": "db", "copies": []}, deleted(BEGIN)]));
+        assert_eq!(volumes, parse(json!([{"name": "db", "copies": []}, deleted(BEGIN)])));
     }
 }

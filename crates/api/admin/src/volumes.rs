@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Method, Response, request};
+use pontoon_admin_types::data::restores::RestoredVolume;
+use pontoon_admin_types::data::volumes::RemovedVolume;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore_choice::Moment;
 use pontoon_volumes::{BindRestore, ClaimName, ReportStep, RestoreSource, VolumeCoordinator};
 use pontoon_volumes::{DeletedChoice, UndeleteTarget, parse_pause, parse_rate};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -31,10 +34,8 @@ pub(crate) async fn serve(
     let option = |name: &str| query.first(name).cloned();
     let missing = |name: &str| RpcError::bad_request(format!("the parameter {name} is missing"));
     let required = |name: &str| option(name).ok_or_else(|| missing(name));
-    let rate = option("rate").map(|rate| parse_rate(&rate)).transpose();
-    let rate = rate.map_err(RpcError::bad_request)?;
-    let pause = option("pause").map(|pause| parse_pause(&pause)).transpose();
-    let pause = pause.map_err(RpcError::bad_request)?;
+    let rate = parse_option(query, "rate", parse_rate)?;
+    let pause = parse_option(query, "pause", parse_pause)?;
     let (namespace, name, request) = match (&parts.method, path) {
         (&Method::GET, []) => {
             return volumes.list(option("namespace").as_deref()).await.map(|v| rpc::json(&v));
@@ -99,6 +100,14 @@ pub(crate) async fn serve(
     }
 }
 
+fn parse_option<T>(
+    query: &UrlQuery,
+    name: &str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, RpcError> {
+    query.first(name).map(|text| parse(text)).transpose().map_err(RpcError::bad_request)
+}
+
 async fn remove(
     volumes: VolumeCoordinator,
     namespace: &str,
@@ -112,7 +121,7 @@ async fn remove(
     let is_forced = query.first("force").is_some_and(|value| value == "true");
     Ok(stream_progress(|_| async move {
         volumes.remove(&claim, is_forced).await?;
-        Ok(json!({"namespace": claim.namespace, "claim": claim.name}))
+        Ok(RemovedVolume { namespace: claim.namespace, claim: claim.name })
     }))
 }
 
@@ -218,7 +227,7 @@ impl BackupRestore {
         self,
         volumes: &VolumeCoordinator,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<RestoredVolume, RpcError> {
         report("reading the list of backups".to_owned());
         let mut backup = volumes.find_backup_among(&self.claim, &self.moment, self.is_dump).await?;
         if self.skips_damaged {
@@ -254,9 +263,10 @@ impl BackupRestore {
 
 /// Runs `work` to its end, even if the client disconnects. The response streams what it reports as
 /// JSON lines; the last one has the result or the error.
-pub(crate) fn stream_progress<F>(work: impl FnOnce(Arc<ReportStep>) -> F) -> Response<Body>
+pub(crate) fn stream_progress<T, F>(work: impl FnOnce(Arc<ReportStep>) -> F) -> Response<Body>
 where
-    F: Future<Output = Result<Value, RpcError>> + Send + 'static,
+    T: Serialize + Send + 'static,
+    F: Future<Output = Result<T, RpcError>> + Send + 'static,
 {
     let (output, lines) = mpsc::channel::<Value>(PROGRESS_BUFFER);
     let messages = output.clone();

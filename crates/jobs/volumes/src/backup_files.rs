@@ -7,10 +7,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::Response;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use pontoon_admin_types::data::backups::{FileEntry, FileList};
+use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::Body;
-use pontoon_restic::{Client, Reason};
-use serde_json::{Value, json};
+use pontoon_restic::{Client, Reason, SavedFile};
 use tokio_util::io::ReaderStream;
 
 use crate::restore_backup::{PATIENCE, VolumeBackup};
@@ -24,7 +25,7 @@ impl VolumeBackup {
     ///
     /// # Errors
     /// When the backup has no such path, or cannot be read.
-    pub async fn list_files(&self, path: &str) -> Result<Value, RpcError> {
+    pub async fn list_files(&self, path: &str) -> Result<FileList, RpcError> {
         let (snapshot, source) = (&self.snapshot.snapshot, self.locate(&components(path)?));
         let listed = self.reader().files(&snapshot.id, &source).await;
         let listed = listed.map_err(|error| self.explain(path, error))?;
@@ -32,13 +33,13 @@ impl VolumeBackup {
         let warning = (listed.omitted > 0).then(|| {
             format!("{} more entries are not listed, but can be asked for by name", listed.omitted)
         });
-        Ok(json!({
-            "backup": short_id(&snapshot.id),
-            "time": snapshot.time,
-            "kind": listed.kind,
-            "files": listed.files,
-            "warning": warning,
-        }))
+        Ok(FileList {
+            backup: short_id(&snapshot.id).to_owned(),
+            time: snapshot.time,
+            kind: variant_name(listed.kind),
+            files: listed.files.into_iter().map(describe).collect(),
+            warning,
+        })
     }
 
     /// Sends the content of a file, or anything as a tar archive. After a failure on the way, the
@@ -94,6 +95,11 @@ impl VolumeBackup {
             "the backup {id} of {volume} has no {path:?}; paths begin at the volume's root, `pontoon backup files` lists them, and --time chooses an earlier backup"
         ))
     }
+}
+
+fn describe(file: SavedFile) -> FileEntry {
+    let SavedFile { name, kind, bytes, target, mode, uid, gid, modified, damaged } = file;
+    FileEntry { name, kind: variant_name(kind), bytes, target, mode, uid, gid, modified, damaged }
 }
 
 /// The names in a path from a volume's root.

@@ -13,12 +13,13 @@ use futures::{StreamExt, stream};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use pontoon_admin_types::data::variant_name;
+use pontoon_admin_types::data::volumes::{DeletedEntry, DeletedList, ErasedVolumes};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::volumes::{hold, is_provisioned_here, only_node};
 use pontoon_mounts::deleted::{DeletedKind, DeletedVolume, TakenData};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::node::{DeletedRequest, LISTED_MAX};
@@ -71,21 +72,27 @@ impl Found {
         self.volume.id.clone()
     }
 
-    fn describe(&self) -> Value {
-        let DeletedVolume { id, kind, namespace, name, deleted, bytes, .. } = &self.volume;
-        json!({
-            "namespace": namespace, "name": name, "id": id, "node": self.node, "kind": kind,
-            "deleted": deleted, "expires": self.volume.expires(), "bytes": bytes,
-        })
+    fn describe(&self) -> DeletedEntry {
+        let volume = &self.volume;
+        DeletedEntry {
+            namespace: volume.namespace.clone(),
+            name: volume.name.clone(),
+            id: self.id(),
+            node: self.node.clone(),
+            kind: variant_name(volume.kind),
+            deleted: volume.deleted,
+            expires: Some(volume.expires()),
+            bytes: volume.bytes,
+        }
     }
 }
 
 impl VolumeCoordinator {
     /// The deleted volumes that can be brought back, the newest first.
-    pub async fn list_deleted(&self, choice: &DeletedChoice) -> Value {
+    pub async fn list_deleted(&self, choice: &DeletedChoice) -> DeletedList {
         let (all, warnings) = self.find_deleted(choice).await;
         let volumes = Vec::from_iter(all.iter().map(Found::describe));
-        json!({"deleted": volumes, "warning": joined(&warnings)})
+        DeletedList { deleted: volumes, warning: joined(&warnings) }
     }
 
     /// The names of a namespace's deleted volumes, on the live nodes that answer within this time.
@@ -107,7 +114,7 @@ impl VolumeCoordinator {
         &self,
         choice: &DeletedChoice,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<ErasedVolumes, RpcError> {
         let (all, warnings) = self.find_settled(choice).await?;
         if all.is_empty() && choice.name.is_some() {
             return Err(choice.not_found(&warnings));
@@ -130,7 +137,7 @@ impl VolumeCoordinator {
             self.ask::<()>(found, DeletedRequest::Erase(found.id())).await?;
         }
         let erased = Vec::from_iter(all.iter().map(Found::describe));
-        Ok(json!({"erased": erased, "copies": copies.len(), "warning": joined(&warnings)}))
+        Ok(ErasedVolumes { erased, copies: copies.len(), warning: joined(&warnings) })
     }
 
     async fn ask<A: DeserializeOwned>(

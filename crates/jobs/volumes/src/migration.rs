@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::data::restores::SnapshotCheck;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_mounts::disk_usage::DiskUsage;
 use pontoon_units::format_size;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinator};
 use crate::copy_rules::{CopyPurpose, VolumeCopy};
@@ -258,7 +258,11 @@ impl VolumeCoordinator {
 
     /// Returns the size of a copy with its set, and the room on its node. Fails if a restore of it
     /// could not begin.
-    pub async fn check_copy(&self, claim: &ClaimName, name: &str) -> Result<Value, RpcError> {
+    pub async fn check_copy(
+        &self,
+        claim: &ClaimName,
+        name: &str,
+    ) -> Result<SnapshotCheck, RpcError> {
         self.check_application(&self.find(claim).await?).await?;
         let (node, copy) = self.choose_copy(claim, Some(name), false).await?;
 
@@ -267,7 +271,7 @@ impl VolumeCoordinator {
         let bytes = set.map(|copy| copy.totals.bytes).fold(0, u64::saturating_add);
         let disk: Measurement = self.call(&node, "measure", &Vec::<VolumeData>::new()).await?;
         let room = disk.free_bytes.saturating_add(disk.deleted_bytes);
-        Ok(json!({"node": node, "copied": copy.created, "bytes": bytes, "roomBytes": room}))
+        Ok(SnapshotCheck { node, copied: copy.created, bytes, room_bytes: room })
     }
 }
 

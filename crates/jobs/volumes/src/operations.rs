@@ -7,6 +7,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use http::{Response, StatusCode};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_admin_types::data::restores::UploadedArchive;
+use pontoon_admin_types::data::variant_name;
+use pontoon_admin_types::data::volumes::{
+    FileTotals, Volume, VolumeList, VolumePlacement, VolumeReplica, VolumeSnapshot,
+};
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{RpcError, read_json};
@@ -17,7 +22,6 @@ use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::volumes::{VolumeState, only_node};
 use pontoon_store::Read;
 use pontoon_tree::{CopyTotals, SourceUser};
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::client::forward;
@@ -44,7 +48,7 @@ const BACKUP_PAUSE: Duration = Duration::from_secs(20);
 
 impl VolumeCoordinator {
     /// The claims of one namespace or of all, each with its volume and its copies.
-    pub async fn list(&self, namespace: Option<&str>) -> Result<Value, RpcError> {
+    pub async fn list(&self, namespace: Option<&str>) -> Result<VolumeList, RpcError> {
         let options = ListOptions::default();
         let claims = self.objects.list_as::<PersistentVolumeClaim>(namespace, &options).await;
         let volumes = self.objects.list_as::<PersistentVolume>(None, &options).await;
@@ -52,11 +56,10 @@ impl VolumeCoordinator {
         let volumes: BTreeMap<String, PersistentVolume> =
             volumes.filter_map(|volume| Some((volume.metadata.name.clone()?, volume))).collect();
         let stored = self.stored_volumes().await;
-        let mut copies: BTreeMap<ClaimName, Vec<Value>> = BTreeMap::new();
+        let mut copies: BTreeMap<ClaimName, Vec<VolumeSnapshot>> = BTreeMap::new();
         for (node, stored) in &stored {
             for copy in &stored.copies {
-                let mut described = json!(copy);
-                described["node"] = json!(node);
+                let described = describe_copy(copy.clone(), node.clone());
                 copies.entry(ClaimName::of(copy)).or_default().push(described);
             }
         }
@@ -67,15 +70,18 @@ impl VolumeCoordinator {
                 name: claim.metadata.name.clone().unwrap_or_default(),
             };
             let mut item = describe(&claim, &volumes, copies.remove(&name).unwrap_or_default());
-            item["users"] = json!(user_names(&self.view.read(), &claim));
+            item.users = Some(Vec::from_iter(user_names(&self.view.read(), &claim)));
             items.push(item);
         }
         // The remaining copies belong to deleted claims.
         copies.retain(|claim, _| namespace.is_none_or(|namespace| namespace == claim.namespace));
-        items.extend(copies.into_iter().map(|(claim, copies)| {
-            json!({ "namespace": claim.namespace, "claim": claim.name, "copies": copies })
+        items.extend(copies.into_iter().map(|(claim, copies)| Volume {
+            namespace: claim.namespace,
+            claim: claim.name,
+            copies,
+            ..Volume::default()
         }));
-        Ok(json!({ "volumes": items }))
+        Ok(VolumeList { volumes: items })
     }
 
     /// The copies on all nodes that answer, each after its node.
@@ -115,7 +121,7 @@ impl VolumeCoordinator {
         pause: Option<Duration>,
         rate: Option<u64>,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumeSnapshot, RpcError> {
         let volume = self.find(claim).await?;
         let (purpose, pause) = (CopyPurpose::Backup, pause.unwrap_or(BACKUP_PAUSE));
         let options = CopyOptions { purpose, pause, rate };
@@ -132,13 +138,12 @@ impl VolumeCoordinator {
             }
             Err(error) => return Err(error),
         };
-        let mut described = json!(copy);
-        described["node"] = json!(node);
+        let mut described = describe_copy(copy, node);
         let others = sets::other_claims(&self.view.read(), claim);
         let shown = |name: String| self.shown(&ClaimName { name, ..claim.clone() });
         let others: Vec<String> = others.into_iter().map(shown).collect();
         if !others.is_empty() {
-            described["warning"] = json!(format!(
+            described.warning = Some(format!(
                 "its pods also use {}: archives of several claims are of different moments, unless the pods are stopped",
                 others.join(", ")
             ));
@@ -187,7 +192,7 @@ impl VolumeCoordinator {
         claim: &ClaimName,
         node: Option<&str>,
         archive: Body,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<UploadedArchive, RpcError> {
         let volume = self.find(claim).await?;
         self.check_application(&volume).await?;
         let own = Some(volume.node.clone()).filter(|node| self.live_nodes().contains(node));
@@ -208,7 +213,7 @@ impl VolumeCoordinator {
         );
         let response = self.send(&node, &request, archive).await?;
         let totals: CopyTotals = read_json(response.into_body()).await?;
-        Ok(json!({ "node": node, "operation": operation, "totals": totals }))
+        Ok(UploadedArchive { node, operation, totals: describe_totals(totals) })
     }
 
     /// Moves a volume to another node.
@@ -218,7 +223,7 @@ impl VolumeCoordinator {
         target: &str,
         rate: Option<u64>,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumePlacement, RpcError> {
         let volume = self.find(claim).await?;
         if volume.node == target {
             return Err(RpcError::conflict(format!(
@@ -234,7 +239,12 @@ impl VolumeCoordinator {
 
         let seconds = self.move_data(&volume, target, IncomingTree::Volume, rate, report).await?;
         self.retire_now(from_ref(&volume)).await;
-        Ok(json!({ "node": target, "from": volume.node, "stoppedSeconds": seconds }))
+        Ok(VolumePlacement {
+            node: target.to_owned(),
+            from: Some(volume.node),
+            mirror: None,
+            stopped_seconds: Some(seconds),
+        })
     }
 
     /// Gives a volume a new place with the same data. Returns for how many seconds its application
@@ -324,47 +334,73 @@ impl VolumeCoordinator {
 fn describe(
     claim: &PersistentVolumeClaim,
     volumes: &BTreeMap<String, PersistentVolume>,
-    copies: Vec<Value>,
-) -> Value {
+    copies: Vec<VolumeSnapshot>,
+) -> Volume {
     let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref());
     let found = volume.and_then(|volume| volumes.get(volume));
     let spec = found.and_then(|volume| volume.spec.as_ref());
     let annotations = claim.metadata.annotations.as_ref();
     let schedule = annotations.and_then(|annotations| annotations.get(ANNOTATION));
-    let mut described = json!({
-        "namespace": claim.metadata.namespace,
-        "claim": claim.metadata.name,
-        "volume": volume,
-        "node": found.and_then(only_node),
-        "capacity": spec.and_then(|spec| spec.capacity.as_ref()?.get("storage")),
-        "schedule": schedule,
-        "copies": copies,
+    let record = found.filter(|volume| is_record(volume));
+    // Docker volumes and bind mounts have no size limit.
+    let has_limit = record.is_none() && found.and_then(SavedBind::of).is_none();
+    let capacity = spec.and_then(|spec| spec.capacity.as_ref()?.get("storage"));
+    let replication = found.filter(|it| is_replicated(it)).and_then(Replication::of);
+
+    Volume {
+        namespace: claim.metadata.namespace.clone().unwrap_or_default(),
+        claim: claim.metadata.name.clone().unwrap_or_default(),
+        copies,
+        name: Some(shown_name(claim).to_owned()),
+        volume: volume.cloned().into(),
+        node: found.and_then(only_node).map(str::to_owned).into(),
+        capacity: capacity.filter(|_| has_limit).map(|quantity| quantity.0.clone()).into(),
+        schedule: schedule.cloned().into(),
+        schedule_problem: schedule.and_then(|text| text.parse::<CopySchedule>().err()),
+        users: None,
+        docker: record.is_some(),
+        used_bytes: record.map(|record| VolumeUse::of(record).bytes.into()).unwrap_or_default(),
+        problem: found.and_then(|volume| VolumeState::of(volume).problem),
+        replicas: replication.as_ref().map(describe_replicas),
+    }
+}
+
+fn describe_replicas(replication: &Replication) -> Vec<VolumeReplica> {
+    let replicas = replication.copies().into_iter().map(|copy| VolumeReplica {
+        node: copy.node,
+        writer: copy.writer,
+        state: variant_name(copy.state),
+        progress: copy.progress,
     });
-    described["name"] = json!(shown_name(claim));
-    if let Some(record) = found.filter(|volume| is_record(volume)) {
-        // Docker's volumes have no size limit.
-        described["capacity"] = Value::Null;
-        described["usedBytes"] = json!(VolumeUse::of(record).bytes);
-        described["docker"] = json!(true);
+    replicas.collect()
+}
+
+fn describe_copy(copy: VolumeCopy, node: String) -> VolumeSnapshot {
+    VolumeSnapshot {
+        name: copy.name,
+        node,
+        namespace: copy.namespace,
+        claim: copy.claim,
+        volume: copy.volume,
+        set: copy.set,
+        purpose: variant_name(copy.purpose),
+        source: copy.source,
+        created: copy.created,
+        expires: copy.expires,
+        consistent: copy.consistent,
+        totals: describe_totals(copy.totals),
+        warning: None,
     }
-    if found.and_then(SavedBind::of).is_some() {
-        described["capacity"] = Value::Null;
-    }
-    if let Some(problem) = found.and_then(|volume| VolumeState::of(volume).problem) {
-        described["problem"] = json!(problem);
-    }
-    if let Some(replication) = found.filter(|it| is_replicated(it)).and_then(Replication::of) {
-        described["replicas"] = json!(replication.copies());
-    }
-    // No copies are made by such a schedule.
-    if let Some(problem) = schedule.and_then(|text| text.parse::<CopySchedule>().err()) {
-        described["scheduleProblem"] = json!(problem);
-    }
-    described
+}
+
+fn describe_totals(CopyTotals { files, bytes, has_hard_links }: CopyTotals) -> FileTotals {
+    FileTotals { files, bytes, has_hard_links }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -375,7 +411,7 @@ mod tests {
             let annotations = json!({ANNOTATION: schedule});
             let claim = json!({"metadata": {"name": "data", "annotations": annotations}});
             let claim = serde_json::from_value(claim).unwrap();
-            let described = describe(&claim, &BTreeMap::new(), Vec::new());
+            let described = json!(describe(&claim, &BTreeMap::new(), Vec::new()));
             assert_eq!(described["schedule"], schedule);
             assert_eq!(described.get("scheduleProblem"), problem.map(|text| json!(text)).as_ref());
         }

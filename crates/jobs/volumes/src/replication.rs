@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_admin_types::data::volumes::{ReplicaComparison, VolumePlacement};
 use pontoon_apiserver::STORAGE_PROTOCOL;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::replication::placement::{self, Wanted};
@@ -39,7 +40,7 @@ impl VolumeCoordinator {
         &self,
         claim: &ClaimName,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumePlacement, RpcError> {
         let was_wanted =
             self.replication_of(&self.find(claim).await?).is_some_and(|it| !it.is_unwanted);
         self.convert(claim, was_wanted, FormerData::Kept, report).await
@@ -52,7 +53,7 @@ impl VolumeCoordinator {
         is_wanted: bool,
         former: FormerData,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumePlacement, RpcError> {
         let volume = self.find(claim).await?;
         self.check_application(&volume).await?;
         let mirror = self.begin_copies(&volume).await?;
@@ -81,7 +82,12 @@ impl VolumeCoordinator {
         {
             tracing::warn!(error = error.message, "cannot delete the former data of a volume");
         }
-        Ok(json!({ "node": volume.node, "mirror": mirror, "stoppedSeconds": seconds }))
+        Ok(VolumePlacement {
+            node: volume.node,
+            from: None,
+            mirror: Some(mirror),
+            stopped_seconds: Some(seconds),
+        })
     }
 
     /// Orders two empty copies, unless an interrupted command has. Returns the mirror's node.
@@ -179,7 +185,7 @@ impl VolumeCoordinator {
         &self,
         claim: &ClaimName,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumePlacement, RpcError> {
         let volume = self.find(claim).await?;
         let mut seconds = 0;
         if volume.data.is_replicated() {
@@ -191,7 +197,12 @@ impl VolumeCoordinator {
         }
 
         self.give_up_copies(&volume, false).await?;
-        Ok(json!({ "node": volume.node, "stoppedSeconds": seconds }))
+        Ok(VolumePlacement {
+            node: volume.node,
+            from: None,
+            mirror: None,
+            stopped_seconds: Some(seconds),
+        })
     }
 
     /// Makes the mirror the writer. No data is copied.
@@ -200,7 +211,7 @@ impl VolumeCoordinator {
         volume: &ClaimedVolume,
         target: &str,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumePlacement, RpcError> {
         let ask = |value: &mut Value| {
             let replication = Replication::of_value(value);
             match replication.as_ref().and_then(Replication::current_mirror) {
@@ -234,9 +245,12 @@ impl VolumeCoordinator {
         };
         let moved = moved.await;
         self.end_holds(&holds, moved.map(|()| Vec::new())).await?;
-        Ok(
-            json!({ "node": target, "from": volume.node, "stoppedSeconds": stopped.elapsed().as_secs() }),
-        )
+        Ok(VolumePlacement {
+            node: target.to_owned(),
+            from: Some(volume.node.clone()),
+            mirror: None,
+            stopped_seconds: Some(stopped.elapsed().as_secs()),
+        })
     }
 
     /// Gives the mirror the writer's data where a comparison has found them to differ.
@@ -256,7 +270,7 @@ impl VolumeCoordinator {
         claim: &ClaimName,
         repairs: bool,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<ReplicaComparison, RpcError> {
         let volume = self.find(claim).await?;
         if !volume.data.is_replicated() {
             return Err(RpcError::conflict(format!("{} is not replicated", self.shown(claim))));
@@ -279,7 +293,7 @@ impl VolumeCoordinator {
         let round = self.replication_of(&volume).map_or(0, |it| it.verify_round);
         while let Some(now) = self.replication_of(&volume) {
             if let Some(result) = now.verified.filter(|result| result.round >= round) {
-                return Ok(json!({ "differingBytes": result.differing_bytes }));
+                return Ok(ReplicaComparison { differing_bytes: result.differing_bytes });
             }
             let Some(mirror) = now.current_mirror() else { break };
             let percent = now.current_report(&now.record.writer).and_then(|it| it.progress);
@@ -297,7 +311,7 @@ impl VolumeCoordinator {
         claim: &ClaimName,
         node: &str,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<VolumePlacement, RpcError> {
         let (volume, id) = (self.find(claim).await?, new_operation());
         let was_recovering = self.check_promotable(&volume, node)?;
         let until = Timestamp::now() + 2 * STEP_TIMEOUT;
@@ -334,7 +348,7 @@ impl VolumeCoordinator {
             it.current_report(node)?.mounted.filter(|_| only_node(found) == Some(node))
         };
         self.wait_for(&volume, &format!("node {node} has the volume"), has_it).await?;
-        Ok(json!({ "node": node }))
+        Ok(VolumePlacement { node: node.to_owned(), ..VolumePlacement::default() })
     }
 
     /// Fails unless the volume cannot go on by itself. Returns whether it is in a recovery.

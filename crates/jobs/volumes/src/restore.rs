@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
 use pontoon_tree::SourceUser;
-use serde_json::{Value, json};
 
 use crate::coordinator::{
     ClaimedVolume, ReportStep, TreeTransfer, VolumeCoordinator, new_operation,
@@ -40,7 +40,7 @@ impl VolumeCoordinator {
         from: RestoreSource,
         node: Option<&str>,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<RestoredVolume, RpcError> {
         let mut volumes = vec![self.find(claim).await?];
         self.check_application(&volumes[0]).await?;
         let (mut passed_over, mut used_backup) = (None, None);
@@ -81,14 +81,15 @@ impl VolumeCoordinator {
         let binds = used_backup.as_ref().and_then(|(backup, _)| backup.note_on_binds());
         let warnings =
             [unreplicated, uncopied, binds, self.warning(&volumes, &target, passed_over)];
-        let mut result = json!({
-            "node": target,
-            "copy": copy.as_ref().map(|copy| &copy.name),
-            "copied": copy.as_ref().map(|copy| copy.created),
-            "claims": volumes.iter().map(|volume| &volume.claim.name).collect::<Vec<_>>(),
-            "names": volumes.iter().map(|volume| self.shown(&volume.claim)).collect::<Vec<_>>(),
-            "warning": joined(warnings),
-        });
+        let mut result = RestoredVolume {
+            node: target,
+            copy: copy.as_ref().map(|copy| copy.name.clone()).into(),
+            copied: copy.as_ref().map(|copy| copy.created).into(),
+            claims: Some(volumes.iter().map(|volume| volume.claim.name.clone()).collect()),
+            names: Some(volumes.iter().map(|volume| self.shown(&volume.claim)).collect()),
+            warning: joined(warnings).into(),
+            ..RestoredVolume::default()
+        };
         if let Some((backup, left_out)) = used_backup {
             backup.describe_in(&mut result, left_out);
         }
@@ -106,7 +107,7 @@ impl VolumeCoordinator {
 
     /// The result for a claim that was restored with its set, after their node was declared off.
     /// `None` for other claims. Restoring it again would undo what was written since.
-    pub async fn restored_with_set(&self, claim: &ClaimName) -> Option<Value> {
+    pub async fn restored_with_set(&self, claim: &ClaimName) -> Option<RestoredVolume> {
         let volume = self.find(claim).await.ok()?;
         let stored = self.stored_volumes().await;
         let is_evidence = |copy: &&VolumeCopy| {
@@ -115,7 +116,11 @@ impl VolumeCoordinator {
                 && is_out_of_service(&self.view.read(), &copy.source)
         };
         stored.values().flat_map(|stored| &stored.copies).find(is_evidence)?;
-        stored.contains_key(&volume.node).then(|| json!({"node": volume.node, "already": true}))
+        stored.contains_key(&volume.node).then(|| RestoredVolume {
+            node: volume.node,
+            already: true,
+            ..RestoredVolume::default()
+        })
     }
 
     /// The copy with this name, or the newest one, and its node.
@@ -310,6 +315,8 @@ fn newest_copy(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_restic::{Client, Repository};
-use serde_json::{Value, json};
 
 use crate::backup_access::read_repository;
 use crate::backup_layout::{SavedVolume, TaggedSnapshot, volume_path};
@@ -92,15 +92,15 @@ impl VolumeBackup {
     }
 
     /// Says in the result of a restore where the data has come from, and what it lacks.
-    pub(crate) fn describe_in(&self, result: &mut Value, left_out: Vec<Value>) {
+    pub(crate) fn describe_in(&self, result: &mut RestoredVolume, left_out: Vec<SkippedFile>) {
         let snapshot = &self.snapshot.snapshot;
-        result["backup"] = json!(short_id(&snapshot.id));
-        result["copied"] = json!(snapshot.time);
-        result["leftOut"] = left_out.into();
+        result.backup = Some(short_id(&snapshot.id).to_owned());
+        result.copied = Some(snapshot.time).into();
+        result.left_out = Some(left_out);
 
         if let Some(warning) = &self.warning {
-            let others = result["warning"].as_str().map(|others| format!("; {others}"));
-            result["warning"] = json!(format!("{warning}{}", others.unwrap_or_default()));
+            let others = result.warning.get().map(|others| format!("; {others}"));
+            result.warning = Some(format!("{warning}{}", others.unwrap_or_default())).into();
         }
     }
 }
@@ -180,7 +180,7 @@ impl VolumeCoordinator {
         backup: &VolumeBackup,
         target: &str,
         report: &ReportStep,
-    ) -> Result<(String, Vec<Value>), RpcError> {
+    ) -> Result<(String, Vec<SkippedFile>), RpcError> {
         let (operation, mut left_out) = (new_operation(), Vec::new());
         for (index, ClaimedVolume { claim, .. }) in volumes.iter().enumerate() {
             let saved = if index == 0 { &backup.volume.claim } else { claim };

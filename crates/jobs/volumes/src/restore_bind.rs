@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_apiserver::{DeleteOptions, EvictOptions};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::binds::{BindRecord, pods_saving};
@@ -14,7 +15,6 @@ use pontoon_model::mounted_paths::{MountedPath, normal_path};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_restic::Repository;
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::bind_records::unmountable_path;
@@ -83,7 +83,7 @@ impl VolumeCoordinator {
         backup: &VolumeBackup,
         wanted: BindRestore<'_>,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<RestoredVolume, RpcError> {
         let destination = self.destination(backup, wanted)?;
         let (node, path) = (&destination.node, &destination.directory.path);
         let found = self.ask_bind(&destination, BindStep::Inspect).await?;
@@ -100,8 +100,13 @@ impl VolumeCoordinator {
         let report = |step: String| report(format!("restoring {path} on node {node}, {step}"));
         let (former, left_out) = self.replace_bind(&destination, request, &report).await?;
 
-        let mut result = json!({"node": node, "path": path, "former": former});
-        result["warning"] = json!(backup.note_on_binds().filter(|_| wanted.path.is_none()));
+        let mut result = RestoredVolume {
+            node: node.clone(),
+            path: Some(path.clone()),
+            former: former.into(),
+            warning: backup.note_on_binds().filter(|_| wanted.path.is_none()).into(),
+            ..RestoredVolume::default()
+        };
         backup.describe_in(&mut result, describe_left_out(path, &left_out));
         Ok(result)
     }

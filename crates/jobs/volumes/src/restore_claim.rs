@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
+use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_apiserver::{DeleteOptions, WriteOptions};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::{record_on, records_named, records_volumes, why_pods_avoid};
@@ -74,7 +75,7 @@ impl VolumeCoordinator {
         name: Option<&str>,
         node: Option<&str>,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<RestoredVolume, RpcError> {
         let NewVolume { claim, shown, node, mut volume, new_claim } = match &backup
             .volume
             .docker_name
@@ -100,7 +101,12 @@ impl VolumeCoordinator {
         self.objects.create(PERSISTENT_VOLUMES, None, volume, &WriteOptions::default()).await?;
         self.bind(&claim, &name, new_claim).await?;
 
-        let mut result = json!({"node": node, "claims": [claim.name], "created": shown});
+        let mut result = RestoredVolume {
+            node,
+            claims: Some(vec![claim.name]),
+            created: Some(shown.clone()),
+            ..RestoredVolume::default()
+        };
         backup.describe_in(&mut result, describe_left_out(&shown, &left_out));
         Ok(result)
     }

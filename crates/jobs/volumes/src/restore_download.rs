@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::Response;
+use pontoon_admin_types::data::restores::SkippedFile;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::{self, JsonLines};
 use pontoon_http::{Body, full};
@@ -16,7 +17,6 @@ use pontoon_restic::{Client, LEFT_OUT_MAX, Progress, Reason, Repository, Restore
 use pontoon_tree::CopyTotals;
 use pontoon_units::format_progress;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 
 use crate::aside::Rebuild;
@@ -60,8 +60,8 @@ pub(crate) enum BackupFiles {
 }
 
 /// Describes the files that a download has left out of a volume, for the result of a restore.
-pub(crate) fn describe_left_out(volume: &str, paths: &[String]) -> Vec<Value> {
-    paths.iter().map(|path| json!({"volume": volume, "path": path})).collect()
+pub(crate) fn describe_left_out(volume: &str, paths: &[String]) -> Vec<SkippedFile> {
+    paths.iter().map(|path| SkippedFile { volume: volume.to_owned(), path: path.clone() }).collect()
 }
 
 impl VolumeCoordinator {

@@ -11,24 +11,25 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
-use http::Method;
-use jiff::Timestamp;
-use pontoon_http::full;
-use pontoon_http::percent::encode;
-use serde_json::{Value, json};
-
-use self::status::size;
-pub(super) use self::status::summary;
-use super::transfer::with_options;
-use crate::cli::{BackupCommand, BackupOptions, Global, OutputFormat};
-use crate::client::{
-    DaemonClient, error_for_status, follow_progress, has_reason, request, ssh_advice,
+use pontoon_admin_types::data::backups::{
+    BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, CheckRequest, Checked,
+    PasswordRequest, PasswordResult, Pruned, TurnedOff, VolumeSelection,
 };
-use crate::output::{self, TextTable, age, text};
+use pontoon_http::percent::encode;
+use pontoon_units::format_size;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub(super) use self::status::summary;
+use super::transfer::{run_operation, with_options};
+use crate::cli::{BackupCommand, BackupOptions, Global, OutputFormat};
+use crate::client::{DaemonClient, Whole, has_reason, ssh_advice};
+use crate::command::volume::cells::{age, size};
+use crate::output::{self, TextTable};
 
 const PATH: &str = "/pontoon/v1/backups";
 /// What to do instead of listing the backups on a server without a cluster.
-const NEW_SERVER_ADVICE: &str = "on a new server, `pontoon backup restore TARGET` brings a cluster back without `pontoon init`, and `restic snapshots` lists the backups at a target";
+const NEW_SERVER_ADVICE: &str = "to restore a cluster on a new server, run `pontoon backup restore TARGET` instead of `pontoon init`. To list the backups at a target, run `restic snapshots`";
 
 /// Runs a command on backups off the cluster.
 ///
@@ -37,7 +38,7 @@ const NEW_SERVER_ADVICE: &str = "on a new server, `pontoon backup restore TARGET
 pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Result<ExitCode> {
     let BackupOptions { command, cluster } = options;
     if matches!(command, BackupCommand::Restore(_)) {
-        output::note("a restore runs on the server that is to get the cluster, usually a new one");
+        output::note("run this command on the server that you want to restore the cluster to");
         return Err(ssh_advice(&cluster));
     }
 
@@ -45,7 +46,7 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
     match command {
         BackupCommand::Setup(options) => setup::run(client, output, &options).await?,
         BackupCommand::Now { volumes, namespace } => {
-            now(client, output, &json!({ "namespace": namespace, "volumes": volumes })).await?;
+            now(client, output, &VolumeSelection { namespace, volumes }).await?;
         }
         BackupCommand::Restore(_) => unreachable!("a restore was refused above"),
         BackupCommand::Rehearsal(command) => rehearsal::run(client, output, command).await?,
@@ -60,72 +61,73 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
             let options = [("node", node), ("partial", Some("true".to_owned()))];
             return status::print(
                 output,
-                &client.get(&with_options(PATH.to_owned(), &options)).await?,
+                &client.get_as(&with_options(PATH.to_owned(), &options)).await?,
             );
         }
         BackupCommand::Check { read_data } => {
-            let checked = work(client, "check", &json!({ "readData": read_data })).await?;
-            let message = format!(
-                "found no {}damage in {} snapshots; read {} of {}",
-                if checked["warning"].is_null() { "" } else { "new " },
-                checked["snapshots"],
-                size(&checked["read"]),
-                size(&checked["size"])
-            );
-            output::print_result(output, &checked, &message)?;
+            let checked = work(client, "check", &CheckRequest { read_data }).await?;
+            output::print_result(output, checked.document(), &check_message(&checked.known))?;
         }
         BackupCommand::Verify { volumes, namespace } => {
-            let request = json!({ "namespace": namespace, "volumes": volumes });
+            let request = VolumeSelection { namespace, volumes };
             verify::print(output, &work(client, "verify", &request).await?)?;
         }
         BackupCommand::Prune => {
-            let pruned = work(client, "prune", &Value::Null).await?;
-            output::print_result(output, &pruned, &prune_message(&pruned))?;
+            let pruned = work(client, "prune", &()).await?;
+            output::print_result(output, pruned.document(), &prune_message(&pruned.known))?;
         }
         BackupCommand::Password { new_password_file } => {
             change_password(client, output, &new_password_file).await?
         }
         BackupCommand::Off => {
-            let result = client.post(&format!("{PATH}/off"), &Value::Null).await?;
+            let result = client.post_as::<TurnedOff>(&format!("{PATH}/off"), &()).await?;
             let message = format!(
-                "backups are off, and those in {} stay; `pontoon backup setup` turns them on again",
-                text(&result["settings"]["target"])
+                "backups are off; existing backups in {} are kept. Run `pontoon backup setup` to turn backups on again",
+                result.known.settings.target
             );
-            output::print_result(output, &result, &message)?;
+            output::print_result(output, result.document(), &message)?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Starts long work, shows its progress and returns its result.
-async fn work(client: &DaemonClient, action: &str, body: &Value) -> anyhow::Result<Value> {
-    let request = request(Method::POST, &format!("{PATH}/{action}"), full(body.to_string()))?;
-    let response = error_for_status(client.send(request).await?).await?;
-
-    let result = follow_progress(response).await?["result"].take();
-    ensure!(!result.is_null(), "the daemon stopped before the work was done");
-    Ok(result)
+async fn work<T: Serialize + DeserializeOwned>(
+    client: &DaemonClient,
+    action: &str,
+    body: &impl Serialize,
+) -> anyhow::Result<Whole<T>> {
+    run_operation(client, &format!("{PATH}/{action}"), serde_json::to_string(body)?).await
 }
 
-fn prune_message(pruned: &Value) -> String {
-    let plural = if pruned["forgotten"] == 1 { "" } else { "s" };
+fn check_message(checked: &Checked) -> String {
+    format!(
+        "found no {}damage in {} snapshots; read {} of {}",
+        if checked.warning.is_none() { "" } else { "new " },
+        checked.snapshots,
+        format_size(checked.read),
+        format_size(checked.size)
+    )
+}
+
+fn prune_message(pruned: &Pruned) -> String {
+    let plural = if pruned.forgotten == 1 { "" } else { "s" };
     let mut message = format!(
         "removed {} snapshot{plural} and {} of data; the backups take {}",
-        pruned["forgotten"],
-        size(&pruned["freed"]),
-        size(&pruned["size"])
+        pruned.forgotten,
+        format_size(pruned.freed),
+        format_size(pruned.size)
     );
 
-    if text(&pruned["target"]).starts_with("s3:") {
+    if pruned.target.starts_with("s3:") {
         message += "\nA bucket with versioning or Object Lock keeps removed data until a lifecycle rule expires it.";
     }
     message
 }
 
 /// A line for each way in which nodes can reach the backups of others.
-fn exposure(result: &Value) -> String {
-    let sentences = result["exposure"].as_array().into_iter().flatten();
-    sentences.flat_map(|sentence| ["\n".to_owned(), text(sentence)]).collect()
+fn exposure(sentences: &[String]) -> String {
+    sentences.iter().flat_map(|sentence| ["\n", sentence]).collect()
 }
 
 /// `pontoon backup password`.
@@ -134,40 +136,48 @@ async fn change_password(
     output: OutputFormat,
     file: &Path,
 ) -> anyhow::Result<()> {
-    let request = json!({ "password": access::read(file)?.trim() });
-    let result = work(client, "password", &request).await?;
+    let request = PasswordRequest { password: access::read(file)?.trim().to_owned() };
+    let result = work::<PasswordResult>(client, "password", &request).await?;
 
-    let message = match result["changed"] == true {
+    let message = match result.known.changed {
         true => {
-            "The new password opens all backups, and the former opens none. Keep it outside of the cluster."
+            "Changed the password for all backups. The old password no longer works. Store the new password outside the cluster."
         }
-        false => "The backups have this password already.",
+        false => "The backups already use this password.",
     };
-    output::print_result(output, &result, &format!("{message}{}", exposure(&result)))
+    output::print_result(
+        output,
+        result.document(),
+        &format!("{message}{}", exposure(&result.known.exposure)),
+    )
 }
 
 /// `pontoon backup now`.
-async fn now(client: &DaemonClient, output: OutputFormat, request: &Value) -> anyhow::Result<()> {
-    let result = work(client, "now", request).await?;
-    let backups = result["backups"].as_array().map_or(&[][..], Vec::as_slice);
+async fn now(
+    client: &DaemonClient,
+    output: OutputFormat,
+    request: &VolumeSelection,
+) -> anyhow::Result<()> {
+    let result = work::<BackupRun>(client, "now", request).await?;
+    let backups = &result.known.backups;
 
-    output::print(output, &result, |_| {
+    output::print(output, result.document(), |_| {
         let mut table = TextTable::new(&["CONTENT", "NODE", "SNAPSHOT", "SIZE", "ADDED", "PAUSED"]);
         for backup in backups {
-            let paused = backup["pausedMilliseconds"].as_u64().filter(|paused| *paused > 0);
+            let paused = backup.paused_milliseconds.filter(|paused| *paused > 0);
             table.row(vec![
-                text(&backup["content"]) + if backup["dump"] == true { " (dump)" } else { "" },
-                text(&backup["node"]),
-                backup["snapshot"].as_str().map_or_else(|| "failed".to_owned(), short_id),
-                size(&backup["bytes"]),
-                size(&backup["added"]),
+                backup.content.clone() + if backup.dump == Some(true) { " (dump)" } else { "" },
+                backup.node.clone(),
+                backup.snapshot.as_deref().map_or_else(|| "failed".to_owned(), short_id),
+                size(backup.bytes),
+                size(backup.added),
                 paused.map_or_else(|| "-".to_owned(), |paused| format!("{paused} ms")),
             ]);
         }
         table
     })?;
 
-    let failure = |it: &Value| Some(format!("{}: {}", text(&it["content"]), it["error"].as_str()?));
+    let failure = |it: &BackupResult| Some(format!("{}: {}", it.content, it.error.as_ref()?));
     let failures: Vec<String> = backups.iter().filter_map(failure).collect();
     if !failures.is_empty() {
         bail!("{} of {} backups failed\n{}", failures.len(), backups.len(), failures.join("\n"));
@@ -185,35 +195,34 @@ async fn list(
     let may_be_target = volume.as_deref().is_some_and(is_target);
     let volume = volume.map(|volume| format!("&volume={}", encode(&volume))).unwrap_or_default();
     let spinner = output::spinner("reading the list of backups");
-    let listed =
-        client.get(&format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace))).await;
+    let path = format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace));
+    let listed = client.get_as::<BackupList>(&path).await;
     drop(spinner);
 
     // The path of a saved bind looks like a target, too.
     ensure!(
-        !may_be_target || listed.as_ref().is_ok_and(|listed| listed["snapshots"][0].is_object()),
-        "`pontoon backup ls` lists the backups of this cluster, and takes no target, and no path but that of a saved bind; {NEW_SERVER_ADVICE}"
+        !may_be_target || listed.as_ref().is_ok_and(|listed| !listed.known.snapshots.is_empty()),
+        "`pontoon backup ls` takes a volume name or the path of a backed-up bind mount, not a backup target; {NEW_SERVER_ADVICE}"
     );
     if listed.as_ref().is_err_and(|error| has_reason(error, "NotInCluster")) {
         bail!("this node is not in a cluster; {NEW_SERVER_ADVICE}");
     }
 
-    output::print(output, &listed?, |listed| {
-        let now = Timestamp::now();
+    let listed = listed?;
+    output::print(output, listed.document(), |_| {
         let headings =
             ["SNAPSHOT", "TIME (UTC)", "AGE", "SIZE", "CONTENT", "NODE", "FILES", "ADDED"];
         let mut table = TextTable::new(&headings).with_wide_columns(3);
-        for snapshot in listed["snapshots"].as_array().into_iter().flatten() {
-            let time = text(&snapshot["time"]).parse::<Timestamp>().unwrap_or_default();
+        for snapshot in &listed.known.snapshots {
             table.row(vec![
-                short_id(&text(&snapshot["id"])),
-                time.strftime("%F %T").to_string(),
-                age(&snapshot["time"], now),
-                size(&snapshot["bytes"]),
-                content(snapshot) + if snapshot["damaged"] == true { " (damaged)" } else { "" },
-                text(&snapshot["node"]),
-                text(&snapshot["files"]),
-                size(&snapshot["added"]),
+                short_id(&snapshot.id),
+                snapshot.time.strftime("%F %T").to_string(),
+                age(snapshot.time),
+                format_size(snapshot.bytes),
+                content(snapshot) + if snapshot.damaged { " (damaged)" } else { "" },
+                snapshot.node.clone(),
+                snapshot.files.to_string(),
+                format_size(snapshot.added),
             ]);
         }
         table
@@ -231,24 +240,21 @@ fn short_id(id: &str) -> String {
 }
 
 /// What a snapshot holds.
-fn content(snapshot: &Value) -> String {
-    let name = |volume: &Value| {
-        let claim = &volume["claim"];
-        let claim = || format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]));
-        volume["dockerName"].as_str().map_or_else(claim, str::to_owned)
+fn content(snapshot: &Backup) -> String {
+    let name = |BackedUpVolume { claim, docker_name, .. }: &BackedUpVolume| {
+        docker_name.clone().unwrap_or_else(|| format!("{}/{}", claim.namespace, claim.name))
     };
-    match snapshot["kind"].as_str() {
-        Some("node") => format!("containers of {}", text(&snapshot["node"])),
-        Some("volumes") => {
-            let volumes = snapshot["volumes"].as_array().into_iter().flatten();
-            let remark = match (snapshot["dump"] == true, snapshot["consistent"] == false) {
+    match snapshot.kind.as_str() {
+        "node" => format!("containers of {}", snapshot.node),
+        "volumes" => {
+            let remark = match (snapshot.dump, snapshot.consistent == Some(false)) {
                 (true, _) => " (dump)",
                 (false, true) => " (not paused)",
                 (false, false) => "",
             };
-            volumes.map(name).collect::<Vec<_>>().join(", ") + remark
+            snapshot.volumes.iter().map(name).collect::<Vec<_>>().join(", ") + remark
         }
-        _ => text(&snapshot["kind"]),
+        _ => snapshot.kind.clone(),
     }
 }
 
@@ -258,7 +264,9 @@ mod tests {
 
     #[test]
     fn a_prune_promises_no_room_in_a_bucket() {
-        let message = |target: &str| prune_message(&json!({"forgotten": 1, "target": target}));
+        let message = |target: &str| {
+            prune_message(&Pruned { target: target.to_owned(), ..Pruned::default() })
+        };
         assert!(message("s3:https://s3.example/b").contains("lifecycle rule"));
         assert!(!message("/mnt/backups").contains("bucket"));
     }

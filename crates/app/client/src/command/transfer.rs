@@ -4,20 +4,22 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use http::Method;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use indicatif::ProgressBar;
-use pontoon_http::Body;
 use pontoon_http::percent::encode;
+use pontoon_http::{Body, full};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-use crate::client::{DaemonClient, error_for_status, request};
+use crate::client::{DaemonClient, Whole, error_for_status, follow_progress, request};
 
 /// How to get bytes into a file. Windows PowerShell re-encodes what `>` redirects.
 pub(super) const TO_FILE: &str =
@@ -31,6 +33,19 @@ pub(super) fn with_options(mut path: String, options: &[(&str, Option<String>)])
         path.push_str(&format!("{separator}{key}={}", encode(value)));
     }
     path
+}
+
+/// Starts a long operation, shows its progress and returns its result.
+pub(super) async fn run_operation<T: Serialize + DeserializeOwned>(
+    client: &DaemonClient,
+    path: &str,
+    body: String,
+) -> anyhow::Result<Whole<T>> {
+    let request = request(Method::POST, path, full(body))?;
+    let response = error_for_status(client.send(request).await?).await?;
+    let result = follow_progress(response).await?["result"].take();
+    ensure!(!result.is_null(), "the daemon stopped before the operation finished");
+    Whole::new(result).context("read the daemon's response")
 }
 
 /// Uploads a file or standard input to the daemon, with a progress bar.

@@ -1,26 +1,32 @@
 //! `pontoon volume`.
 
+pub(super) mod cells;
 mod deleted;
 mod replicated;
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use http::Method;
+use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile, UploadedArchive};
+use pontoon_admin_types::data::volumes::{Volume, VolumeList, VolumePlacement, VolumeSnapshot};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use pontoon_units::format_size;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::cells::{age, cell};
 use super::namespaces::{self, Listing};
 use super::new_file::NewFile;
-use super::transfer::{TO_FILE, copy_archive, upload, with_options};
+use super::transfer::{TO_FILE, copy_archive, run_operation, upload, with_options};
 use crate::cli::{
     BackupLoad, Global, NamespaceOptions, OutputFormat, VolumeCommand, VolumeOptions,
 };
-use crate::client::{DaemonClient, error_for_status, follow_progress, request};
-use crate::output::{self, Stdout, TextTable, age, text};
+use crate::client::{DaemonClient, Whole, error_for_status, request};
+use crate::output::{self, Stdout, TextTable};
 
 /// Runs a command on the data of volumes.
 ///
@@ -73,14 +79,7 @@ pub(super) async fn run(global: &Global, options: VolumeOptions) -> anyhow::Resu
         }
         VolumeCommand::Move { claim, node, namespace, rate } => {
             let claim = VolumeClaim { client, namespace, name: claim };
-            let moved = claim.work("move", &[("node", Some(node)), ("rate", rate)]).await?;
-            let message = format!(
-                "moved the volume of {claim} from {} to {}; its pods were stopped for {} s",
-                text(&moved["from"]),
-                text(&moved["node"]),
-                text(&moved["stoppedSeconds"])
-            );
-            output::print_result(output, &moved, &message)
+            move_to(output, &claim, node, rate).await
         }
         VolumeCommand::Replicate { claim, off } => {
             let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
@@ -95,6 +94,23 @@ pub(super) async fn run(global: &Global, options: VolumeOptions) -> anyhow::Resu
             replicated::promote(output, &claim, node).await
         }
     }
+}
+
+/// `pontoon volume move`.
+async fn move_to(
+    output: OutputFormat,
+    claim: &VolumeClaim<'_>,
+    node: String,
+    rate: Option<String>,
+) -> anyhow::Result<()> {
+    let moved = claim.work("move", &[("node", Some(node)), ("rate", rate)]).await?;
+    let VolumePlacement { node, from, stopped_seconds, .. } = &moved.known;
+    let message = format!(
+        "moved the volume of {claim} from {} to {node}; its pods were stopped for {} s",
+        cell(from.as_ref()),
+        cell(*stopped_seconds)
+    );
+    output::print_result(output, moved.document(), &message)
 }
 
 /// A claim, and the daemon that is asked about it.
@@ -117,24 +133,14 @@ impl VolumeClaim<'_> {
         with_options(format!("/pontoon/v1/volumes/{namespace}/{name}/{action}"), options)
     }
 
-    /// Runs [`work`] on the claim.
-    pub(super) async fn work(
+    /// Runs a long operation on the claim.
+    pub(super) async fn work<T: Serialize + DeserializeOwned>(
         &self,
         action: &str,
         options: &[(&str, Option<String>)],
-    ) -> anyhow::Result<Value> {
-        work(self.client, &self.path(action, options)).await
+    ) -> anyhow::Result<Whole<T>> {
+        run_operation(self.client, &self.path(action, options), String::new()).await
     }
-}
-
-/// Starts long work, shows its progress and returns its result.
-async fn work(client: &DaemonClient, path: &str) -> anyhow::Result<Value> {
-    let request = request(Method::POST, path, full(""))?;
-    let response = error_for_status(client.send(request).await?).await?;
-    let mut last_line = follow_progress(response).await?;
-    let result = last_line["result"].take();
-    ensure!(!result.is_null(), "the daemon stopped before the work was done");
-    Ok(result)
 }
 
 /// Gets the document at `path`, which has a list in `field`.
@@ -158,50 +164,47 @@ async fn list(
     scope: &NamespaceOptions,
     copies: bool,
 ) -> anyhow::Result<()> {
-    let Listing { document: volumes, has_namespaces } =
+    let Listing { document, has_namespaces } =
         get_list(client, scope, "/pontoon/v1/volumes", "volumes").await?;
     let table = if copies { copies_table } else { volumes_table };
-    output::print(output, &volumes, |volumes| {
-        table(volumes["volumes"].as_array().map_or(&[][..], Vec::as_slice), has_namespaces)
-    })?;
-    notes(output, &volumes).iter().for_each(|note| output::note(note));
+    let list = Whole::<VolumeList>::new(document)?;
+    output::print(output, list.document(), |_| table(&list.known.volumes, has_namespaces))?;
+    notes(output, &list.known.volumes).iter().for_each(|note| output::note(note));
     Ok(())
 }
 
 /// What a table has no room for: the problems of volumes, or why it is empty.
-fn notes(output: OutputFormat, volumes: &Value) -> Vec<String> {
-    let volumes = volumes["volumes"].as_array().map_or(&[][..], Vec::as_slice);
+fn notes(output: OutputFormat, volumes: &[Volume]) -> Vec<String> {
     if !matches!(output, OutputFormat::Table | OutputFormat::Wide) {
         return Vec::new();
     }
     if volumes.is_empty() {
-        return vec!["no volumes found; -A lists those of all namespaces".to_owned()];
+        return vec!["no volumes found; use -A to list volumes in all namespaces".to_owned()];
     }
 
-    let problem = |volume: &Value| {
-        Some(format!("{}: {}", name(volume, volumes), text(volume.get("problem")?)))
-    };
+    let problem =
+        |volume: &Volume| Some(format!("{}: {}", name(volume, volumes), volume.problem.as_ref()?));
     volumes.iter().filter_map(problem).collect()
 }
 
 /// The name by which the other commands find a volume: Docker's, with its node if others have the
 /// name, too.
-fn name(volume: &Value, all: &[Value]) -> String {
-    let Some(name) = volume.get("name") else { return text(&volume["claim"]) };
+fn name(volume: &Volume, all: &[Volume]) -> String {
+    let Some(name) = &volume.name else { return volume.claim.clone() };
     let is_namesake =
-        |other: &&Value| other["name"] == *name && other["namespace"] == volume["namespace"];
-    match volume["docker"] == true && all.iter().filter(is_namesake).count() > 1 {
-        true => format!("{}@{}", text(name), text(&volume["node"])),
-        false => text(name),
+        |other: &&Volume| other.name == volume.name && other.namespace == volume.namespace;
+    match volume.docker && all.iter().filter(is_namesake).count() > 1 {
+        true => format!("{name}@{}", cell(volume.node.get())),
+        false => name.clone(),
     }
 }
 
 /// The first services, containers and pods that use a volume.
-fn users(volume: &Value) -> String {
-    match volume["users"].as_array().map_or(&[][..], Vec::as_slice) {
+fn users(volume: &Volume) -> String {
+    match volume.users.as_deref().unwrap_or_default() {
         [] => "-".to_owned(),
-        [only] => text(only),
-        [first, others @ ..] => format!("{} +{}", text(first), others.len()),
+        [only] => only.clone(),
+        [first, others @ ..] => format!("{first} +{}", others.len()),
     }
 }
 
@@ -214,33 +217,32 @@ fn table_of(headings: &[&'static str], has_namespaces: bool) -> TextTable {
 }
 
 /// The first cells of a row about a claim.
-fn claim_cells(volume: &Value, all: &[Value], has_namespaces: bool) -> Vec<String> {
-    let namespace = has_namespaces.then(|| text(&volume["namespace"]));
+fn claim_cells(volume: &Volume, all: &[Volume], has_namespaces: bool) -> Vec<String> {
+    let namespace = has_namespaces.then(|| volume.namespace.clone());
     namespace.into_iter().chain([name(volume, all)]).collect()
 }
 
-fn volumes_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
-    let now = jiff::Timestamp::now();
+fn volumes_table(volumes: &[Volume], has_namespaces: bool) -> TextTable {
     let headings =
         ["NAME", "NODE", "CAPACITY", "USED", "USED BY", "COPIES", "LAST COPY", "SCHEDULE"];
     let headings = [&headings[..], &["CLAIM", "VOLUME"]].concat();
     let mut table = table_of(&headings, has_namespaces).with_wide_columns(2);
     for volume in volumes {
-        let copies = volume["copies"].as_array().map_or(&[][..], Vec::as_slice);
+        let copies = &volume.copies;
         // Their names begin with the time. Former data was replaced on purpose.
-        let wanted = copies.iter().filter(|copy| copy["purpose"] != "former");
-        let last = wanted.max_by_key(|copy| text(&copy["name"]));
+        let wanted = copies.iter().filter(|copy| copy.purpose != "former");
+        let last = wanted.max_by_key(|copy| &copy.name);
         let mut row = claim_cells(volume, volumes, has_namespaces);
         row.extend([
-            text(&volume["node"]),
-            text(&volume["capacity"]),
-            volume["usedBytes"].as_u64().map_or_else(|| "-".to_owned(), format_size),
+            cell(volume.node.get()),
+            cell(volume.capacity.get()),
+            cells::size(volume.used_bytes.get().copied()),
             users(volume),
             replicated::copies(volume).unwrap_or_else(|| copies.len().to_string()),
-            last.map_or_else(|| "-".to_owned(), |copy| age(&copy["created"], now)),
+            age(last.map(|copy| copy.created)),
             schedule(volume),
-            text(&volume["claim"]),
-            text(&volume["volume"]),
+            volume.claim.clone(),
+            cell(volume.volume.get()),
         ]);
         table.row(row);
     }
@@ -248,26 +250,25 @@ fn volumes_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
 }
 
 /// The schedule of a claim's copies, and whether no copies are made because it is invalid.
-fn schedule(volume: &Value) -> String {
-    let is_invalid = volume["scheduleProblem"].is_string();
-    text(&volume["schedule"]) + if is_invalid { " (invalid)" } else { "" }
+fn schedule(volume: &Volume) -> String {
+    let is_invalid = volume.schedule_problem.is_some();
+    cell(volume.schedule.get()) + if is_invalid { " (invalid)" } else { "" }
 }
 
-fn copies_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
-    let now = jiff::Timestamp::now();
+fn copies_table(volumes: &[Volume], has_namespaces: bool) -> TextTable {
     let headings = ["NAME", "COPY", "NODE", "AGE", "SIZE", "PURPOSE", "CONSISTENT", "EXPIRES"];
     let mut table = table_of(&headings, has_namespaces).with_wide_columns(1);
     for volume in volumes {
-        for copy in volume["copies"].as_array().into_iter().flatten() {
+        for copy in &volume.copies {
             let mut row = claim_cells(volume, volumes, has_namespaces);
             row.extend([
-                text(&copy["name"]),
-                text(&copy["node"]),
-                age(&copy["created"], now),
+                copy.name.clone(),
+                copy.node.clone(),
+                age(copy.created),
                 size(copy),
-                text(&copy["purpose"]),
-                text(&copy["consistent"]),
-                expiry(copy),
+                copy.purpose.clone(),
+                copy.consistent.to_string(),
+                expiry(copy.expires),
             ]);
             table.row(row);
         }
@@ -276,16 +277,15 @@ fn copies_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
 }
 
 /// When a copy will be deleted, to the second.
-fn expiry(copy: &Value) -> String {
-    let expires = copy["expires"].as_str().and_then(|at| at.parse::<jiff::Timestamp>().ok());
+fn expiry(expires: Option<jiff::Timestamp>) -> String {
     expires.map_or_else(|| "-".to_owned(), |at| format!("{at:.0}"))
 }
 
 /// The size of a copy, without holes. Nobody has counted what was a volume.
-fn size(copy: &Value) -> String {
-    match copy["purpose"].as_str() {
-        Some("former") => "-".to_owned(),
-        _ => format_size(copy["totals"]["bytes"].as_u64().unwrap_or(0)),
+fn size(copy: &VolumeSnapshot) -> String {
+    match copy.purpose.as_str() {
+        "former" => "-".to_owned(),
+        _ => format_size(copy.totals.bytes),
     }
 }
 
@@ -301,26 +301,28 @@ async fn export(
         bail!("refusing to write an archive to the terminal; add {TO_FILE}");
     }
     let new_file = file.map(NewFile::create).transpose()?;
-    let copy = claim.work("backup", &[("pause", pause), ("rate", rate.clone())]).await?;
-    let source = [("node", Some(text(&copy["node"]))), ("copy", Some(text(&copy["name"])))];
+    let response = claim.work("backup", &[("pause", pause), ("rate", rate.clone())]).await?;
+    let copy: &VolumeSnapshot = &response.known;
+    let source = [("node", Some(copy.node.clone())), ("copy", Some(copy.name.clone()))];
     let written = download(claim, &source, rate, new_file).await;
     // What is not removed now expires after a day.
     let removed = claim.client.post(&claim.path("remove-copy", &source), &Value::Null).await;
     written?;
-    output::print_warning(&copy);
+    output::print_warning(response.document());
     let Some(file) = file else { return Ok(()) };
     let mut summary = json!({
         "claim": claim.to_string(),
         "file": file.display().to_string(),
-        "created": copy["created"],
-        "totals": copy["totals"],
+        "created": copy.created,
+        "totals": copy.totals,
     });
     if let Err(error) = removed {
-        let node = text(&copy["node"]);
-        summary["warning"] =
-            json!(format!("node {node} keeps a copy of the volume for a day: {error:#}"));
+        let node = &copy.node;
+        summary["warning"] = json!(format!(
+            "could not delete the temporary snapshot on node {node}, so it will expire in a day: {error:#}"
+        ));
     }
-    let message = format!("saved the volume of {claim} to {}: {}", file.display(), size(&copy));
+    let message = format!("saved the volume of {claim} to {}: {}", file.display(), size(copy));
     output::print_result(output, &summary, &message)
 }
 
@@ -347,34 +349,36 @@ async fn restore(
     file: Option<&Path>,
     options: &[(&str, Option<String>)],
 ) -> anyhow::Result<()> {
-    let restored = match file {
+    let response = match file {
         Some(file) => {
             let uploaded = upload(claim.client, &claim.path("upload", options), file).await?;
-            let value = |name: &str| Some(text(&uploaded[name]));
-            let archive = [("archive", value("node")), ("operation", value("operation"))];
+            let UploadedArchive { node, operation, .. } = serde_json::from_value(uploaded)?;
+            let archive = [("archive", Some(node)), ("operation", Some(operation))];
             claim.work("restore", &archive).await?
         }
         None => claim.work("restore", options).await?,
     };
-    let from = match file {
-        Some(file) => file.display().to_string(),
-        None if restored["backup"].is_string() => {
-            let taken = age(&restored["copied"], jiff::Timestamp::now());
-            let time = text(&restored["copied"]).parse::<jiff::Timestamp>().unwrap_or_default();
-            format!("backup {} of {time:.0}, which is {taken} old", text(&restored["backup"]))
+    let restored: &RestoredVolume = &response.known;
+    let from = match (file, &restored.backup) {
+        (Some(file), _) => file.display().to_string(),
+        (None, Some(backup)) => {
+            let time = restored.copied.get().copied().unwrap_or_default();
+            format!("backup {backup} of {time:.0}, which is {} old", age(time))
         }
-        None => format!("copy {}", text(&restored["copy"])),
+        (None, None) => format!("copy {}", cell(restored.copy.get())),
     };
-    let node = text(&restored["node"]);
-    let names = restored["names"].as_array().or(restored["claims"].as_array());
-    let others: Vec<String> = names.into_iter().flatten().skip(1).map(text).collect();
-    let message = if restored["already"] == true {
+    let node = &restored.node;
+    let names = restored.names.as_ref().or(restored.claims.as_ref());
+    let others = names.and_then(|names| names.get(1..)).unwrap_or_default();
+    let message = if restored.already {
         format!("{claim} was restored with another claim of its pod; its data is on node {node}")
-    } else if let Some(path) = restored["path"].as_str() {
-        let former =
-            restored["former"].as_str().map(|path| format!("; its former files are in {path}"));
+    } else if let Some(path) = &restored.path {
+        let former = restored
+            .former
+            .get()
+            .map(|path| format!("; its former files are in {}", path.display()));
         format!("restored {path} on node {node} from {from}{}", former.unwrap_or_default())
-    } else if let Some(created) = restored["created"].as_str() {
+    } else if let Some(created) = &restored.created {
         format!("created the volume {created} from {from}; its data is on node {node}")
     } else if others.is_empty() {
         format!("restored the volume of {claim} from {from}; its data is on node {node}")
@@ -384,16 +388,16 @@ async fn restore(
             "restored the volumes of {claim} and {others} from {from}; their data is on node {node}"
         )
     };
-    output::print_result(output, &restored, &(message + &left_out(&restored)))
+    output::print_result(output, response.document(), &(message + &left_out(restored)))
 }
 
 /// A line for each damaged file that a restore has left out.
-fn left_out(restored: &Value) -> String {
-    let line = |file: &Value| {
-        let path = output::one_line(&text(&file["path"]));
-        format!("\nleft out of {}, because it is damaged: {path}", text(&file["volume"]))
+fn left_out(restored: &RestoredVolume) -> String {
+    let line = |file: &SkippedFile| {
+        let path = output::one_line(&file.path);
+        format!("\nleft out of {}, because it is damaged: {path}", file.volume)
     };
-    restored["leftOut"].as_array().into_iter().flatten().map(line).collect()
+    restored.left_out.iter().flatten().map(line).collect()
 }
 
 /// `pontoon backup load`: a restore that chooses only among dumps.
@@ -417,23 +421,24 @@ mod tests {
 
     #[test]
     fn notes_explain_an_empty_table_and_name_volumes_as_users_type_them() {
-        let none = json!({ "volumes": [] });
-        assert!(notes(OutputFormat::Table, &none)[0].contains("no volumes"));
-        assert!(notes(OutputFormat::Json, &none).is_empty());
+        assert!(notes(OutputFormat::Table, &[])[0].contains("no volumes"));
+        assert!(notes(OutputFormat::Json, &[]).is_empty());
 
         let on = |node: &str| json!({ "name": "a_db", "docker": true, "node": node });
-        let mut volumes = json!({ "volumes": [on("a"), on("b"), { "claim": "deleted" }] });
+        let volumes = json!([on("a"), on("b"), { "claim": "deleted" }]);
+        let mut volumes: Vec<Volume> = serde_json::from_value(volumes).unwrap();
         assert!(notes(OutputFormat::Table, &volumes).is_empty());
-        volumes["volumes"][1]["problem"] = json!("it is missing");
+        volumes[1].problem = Some("it is missing".to_owned());
         assert_eq!(notes(OutputFormat::Table, &volumes), ["a_db@b: it is missing"]);
     }
 
     #[test]
     fn an_invalid_schedule_is_marked() {
-        let mut volume = json!({ "claim": "data", "schedule": "every=1" });
+        let mut volume =
+            Volume { schedule: Some("every=1".to_owned()).into(), ..Volume::default() };
         assert_eq!(schedule(&volume), "every=1");
-        volume["scheduleProblem"] = json!("every=1 is not a duration");
+        volume.schedule_problem = Some("every=1 is not a duration".to_owned());
         assert_eq!(schedule(&volume), "every=1 (invalid)");
-        assert_eq!(schedule(&json!({ "claim": "data" })), "-");
+        assert_eq!(schedule(&Volume::default()), "-");
     }
 }

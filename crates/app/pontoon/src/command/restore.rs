@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
+use pontoon_admin_types::cluster::membership::{JoinToken, JoinTokenParameters};
+use pontoon_admin_types::cluster::nodes::Role;
+use pontoon_admin_types::data::restores::ClusterRestore;
 use pontoon_backup::restore_cluster::{
     ChosenBackup, NewManager, PROGRESS_KEY, RestorePlan, RestoreProgress, RestoreRequest,
 };
@@ -29,7 +32,7 @@ use super::install::{EnvironmentFile, Layout, systemd};
 use super::store::former_state_note;
 use crate::cli::Global;
 use crate::client::{DaemonClient, error_for_status, follow_progress, is_not_found, request};
-use crate::output::{self, note, text};
+use crate::output::{self, note};
 
 /// How often the progress is read, and for how long the daemon may be away.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -50,22 +53,28 @@ pub(super) async fn run(
     }
     ensure!(
         options.node_name.is_none(),
-        "the daemon runs, and has its name from its own --node-name; omit the option here"
+        "can't use --node-name while the daemon is running, because the daemon already has a name"
     );
 
     let sent = request(Method::POST, "/pontoon/v1/restore", full(json!(wanted).to_string()))?;
     let response = error_for_status(client.send(sent).await?).await?;
     let mut result = follow_progress(response).await?["result"].take();
-    ensure!(!result.is_null(), "the daemon stopped before the work was done; run this again");
+    ensure!(
+        !result.is_null(),
+        "the daemon stopped before the restore finished; run this command again"
+    );
 
-    let plan: RestorePlan = serde_json::from_value(result["plan"].take())?;
+    let ClusterRestore::<RestorePlan> { plan, already, .. } =
+        serde_json::from_value(result.clone())?;
+    // The plan is internal, so `--output json` leaves it out.
+    result["plan"] = Value::Null;
     let backup = format!("the backup {} of {:.0}", short_id(&plan.snapshot), plan.time);
-    if result["already"] == true {
+    if already {
         let message = format!("This cluster was restored from {backup}; nothing is left to do.")
             + &lost_note(&plan);
         return output::print_result(global.output, &result, &message).map(|()| ExitCode::SUCCESS);
     }
-    note(&format!("the cluster has the state of {backup}"));
+    note(&format!("restored the cluster state from {backup}"));
     plan.notes.iter().for_each(|line| note(line));
 
     let progress = follow(client, &plan).await?;
@@ -87,7 +96,7 @@ fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
     let GivenAccess { password, credentials, region, ca_certificate } =
         GivenAccess::read(&options.access, variable)?;
     let Some(password) = password else {
-        bail!("give the password of the backups with --password-file, or in $RESTIC_PASSWORD");
+        bail!("the backup password is required; use --password-file or set $RESTIC_PASSWORD");
     };
 
     let credentials = credentials.map(|keys| Credentials {
@@ -136,11 +145,11 @@ async fn without_daemon(
         None => default_address().await?,
     };
     let _lock = NewManager::lock(dir, options.replace).context(
-        "no daemon runs here; to continue an interrupted restore, start it and run this again",
+        "the daemon isn't running; to resume an interrupted restore, start the daemon and run this command again",
     )?;
     let images = ImageStore::open(images_in(dir))?;
 
-    note(&format!("no daemon runs; restoring to the data directory {}", dir.display()));
+    note(&format!("the daemon isn't running; restoring to the data directory {}", dir.display()));
     let spinner = output::spinner("");
     let report: Arc<ReportStep> = Arc::new(move |step: String| spinner.set_message(step));
     let download = ChosenBackup::open(wanted, &*report).await?.download(dir, &report).await?;
@@ -153,7 +162,7 @@ async fn without_daemon(
     let message = format!(
         "{dir} has the cluster's state and images. Start the daemon:\n\n    \
          pontoon daemon --node-name {node} --data-dir {dir}\n\n\
-         It restores the volumes and containers. Run this command again to follow that.{}",
+         The daemon will restore your volumes and containers. Run this command again to watch its progress.{}",
         former_state_note(&result),
         dir = dir.display(),
     );
@@ -163,7 +172,7 @@ async fn without_daemon(
 async fn default_address() -> anyhow::Result<IpAddr> {
     let found = host::host_network()?.default_address().await?;
     let advice =
-        "no address of this machine is reachable from others; set one with --advertise-addr";
+        "could not find an address that other servers can reach; set one with --advertise-addr";
     Ok(IpAddr::V4(found.ok_or_else(|| anyhow!(advice))?.address.addr()))
 }
 
@@ -206,12 +215,13 @@ async fn follow(client: &DaemonClient, plan: &RestorePlan) -> anyhow::Result<Res
 
 /// Says how further servers join.
 async fn invitation(client: &DaemonClient, nodes: u32) -> anyhow::Result<String> {
-    let worker: Value = client.post("/pontoon/v1/join-token", &json!({"role": "worker"})).await?;
-    let (token, address) = (text(&worker["token"]), text(&worker["address"]));
+    let body = JoinTokenParameters { role: Role::Worker, rotate: false, ttl: None };
+    let JoinToken { token, address, .. } =
+        client.post_as("/pontoon/v1/join-token", &body).await?.known;
     Ok(format!(
-        "\nThe volumes are restored once {nodes} nodes are ready. On each further server, run\n\n    \
+        "\nThe volumes are restored once {nodes} nodes are ready. On each additional server, run\n\n    \
          pontoon install --join {token}@{address}\n\n\
-         or, if its daemon runs already,\n\n    pontoon join --token {token} {address}\n\n\
+         or, if the daemon is already running,\n\n    pontoon join --token {token} {address}\n\n\
          For a manager, use the token that `pontoon join-token manager` prints.\n"
     ))
 }
@@ -221,8 +231,8 @@ fn lost_note(plan: &RestorePlan) -> String {
         return String::new();
     }
     format!(
-        "\n\nThese paths were in no backup, and are NOT restored:\n\n  {}\n\n\
-         Their applications start without those files, or wait until the path exists.",
+        "\n\nThese paths were never backed up, so they are NOT restored:\n\n  {}\n\n\
+         Apps that use them will start without those files, or wait until the path exists.",
         plan.lost.join("\n  ")
     )
 }
@@ -236,19 +246,19 @@ fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {
     if !progress.is_complete() {
         return format!(
             "The cluster runs with {volumes} and {containers} of Docker, but not everything is back:\n\n  {}\n\n\
-             Run this command again when you have dealt with that.",
+             Run this command again after you fix these problems.",
             progress.problems.join("\n  ")
         );
     }
 
     let backups = match plan.rehearsal {
         true => {
-            "This is a rehearsal, so backups are off.\n`pontoon backup rehearsal status` shows what else is off until you allow it."
+            "This is a disaster recovery drill, so backups are off.\nRun `pontoon backup rehearsal status` to see what else is blocked."
         }
-        false => "Point your sites' names at the new servers.",
+        false => "Point your domains at the new servers.",
     };
     format!(
         "The cluster is back, with {volumes} and {containers} of Docker. {backups}\n\
-         `pontoon status` shows whether all applications have started."
+         Run `pontoon status` to check that all your apps have started."
     )
 }

@@ -7,6 +7,10 @@ use std::sync::Arc;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
+use pontoon_admin_types::data::backups::{
+    BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, Checked, ClaimReference, Pruned,
+};
+use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::{is_restoring, jobs};
 use pontoon_docker_types::names::object_name;
@@ -16,7 +20,6 @@ use pontoon_restic::split_snapshot_id;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, read_settings};
 use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
-use serde_json::{Value, json};
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::{Occasion, sized};
@@ -61,6 +64,11 @@ fn job_title(job: &Job) -> String {
     }
 }
 
+fn describe_volume(SavedVolume { claim, uid, docker_name }: SavedVolume) -> BackedUpVolume {
+    let claim = ClaimReference { namespace: claim.namespace, name: claim.name };
+    BackedUpVolume { claim, uid, docker_name }
+}
+
 impl BackupCoordinator {
     pub(super) async fn settings(&self) -> Result<BackupSettings, RpcError> {
         self.check_protocol()?;
@@ -94,7 +102,7 @@ impl BackupCoordinator {
         names: &[String],
         saves_state: bool,
         report: Arc<ReportStep>,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<BackupRun, RpcError> {
         let occasion = self.begin(report).await?;
         let reports = match saves_state {
             true => self.record_paths(&self.settings().await?.target).await,
@@ -137,11 +145,11 @@ impl BackupCoordinator {
             warnings.extend(paths::warning(&paths::list(&self.volumes.view.read(), &reports)));
         }
         let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
-        Ok(json!({ "backups": backups, "warning": warning }))
+        Ok(BackupRun { backups, warning })
     }
 
     /// Runs jobs as the schedule would, and describes the results in their order.
-    async fn run_all(&self, jobs: Vec<Job>, occasion: &Occasion) -> Vec<Value> {
+    async fn run_all(&self, jobs: Vec<Job>, occasion: &Occasion) -> Vec<BackupResult> {
         let total = jobs.len();
         let mut waiting: BTreeMap<usize, Job> = jobs.into_iter().enumerate().collect();
         let (mut running, mut tasks) = (BTreeMap::<usize, Job>::new(), FuturesUnordered::new());
@@ -171,7 +179,7 @@ impl BackupCoordinator {
         job: Job,
         prefix: String,
         occasion: &Occasion,
-    ) -> (usize, Option<Value>) {
+    ) -> (usize, Option<BackupResult>) {
         let report = Arc::clone(&occasion.report);
         let report = Arc::new(move |step: String| report(format!("{prefix}: {step}")));
         let result = self.run(&job, &Occasion { report, ..occasion.clone() }).await;
@@ -182,11 +190,23 @@ impl BackupCoordinator {
 
         let mut described = match result {
             Ok(Outcome { snapshot: None, .. }) => return (index, None),
-            Ok(outcome) => json!(outcome),
-            Err(error) => json!({ "error": error.message, "cause": error.kind }),
+            Ok(outcome) => BackupResult {
+                snapshot: outcome.snapshot,
+                bytes: Some(outcome.bytes),
+                volume_bytes: Some(outcome.volume_bytes),
+                added: Some(outcome.added),
+                paused_milliseconds: Some(outcome.paused_milliseconds),
+                dump: Some(outcome.is_dump),
+                ..BackupResult::default()
+            },
+            Err(error) => BackupResult {
+                error: Some(error.message),
+                cause: Some(error.kind),
+                ..BackupResult::default()
+            },
         };
-        described["content"] = json!(job_title(&job));
-        described["node"] = json!(job.node().unwrap_or(&self.node));
+        described.content = job_title(&job);
+        described.node = job.node().unwrap_or(&self.node).to_owned();
         (index, Some(described))
     }
 
@@ -201,7 +221,7 @@ impl BackupCoordinator {
     ///
     /// # Errors
     /// When backups are not set up, or the target does not work.
-    pub async fn list(&self, namespace: &str, name: Option<&str>) -> Result<Value, RpcError> {
+    pub async fn list(&self, namespace: &str, name: Option<&str>) -> Result<BackupList, RpcError> {
         self.settings().await?;
         let repository = read_repository(&self.volumes.objects).await?;
         let report: Arc<ReportStep> = Arc::new(drop::<String>);
@@ -217,24 +237,25 @@ impl BackupCoordinator {
         let describe = |TaggedSnapshot { snapshot, tags }: TaggedSnapshot| {
             let (id, nested) = split_snapshot_id(&snapshot.id);
             let target = &repository.target;
-            json!({
-                "id": id,
-                "repository": nested.map_or_else(|| target.clone(), |name| target.nested(name)),
-                "time": snapshot.time,
-                "kind": tags.kind,
-                "round": tags.round,
-                "node": tags.node,
-                "volumes": tags.volumes,
-                "consistent": tags.is_consistent,
-                "dump": tags.is_dump,
-                "damaged": damage.has(&snapshot.id),
-                "paths": snapshot.paths,
-                "files": snapshot.files,
-                "bytes": snapshot.bytes,
-                "added": snapshot.added,
-            })
+            let location = nested.map_or_else(|| target.clone(), |name| target.nested(name));
+            Backup {
+                id: id.to_owned(),
+                repository: Some(location.into()),
+                time: snapshot.time,
+                kind: variant_name(tags.kind),
+                round: tags.round,
+                node: tags.node,
+                volumes: tags.volumes.into_iter().map(describe_volume).collect(),
+                consistent: Some(tags.is_consistent),
+                dump: tags.is_dump,
+                damaged: damage.has(&snapshot.id),
+                paths: Some(snapshot.paths),
+                files: snapshot.files,
+                bytes: snapshot.bytes,
+                added: snapshot.added,
+            }
         };
-        Ok(json!({ "snapshots": snapshots.into_iter().map(describe).collect::<Vec<_>>() }))
+        Ok(BackupList { snapshots: snapshots.into_iter().map(describe).collect() })
     }
 
     pub(super) fn has_found_damage(&self) -> bool {
@@ -245,7 +266,7 @@ impl BackupCoordinator {
     ///
     /// # Errors
     /// When backups are not set up, the target does not work, or the repository is damaged.
-    pub async fn prune(&self, report: Arc<ReportStep>) -> Result<Value, RpcError> {
+    pub async fn prune(&self, report: Arc<ReportStep>) -> Result<Pruned, RpcError> {
         let occasion = self.begin(report).await?;
         if self.has_found_damage() {
             return Err(RpcError::conflict(
@@ -256,14 +277,18 @@ impl BackupCoordinator {
         let pruned = self.prune_now(&occasion).await;
         let result = pruned.as_ref().map(|pruned| sized(pruned.size)).map_err(Clone::clone);
         self.record_quietly(&Job::Prune, &result).await;
-        Ok(json!(pruned?))
+        Ok(pruned?)
     }
 
     /// Checks and repairs the repository. After damage, only a check of all data ends the problem.
     ///
     /// # Errors
     /// When backups are not set up, the target does not work, or the repository is damaged.
-    pub async fn check(&self, reads_all: bool, report: Arc<ReportStep>) -> Result<Value, RpcError> {
+    pub async fn check(
+        &self,
+        reads_all: bool,
+        report: Arc<ReportStep>,
+    ) -> Result<Checked, RpcError> {
         self.settings().await?;
         let occasion = Occasion { round: Timestamp::now(), is_awaited: true, report };
         let reads_all = reads_all || self.has_found_damage();
@@ -271,6 +296,6 @@ impl BackupCoordinator {
         let checked = self.check_now(reads_all, &occasion).await;
         let result = checked.as_ref().map(|checked| sized(checked.size)).map_err(Clone::clone);
         self.record_quietly(&Job::Check { reads_all }, &result).await;
-        Ok(json!(checked?))
+        Ok(checked?)
     }
 }

@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::data::backups::Checked;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_model::backups::{FailureKind, JobRecord};
 use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
-use serde::Serialize;
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
@@ -69,17 +69,6 @@ impl KnownDamage {
     fn had_found(&self, damaged: &[DamagedSnapshot], time: Timestamp) -> bool {
         damaged.iter().all(|snapshot| self.0.get(&snapshot.id).is_some_and(|since| *since <= time))
     }
-}
-
-/// The result of a check that has found no new damage.
-#[derive(Default, Serialize)]
-pub(super) struct Checked {
-    pub snapshots: u64,
-    /// The size of the data, and how much of it was read.
-    pub size: u64,
-    pub read: u64,
-    /// Names the earlier backups that stay incomplete.
-    pub warning: Option<String>,
 }
 
 /// What the checks of all repositories have found.

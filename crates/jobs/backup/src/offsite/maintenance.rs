@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_admin_types::data::backups::Pruned;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::FailureKind;
@@ -12,7 +13,6 @@ use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_restic::{Client, Reason};
 use pontoon_store::Read;
 use pontoon_volumes::backup_access::read_repository;
-use serde::Serialize;
 
 use super::coordinator::BackupCoordinator;
 use super::damage::KnownDamage;
@@ -29,17 +29,6 @@ const TIMES_KEY: &str = "since.json";
 
 /// Since when something holds for each of some keys.
 type Times = BTreeMap<String, Timestamp>;
-
-/// The result of a prune.
-#[derive(Serialize)]
-pub(super) struct Pruned {
-    /// The number of snapshots that were removed.
-    pub forgotten: usize,
-    /// By how many bytes the repository shrank, and to how many.
-    pub freed: u64,
-    pub size: u64,
-    pub target: String,
-}
 
 impl BackupCoordinator {
     pub(super) async fn prune_now(&self, occasion: &Occasion) -> Result<Pruned, JobError> {

@@ -2,25 +2,20 @@
 
 use std::sync::Arc;
 
+use pontoon_admin_types::data::backups::{self, PasswordResult};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_restic::{Repository, Secret};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{
     read_former_password, read_repository, write_password, write_repository, write_settings,
 };
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::coordinator::BackupCoordinator;
 use super::requests::{JobError, client};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PasswordRequest {
-    pub password: Secret,
-}
+pub type PasswordRequest = backups::PasswordRequest<Secret>;
 
 impl BackupCoordinator {
     /// Replaces the password of all backups. A second call finishes an interrupted one.
@@ -31,7 +26,7 @@ impl BackupCoordinator {
         &self,
         PasswordRequest { password }: PasswordRequest,
         report: Arc<ReportStep>,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<PasswordResult, RpcError> {
         if !(1..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
             return Err(RpcError::bad_request("the new password is empty, or over 1,024 bytes"));
         }
@@ -51,7 +46,7 @@ impl BackupCoordinator {
             write_password(objects, &changed, &present.password).await?;
             has_changed = self.remove_former_password(&report).await?;
         }
-        Ok(json!({"changed": has_changed, "exposure": self.settings().await?.exposure()}))
+        Ok(PasswordResult { changed: has_changed, exposure: self.settings().await?.exposure() })
     }
 
     /// Returns whether there was a former password.

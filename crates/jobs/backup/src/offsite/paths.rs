@@ -43,8 +43,7 @@ pub(crate) enum PathState {
 }
 
 /// A path on one node, with all of its users.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WritablePath {
     pub node: String,
     pub kind: PathKind,

@@ -1,10 +1,12 @@
 //! `pontoon backup setup` and `off`. New settings replace the present ones only after the target
 //! has proved to work.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_admin_types::data::backups::{self, SetupResult, TurnedOff};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::{BackupSettings, EVERY_SECONDS, VERIFY_SECONDS};
 use pontoon_restic::{Credentials, Reason, Repository, Secret, Target};
@@ -15,8 +17,8 @@ use pontoon_volumes::backup_access::{
 };
 use pontoon_volumes::backup_sets::BackupVolumes;
 use rand::seq::IndexedRandom;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use super::commands::REHEARSAL_REFUSAL;
 use super::coordinator::BackupCoordinator;
@@ -29,30 +31,17 @@ const DAY_SECONDS: i64 = 86_400;
 /// How long a target that has answered may take to write. It may have to set a new bucket up.
 const FIRST_WRITE_PATIENCE: Duration = Duration::from_secs(60);
 
-/// What to change. What is `None` stays as it is, or gets its default.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct SetupRequest {
-    pub target: Option<Target>,
-    pub password: Option<Secret>,
-    pub credentials: Option<Credentials>,
-    pub region: Option<String>,
-    pub ca_certificate: Option<String>,
-    /// In bytes a second; 0 for no limit.
-    pub upload_limit: Option<u64>,
-    pub every_seconds: Option<i64>,
-    /// The time between two test restores of a volume; 0 for none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub verify_seconds: Option<i64>,
-    /// The start of one round.
-    pub start: Option<Timestamp>,
-    /// Some fields of the retention.
-    pub keep: Map<String, Value>,
-    /// Accepts a target that some nodes cannot reach.
-    pub force: bool,
-    /// A new target in a bucket gets one repository, for which nodes get the password and the keys.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub single_repository: bool,
+/// The API's request, with a validated target and with secrets that `Debug` hides.
+#[derive(Debug, Deserialize)]
+#[serde(transparent)]
+pub struct SetupRequest(backups::SetupRequest<Target, Secret, Credentials>);
+
+impl Deref for SetupRequest {
+    type Target = backups::SetupRequest<Target, Secret, Credentials>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
 impl SetupRequest {
@@ -146,7 +135,7 @@ impl BackupCoordinator {
         &self,
         request: SetupRequest,
         report: Arc<ReportStep>,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<SetupResult, RpcError> {
         self.check_protocol()?;
         let objects = &self.volumes.objects;
         // Missing or invalid objects are replaced, but no password is for lack of a quorum.
@@ -196,15 +185,15 @@ impl BackupCoordinator {
             )
         }));
         warnings.extend(paths::warning(&paths::list(&self.volumes.view.read(), &reports)));
-        Ok(json!({
-            "settings": settings,
-            "exposure": settings.exposure(),
-            "created": opened.created,
-            "password": shows_password.then(|| repository.password.expose()),
-            "offers": pontoon_diagnosis::backup::dump_offers(&self.volumes.view.read()),
-            "volumes": volumes.sets.iter().map(|set| set.volumes.len()).sum::<usize>(),
-            "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
-        }))
+        Ok(SetupResult {
+            exposure: settings.exposure(),
+            settings,
+            created: opened.created,
+            password: shows_password.then(|| repository.password.expose().to_owned()),
+            offers: pontoon_diagnosis::backup::dump_offers(&self.volumes.view.read()),
+            volumes: volumes.sets.iter().map(|set| set.volumes.len()).sum(),
+            warning: (!warnings.is_empty()).then(|| warnings.join("; ")),
+        })
     }
 
     /// Opens the target, and returns whether it has, or is to get, nested repositories.
@@ -241,11 +230,11 @@ impl BackupCoordinator {
     ///
     /// # Errors
     /// When backups are not set up.
-    pub async fn turn_off(&self) -> Result<Value, RpcError> {
+    pub async fn turn_off(&self) -> Result<TurnedOff, RpcError> {
         let settings = BackupSettings { is_off: true, ..self.settings().await? };
         write_settings(&self.volumes.objects, &settings).await?;
         self.remove_caches().await;
-        Ok(json!({ "settings": settings }))
+        Ok(TurnedOff { settings })
     }
 }
 
@@ -266,6 +255,8 @@ fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Reposit
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     fn request(value: Value) -> SetupRequest {
@@ -306,7 +297,7 @@ mod tests {
     fn a_generated_password_is_shown_until_a_setup_has_finished() {
         let stored = Repository::new("/mnt/backups".parse().unwrap(), "generated");
         let created = Repository { id: Some("id".to_owned()), ..stored.clone() };
-        let plain = SetupRequest::default();
+        let plain = request(json!({}));
 
         assert!(plain.shows_password(None, false));
         assert!(plain.shows_password(Some(&stored), true));

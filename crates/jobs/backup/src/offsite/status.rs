@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use pontoon_admin_types::data::backup_status::{
+    BackupStatus, BackupSummary, PathStatus, VisibleSettings, VolumeStatus,
+};
+use pontoon_admin_types::data::variant_name;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::binds::pods_saving;
@@ -20,14 +24,13 @@ use pontoon_model::mounted_paths::{CONTAINER_PREFIX, user_of};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::volumes::{only_node, volume_name};
-use serde_json::{Value, json};
 
 use super::coordinator::BackupCoordinator;
 use super::path_records::refuse_target;
 use super::paths::{self, PATHS_MAX, Reports, WritablePath};
 
 /// What `pontoon status` says about backups, besides their problems.
-pub fn summarize(cache: &Cache) -> Value {
+pub fn summarize(cache: &Cache) -> BackupSummary {
     let now = Timestamp::now();
     let survey = Survey::of(cache, &Clock::new(now.as_second()));
     overview(cache, &survey, &paths::list_recorded(cache), now)
@@ -35,25 +38,34 @@ pub fn summarize(cache: &Cache) -> Value {
 
 /// The status for the user of some namespaces: the schedule and their volumes, and nothing of the
 /// target, the cluster's state or the nodes' paths.
-pub fn partial_status(cache: &Cache, namespaces: &BTreeSet<String>, node: Option<&str>) -> Value {
+pub fn partial_status(
+    cache: &Cache,
+    namespaces: &BTreeSet<String>,
+    node: Option<&str>,
+) -> BackupStatus {
     let now = Timestamp::now();
     let mut survey = Survey::of(cache, &Clock::new(now.as_second()));
     survey.volumes.retain(|volume| namespaces.contains(&volume.namespace));
     survey.jobs.clear();
     survey.findings.clear();
 
-    let mut status = overview(cache, &survey, &[], now);
-    status["partial"] = json!(true);
-    status["target"] = Value::Null;
-    if let Some(settings) = &survey.settings {
-        status["settings"] = json!({"everySeconds": settings.every_seconds, "keep": settings.keep});
-        status["round"] = json!(settings.round(now));
-    }
-
     let volumes = survey.volumes.iter().filter_map(|volume| describe(cache, volume));
-    status["volumes"] =
-        volumes.filter(|volume| node.is_none_or(|node| volume["node"] == node)).collect();
-    status["problems"] = json!(problems(&survey));
+    let volumes = volumes.filter(|volume| node.is_none() || volume.node.as_deref() == node);
+    let mut status = BackupStatus {
+        summary: BackupSummary {
+            partial: true,
+            target: None,
+            ..overview(cache, &survey, &[], now)
+        },
+        volumes: volumes.collect(),
+        problems: problems(&survey),
+        ..BackupStatus::default()
+    };
+    if let Some(settings) = &survey.settings {
+        let BackupSettings { every_seconds, keep, .. } = *settings;
+        status.settings = Some(VisibleSettings::Schedule { every_seconds, keep }).into();
+        status.round = Some(settings.round(now)).into();
+    }
     status
 }
 
@@ -63,7 +75,7 @@ impl BackupCoordinator {
     ///
     /// # Errors
     /// When the cluster knows no such node.
-    pub async fn status(&self, node: Option<&str>) -> Result<Value, RpcError> {
+    pub async fn status(&self, node: Option<&str>) -> Result<BackupStatus, RpcError> {
         let mut reports = self.ask_for_paths(node).await;
         let (cache, now) = (self.volumes.view.read(), Timestamp::now());
         let mut survey = Survey::of(&cache, &Clock::new(now.as_second()));
@@ -74,7 +86,7 @@ impl BackupCoordinator {
 
         let mut volumes =
             Vec::from_iter(survey.volumes.iter().filter_map(|volume| describe(&cache, volume)));
-        volumes.retain(|volume| is_wanted(volume["node"].as_str().unwrap_or_default()));
+        volumes.retain(|volume| is_wanted(volume.node.as_deref().unwrap_or_default()));
         if let Some(node) = node.filter(|node| cache.node(node).is_none() && volumes.is_empty()) {
             let message = format!("node {node:.253} not found; see `pontoon node ls`");
             return Err(RpcError::not_found(message));
@@ -86,22 +98,35 @@ impl BackupCoordinator {
         let gaps = nodes.filter(|node| is_wanted(node)).filter_map(|node| gap(node, &reports));
 
         let settings = survey.settings.as_ref();
-        let mut status = overview(&cache, &survey, &writable, now);
-        status["settings"] = json!(settings);
-        status["round"] = json!(settings.map(|settings| settings.round(now)));
-        status["jobs"] = json!(survey.jobs);
-        status["volumes"] = json!(volumes);
-        status["paths"] = json!(writable);
-        status["gaps"] = gaps.collect();
-        status["advice"] = json!(paths::advice(&writable));
-        status["offers"] = json!(dump_offers(&cache));
-        status["exposure"] = json!(settings.map(BackupSettings::exposure).unwrap_or_default());
-        status["problems"] = json!(problems(&survey));
-        Ok(status)
+        Ok(BackupStatus {
+            summary: overview(&cache, &survey, &writable, now),
+            settings: settings.cloned().map(VisibleSettings::All).into(),
+            round: settings.map(|settings| settings.round(now)).into(),
+            volumes,
+            problems: problems(&survey),
+            jobs: Some(survey.jobs),
+            gaps: Some(gaps.collect()),
+            advice: paths::advice(&writable).into(),
+            paths: Some(writable.into_iter().map(describe_path).collect()),
+            offers: Some(dump_offers(&cache)),
+            exposure: Some(settings.map(BackupSettings::exposure).unwrap_or_default()),
+        })
     }
 }
 
-fn describe(cache: &Cache, volume: &VolumeBackups) -> Option<Value> {
+fn describe_path(path: WritablePath) -> PathStatus {
+    PathStatus {
+        node: path.node,
+        kind: variant_name(path.kind),
+        path: path.path,
+        targets: Vec::from_iter(path.targets),
+        users: Vec::from_iter(path.users),
+        state: variant_name(path.state),
+        mistake: path.mistake,
+    }
+}
+
+fn describe(cache: &Cache, volume: &VolumeBackups) -> Option<VolumeStatus> {
     let claim = cache.get::<PersistentVolumeClaim>(Some(&volume.namespace), &volume.claim)?;
     let persistent = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
     let mut pods = pods_using_claim(cache, &volume.namespace, &volume.claim);
@@ -116,19 +141,19 @@ fn describe(cache: &Cache, volume: &VolumeBackups) -> Option<Value> {
     let of_pod = pods.iter().find_map(|pod| pod.node_name()).filter(|_| is_host_path);
 
     let sentences = volume.findings.iter().map(|finding| finding.cause.sentence());
-    Some(json!({
-        "namespace": volume.namespace,
-        "claim": volume.claim,
-        "dockerName": volume.docker_name,
-        "kind": if SavedBind::of(persistent).is_some() { "bind" } else { "volume" },
-        "node": only_node(persistent).or(of_pod),
-        "users": users,
-        "protection": volume.protection,
-        "record": volume.record,
-        "restore": volume.restore,
-        "hasProblem": volume.findings.iter().any(|finding| finding.is_problem),
-        "findings": sentences.collect::<Vec<_>>(),
-    }))
+    Some(VolumeStatus {
+        namespace: volume.namespace.clone(),
+        claim: volume.claim.clone(),
+        docker_name: volume.docker_name.clone(),
+        kind: if SavedBind::of(persistent).is_some() { "bind" } else { "volume" }.to_owned(),
+        node: only_node(persistent).or(of_pod).map(str::to_owned),
+        users: Vec::from_iter(users),
+        protection: variant_name(volume.protection),
+        record: volume.record.clone(),
+        restore: volume.restore.clone().into(),
+        has_problem: volume.findings.iter().any(|finding| finding.is_problem),
+        findings: sentences.collect(),
+    })
 }
 
 /// Why the list of a node's paths may be incomplete.
@@ -142,7 +167,12 @@ fn gap(node: &str, reports: &Reports) -> Option<String> {
     }
 }
 
-fn overview(cache: &Cache, survey: &Survey, writable: &[WritablePath], now: Timestamp) -> Value {
+fn overview(
+    cache: &Cache,
+    survey: &Survey,
+    writable: &[WritablePath],
+    now: Timestamp,
+) -> BackupSummary {
     let active = survey.settings.as_ref().filter(|settings| !settings.is_off);
     let count = survey.unprotected().count();
     let sentence = |finding: Finding| finding.cause.sentence();
@@ -150,17 +180,18 @@ fn overview(cache: &Cache, survey: &Survey, writable: &[WritablePath], now: Time
         it.protection == Protection::Backups
             && (it.record.succeeded.is_none() || it.record.failure.is_some())
     };
-    json!({
-        "enabled": active.is_some(),
-        "isRehearsal": Rehearsal::of(cache.setting_annotations()).is_some(),
-        "target": survey.settings.as_ref().map(|settings| &settings.target),
-        "last": survey.jobs.get(JOB_CLUSTER).and_then(|record| record.succeeded),
-        "next": active.map(|settings| settings.next_round(now)),
-        "unsaved": survey.volumes.iter().filter(is_unsaved).count(),
-        "unsavedPaths": paths::unsaved(writable).count(),
-        "unprotected": count,
-        "note": unprotected(count).map(sentence),
-    })
+    BackupSummary {
+        enabled: active.is_some(),
+        is_rehearsal: Rehearsal::of(cache.setting_annotations()).is_some(),
+        partial: false,
+        target: survey.settings.as_ref().map(|settings| settings.target.clone()),
+        last: survey.jobs.get(JOB_CLUSTER).and_then(|record| record.succeeded),
+        next: active.map(|settings| settings.next_round(now)),
+        unsaved: survey.volumes.iter().filter(is_unsaved).count(),
+        unsaved_paths: paths::unsaved(writable).count(),
+        unprotected: count,
+        note: unprotected(count).map(sentence),
+    }
 }
 
 /// The problems as clauses. Backups that fail for one reason are one problem.

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_admin_types::data::backups::{Verification, VerifiedVolume};
+use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_model::backups::{FailureKind, RestoreRecord, VerifyScope};
@@ -18,7 +20,7 @@ use pontoon_volumes::backup_layout::TaggedSnapshot;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 use pontoon_volumes::restore_choice::history;
 use pontoon_volumes::{Proof, ReportStep, Verdict, VerifyRequest};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::rules::{after, choose, record_of, scope_of, tested_part, weigh};
 use super::commands::is_meant;
@@ -47,7 +49,7 @@ impl BackupCoordinator {
         namespace: &str,
         names: &[String],
         report: Arc<ReportStep>,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<Verification, RpcError> {
         self.settings().await?;
         self.volumes.view.wait_until_synced().await;
         let BackupVolumes { mut sets, mut unreachable, .. } =
@@ -82,7 +84,7 @@ impl BackupCoordinator {
             format!("{} was not tested: {why}", volume.saved.title())
         };
         let warning = Vec::from_iter(unreachable.iter().map(untested)).join("; ");
-        Ok(json!({ "volumes": results, "warning": (!warning.is_empty()).then_some(warning) }))
+        Ok(Verification { volumes: results, warning: (!warning.is_empty()).then_some(warning) })
     }
 
     /// Tests a set, records the results, and describes them. Fails if the store does.
@@ -90,7 +92,7 @@ impl BackupCoordinator {
         &self,
         set: &BackupSet,
         occasion: &Occasion,
-    ) -> Result<Vec<Value>, RpcError> {
+    ) -> Result<Vec<VerifiedVolume>, RpcError> {
         // First, so that a test that takes its manager down is not repeated at once.
         let attempted = Some(Timestamp::now());
         for (volume, _) in &set.volumes {
@@ -118,15 +120,15 @@ impl BackupCoordinator {
                 Verdict::Skipped(why) => ("skipped", None, Some(why)),
                 Verdict::Failed(why) | Verdict::Damaged(why) => ("failed", None, Some(why)),
             };
-            results.push(json!({
-                "volume": volume.saved.title(),
-                "node": set.node,
-                "snapshot": snapshot,
-                "result": result,
-                "depth": depth,
-                "seconds": depth.map(|_| proof.seconds),
-                "message": message,
-            }));
+            results.push(VerifiedVolume {
+                volume: volume.saved.title(),
+                node: Some(set.node.clone()),
+                snapshot,
+                result: result.to_owned(),
+                depth: depth.map(variant_name),
+                seconds: depth.map(|_| proof.seconds),
+                message,
+            });
         }
         Ok(results)
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pontoon_admin_types::data::restores::ClusterRestore;
 use pontoon_apiserver::{Objects, SecretsKey};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::records::ClusterRecord;
@@ -86,7 +87,7 @@ impl ChosenBackup {
         }
         if progress.is_complete() {
             let plan = RestorePlan { attempt: progress.attempt, ..plan };
-            return Ok(Some(json!({"plan": plan, "already": true})));
+            return Ok(Some(json!(ClusterRestore { plan, already: true, ..Default::default() })));
         }
 
         // The keys of the first run may have expired.
@@ -98,7 +99,7 @@ impl ChosenBackup {
         plan.attempt += 1;
         (plan.nodes, plan.allow_empty) = (request.nodes, request.allow_empty);
         plan.write(objects).await?;
-        Ok(Some(json!({ "plan": plan })))
+        Ok(Some(json!(ClusterRestore { plan, ..Default::default() })))
     }
 
     fn state(&self) -> Result<&TaggedSnapshot, RpcError> {
@@ -258,11 +259,16 @@ impl NewManager {
         let written = tokio::task::spawn_blocking(write).await;
         let (membership, former) = written.map_err(|it| RpcError::internal(&it))??;
 
-        let result = json!({
-            "node": membership.node, "cluster": membership.cluster, "address": membership.advertise,
-            "images": loaded, "formerState": former, "plan": plan,
-        });
-        Ok((membership, result))
+        let result = ClusterRestore {
+            plan,
+            already: false,
+            node: Some(membership.node.clone()),
+            cluster: Some(membership.cluster.clone()),
+            address: Some(membership.advertise.to_string()),
+            images: Some(loaded),
+            former_state: former.into(),
+        };
+        Ok((membership, json!(result)))
     }
 }
 

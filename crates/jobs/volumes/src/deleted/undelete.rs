@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 
 use jiff::Timestamp;
+use pontoon_admin_types::data::volumes::UndeletedVolume;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::{record_on, records_named};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_mounts::deleted::{DeletedKind, TakenData};
 use pontoon_tree::SourceUser;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::node::DeletedRequest;
 use super::{DeletedChoice, Found, joined};
@@ -37,7 +38,7 @@ pub(super) struct Undelete<'u> {
     pub found: Found,
     pub report: &'u ReportStep,
     pub warnings: Vec<String>,
-    pub result: Value,
+    pub result: UndeletedVolume,
     operation: String,
     /// Whether the files were copied to an incoming tree.
     is_copied: bool,
@@ -55,7 +56,7 @@ impl VolumeCoordinator {
         choice: &DeletedChoice,
         target: &UndeleteTarget,
         report: &ReportStep,
-    ) -> Result<Value, RpcError> {
+    ) -> Result<UndeletedVolume, RpcError> {
         report("asking the nodes for deleted volumes".to_owned());
         let (all, mut warnings) = self.find_settled(choice).await?;
         let newest = choose(&all, choice)?.ok_or_else(|| choice.not_found(&warnings))?;
@@ -75,7 +76,7 @@ impl VolumeCoordinator {
 
         let mut undelete = Undelete {
             coordinator: self,
-            result: found.describe(),
+            result: UndeletedVolume { volume: found.describe(), ..UndeletedVolume::default() },
             found,
             report,
             warnings,
@@ -91,7 +92,7 @@ impl VolumeCoordinator {
         let leftover =
             |error: RpcError| format!("it is still listed as deleted: {}", error.message);
         warnings.extend(cleared.err().map(leftover));
-        result["warning"] = json!(joined(&warnings));
+        result.warning = joined(&warnings);
         Ok(result)
     }
 }
@@ -104,7 +105,7 @@ impl Undelete<'_> {
             _ => None,
         };
         let name = new_name.unwrap_or(typed);
-        self.result["name"] = json!(name);
+        self.result.volume.name = name.to_owned();
 
         match (self.namesake(name).await?, target) {
             (Some(claim), UndeleteTarget::Replace) => {
@@ -174,9 +175,9 @@ impl Undelete<'_> {
 
         let former = coordinator.retire_now(volumes).await.pop();
         self.warnings.extend(coordinator.replicate_again(volumes, report).await);
-        self.result["node"] = json!(volume.node);
-        self.result["replaced"] = json!(true);
-        self.result["formerCopy"] = json!(former.map(|copy| copy.name));
+        self.result.volume.node = volume.node.clone();
+        self.result.replaced = true;
+        self.result.former_copy = former.map(|copy| copy.name).into();
         Ok(())
     }
 

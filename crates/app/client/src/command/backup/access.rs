@@ -42,7 +42,7 @@ impl GivenAccess {
         // As in restic, white space around a password in a file is not part of it.
         let password = file(&options.password_file, "RESTIC_PASSWORD_FILE")?;
         let password = password.map(|text| text.trim().to_owned());
-        ensure!(password.as_deref() != Some(""), "the file with the password is empty");
+        ensure!(password.as_deref() != Some(""), "the password file is empty");
 
         let in_variables = match options.credentials_file {
             Some(_) => None,
@@ -61,7 +61,7 @@ impl GivenAccess {
         })?;
         ensure!(
             keys.is_none() || credentials.is_some(),
-            "the file with the keys has no aws_access_key_id for the profile {profile}"
+            "the credentials file has no aws_access_key_id for the profile {profile}"
         );
 
         let region = || variable("AWS_DEFAULT_REGION").or_else(|| variable("AWS_REGION"));
@@ -96,7 +96,7 @@ fn credentials(lookup: impl Fn(&str) -> Option<String>) -> anyhow::Result<Option
             session_token: lookup("AWS_SESSION_TOKEN"),
         })),
         (None, None) => Ok(None),
-        _ => bail!("give both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither"),
+        _ => bail!("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither"),
     }
 }
 

@@ -7,16 +7,18 @@ use anyhow::{Context, ensure};
 use http::Method;
 use http_body_util::BodyExt;
 use jiff::Timestamp;
+use pontoon_admin_types::data::backups::{FileEntry, FileList};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use pontoon_units::{format_progress, format_size};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cli::{OutputFormat, SavedVolumeOptions};
-use crate::client::{DaemonClient, error_for_status, request};
+use crate::client::{DaemonClient, Whole, error_for_status, request};
 use crate::command::new_file::NewFile;
 use crate::command::transfer::TO_FILE;
-use crate::output::{self, Stdout, TextTable, text};
+use crate::command::volume::cells::{cell, size};
+use crate::output::{self, Stdout, TextTable};
 
 /// `pontoon backup files`.
 pub(super) async fn list(
@@ -25,15 +27,17 @@ pub(super) async fn list(
     volume: &SavedVolumeOptions,
     path: &str,
 ) -> anyhow::Result<()> {
-    output::print(output, &look_up(client, volume, path).await?, |listed| {
+    let response = look_up(client, volume, path).await?;
+    let listed = &response.known;
+    output::print(output, response.document(), |_| {
         output::note(&format!("in {}:", origin(listed)));
         let mut table = TextTable::new(&["MODE", "OWNER", "SIZE", "MODIFIED (UTC)", "NAME"]);
-        for file in listed["files"].as_array().into_iter().flatten() {
+        for file in &listed.files {
             table.row(vec![
-                format!("{:04o}", file["mode"].as_u64().unwrap_or(0)),
-                format!("{}:{}", file["uid"], file["gid"]),
-                file["bytes"].as_u64().map_or_else(|| "-".to_owned(), format_size),
-                time(&file["modified"]),
+                format!("{:04o}", file.mode),
+                format!("{}:{}", file.uid, file.gid),
+                size(file.bytes),
+                time(file.modified),
                 name(file),
             ]);
         }
@@ -55,13 +59,13 @@ pub(super) async fn get(
         "refusing to write a file to the terminal; add {TO_FILE}"
     );
     let new_file = file.map(NewFile::create).transpose()?;
-    let listed = look_up(client, volume, path).await?;
-    let kind = text(&listed["kind"]);
+    let listed = look_up(client, volume, path).await?.known;
+    let kind = &listed.kind;
     ensure!(tar || kind == "file", "{path} is a {kind}; add --tar to get it as an archive");
 
     // By its ID, because a newer backup may have ended meanwhile.
-    let url = url(if tar { "archive" } else { "file" }, volume, &text(&listed["backup"]), path);
-    let total = listed["files"][0]["bytes"].as_u64().filter(|_| !tar);
+    let url = url(if tar { "archive" } else { "file" }, volume, &listed.backup, path);
+    let total = listed.files.first().and_then(|file| file.bytes).filter(|_| !tar);
     let Some((new_file, file)) = new_file.zip(file) else {
         download(client, &url, total, &mut Stdout).await?;
         output::note(&format!("got {path} from {}", origin(&listed)));
@@ -73,7 +77,7 @@ pub(super) async fn get(
     let (file, size) = (file.display().to_string(), format_size(bytes));
     let message = format!("saved {path} from {} to {file}: {size}", origin(&listed));
     let result =
-        json!({"backup": listed["backup"], "time": listed["time"], "file": file, "bytes": bytes});
+        json!({"backup": listed.backup, "time": listed.time, "file": file, "bytes": bytes});
     output::print_result(output, &result, &message)
 }
 
@@ -89,9 +93,9 @@ async fn look_up(
     client: &DaemonClient,
     volume: &SavedVolumeOptions,
     path: &str,
-) -> anyhow::Result<Value> {
+) -> anyhow::Result<Whole<FileList>> {
     let _spinner = output::spinner("reading the backup");
-    client.get(&url("files", volume, &volume.time.to_string(), path)).await
+    client.get_as(&url("files", volume, &volume.time.to_string(), path)).await
 }
 
 /// Returns the number of bytes.
@@ -107,7 +111,7 @@ async fn download(
 
     while let Some(frame) = body.frame().await {
         let frame = frame.context(
-            "the download is incomplete; the manager's log has the cause, and `pontoon backup check --read-data` looks for damage",
+            "the download is incomplete; check the manager's log for the cause, or run `pontoon backup check --read-data` to look for damaged data",
         )?;
         if let Ok(data) = frame.into_data() {
             out.write_all(&data)?;
@@ -119,21 +123,21 @@ async fn download(
     Ok(bytes)
 }
 
-fn origin(listed: &Value) -> String {
-    format!("the backup {} of {} UTC", text(&listed["backup"]), time(&listed["time"]))
+fn origin(listed: &FileList) -> String {
+    format!("the backup {} of {} UTC", listed.backup, time(listed.time))
 }
 
-fn time(value: &Value) -> String {
-    text(value).parse::<Timestamp>().unwrap_or_default().strftime("%F %T").to_string()
+fn time(time: Timestamp) -> String {
+    time.strftime("%F %T").to_string()
 }
 
-fn name(file: &Value) -> String {
-    let name = text(&file["name"]);
-    match text(&file["kind"]).as_str() {
-        "file" if file["damaged"] == true => format!("{name} (damaged)"),
+fn name(file: &FileEntry) -> String {
+    let name = file.name.clone();
+    match file.kind.as_str() {
+        "file" if file.damaged => format!("{name} (damaged)"),
         "file" => name,
         "directory" => format!("{name}/"),
-        "symlink" => format!("{name} -> {}", text(&file["target"])),
+        "symlink" => format!("{name} -> {}", cell(file.target.as_ref())),
         kind => format!("{name} ({kind})"),
     }
 }

@@ -9,8 +9,9 @@ use crate::cli::{OutputFormat, RehearsalCommand};
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable};
 
-const NO_REHEARSAL: &str = "this cluster is no rehearsal, so everything is allowed";
-const ENDED: &str = "this cluster is no rehearsal any more, and everything is allowed; if its backups are off, run `pontoon backup setup`";
+const NO_REHEARSAL: &str =
+    "this cluster is not in a disaster recovery drill, so nothing is blocked";
+const ENDED: &str = "the disaster recovery drill has ended, and nothing is blocked anymore; if backups are off, run `pontoon backup setup`";
 
 /// Changes what the rehearsal allows if asked to, and lists that.
 ///

@@ -2,14 +2,15 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde_json::{Map, Value, json};
+use pontoon_admin_types::data::backups::{SetupRequest, SetupResult};
+use serde_json::json;
 
-use super::access::{GivenAccess, variable};
+use super::access::{BucketKeys, GivenAccess, variable};
 use super::status::{retention, schedule};
 use super::{exposure, work};
 use crate::cli::{BackupSetup, OutputFormat};
 use crate::client::DaemonClient;
-use crate::output::{self, text};
+use crate::output;
 
 pub(super) async fn run(
     client: &DaemonClient,
@@ -21,23 +22,25 @@ pub(super) async fn run(
         false => GivenAccess::read(&options.access, variable)?,
     };
 
-    let result = work(client, "setup", &request(options, &access)?).await?;
-    output::print_result(output, &result, &setup_message(&result))
+    let result = work(client, "setup", &request(options, access)?).await?;
+    output::print_result(output, result.document(), &setup_message(&result.known))
 }
 
 /// Reads the access for another computer's backups, and says what becomes of each variable.
 fn remote_access(options: &BackupSetup) -> anyhow::Result<GivenAccess> {
     let target = options.target.as_deref();
     if let Some(directory) = target.filter(|target| target.starts_with('/')) {
-        output::note(&format!("{directory} is a directory of the servers, not of this computer"));
+        output::note(&format!(
+            "{directory} refers to a directory on your servers, not on this computer"
+        ));
     }
 
     GivenAccess::read(&options.access, |name| {
         let value = variable(name)?;
         let is_used = is_meant_for(target, name);
         output::note(&match is_used {
-            true => format!("using ${name} of this computer"),
-            false => format!("ignoring ${name}: the command names no target that needs it"),
+            true => format!("using ${name} from your local environment"),
+            false => format!("ignoring ${name} because you didn't specify a target that needs it"),
         });
         is_used.then_some(value)
     })
@@ -51,7 +54,10 @@ fn is_meant_for(target: Option<&str>, variable: &str) -> bool {
         })
 }
 
-fn request(options: &BackupSetup, access: &GivenAccess) -> anyhow::Result<Value> {
+fn request(
+    options: &BackupSetup,
+    access: GivenAccess,
+) -> anyhow::Result<SetupRequest<String, String, BucketKeys>> {
     let keep = [
         ("last", options.keep_last),
         ("hourly", options.keep_hourly),
@@ -64,49 +70,42 @@ fn request(options: &BackupSetup, access: &GivenAccess) -> anyhow::Result<Value>
     let today = TimeZone::UTC.to_datetime(Timestamp::now()).date();
     let start = options.at.map(|time| TimeZone::UTC.to_timestamp(today.to_datetime(time)));
 
-    let mut request = json!({
-        "target": options.target,
-        "password": access.password,
-        "credentials": access.credentials,
-        "region": access.region,
-        "caCertificate": access.ca_certificate,
-        "uploadLimit": options.rate,
-        "everySeconds": options.every,
-        "start": start.transpose()?,
-        "keep": keep.collect::<Map<_, _>>(),
-        "force": options.force,
-    });
-
-    // An older manager refuses these fields.
-    if let Some(seconds) = options.verify_every {
-        request["verifySeconds"] = json!(seconds);
-    }
-    if options.single_repository {
-        request["singleRepository"] = json!(true);
-    }
-    Ok(request)
+    Ok(SetupRequest {
+        target: options.target.clone(),
+        password: access.password,
+        credentials: access.credentials,
+        region: access.region,
+        ca_certificate: access.ca_certificate,
+        upload_limit: options.rate,
+        every_seconds: options.every.map(i64::from),
+        verify_seconds: options.verify_every.map(i64::from),
+        start: start.transpose()?,
+        keep: keep.collect(),
+        force: options.force,
+        single_repository: options.single_repository,
+    })
 }
 
-fn setup_message(result: &Value) -> String {
-    let settings = &result["settings"];
-    let volumes = match result["volumes"].as_u64() {
-        Some(1) => "1 volume".to_owned(),
-        count => format!("{} volumes", count.unwrap_or(0)),
+fn setup_message(result: &SetupResult) -> String {
+    let settings = &result.settings;
+    let volumes = match result.volumes {
+        1 => "1 volume".to_owned(),
+        count => format!("{count} volumes"),
     };
     let mut message = format!(
-        "The cluster's state, loaded images and {volumes} are backed up to {}.\nSchedule: {}. Kept: {}.\nA backup has begun; `pontoon backup status` shows how it goes.",
-        text(&settings["target"]),
-        schedule(settings),
-        retention(&settings["keep"])
+        "The cluster's state, loaded images and {volumes} are backed up to {}.\nSchedule: {}. Kept: {}.\nA backup has started. Run `pontoon backup status` to check its progress.",
+        settings.target,
+        schedule(settings.every_seconds),
+        retention(settings.keep)
     );
 
-    for offer in result["offers"].as_array().into_iter().flatten() {
-        message += &format!("\n{}", text(offer));
+    for offer in &result.offers {
+        message += &format!("\n{offer}");
     }
-    message += &exposure(result);
-    if let Some(password) = result["password"].as_str() {
+    message += &exposure(&result.exposure);
+    if let Some(password) = &result.password {
         message += &format!(
-            "\n\nThe backups are encrypted with this password:\n\n    {password}\n\nKeep it outside of the cluster, now. It is not shown again, and NOTHING CAN BE RESTORED WITHOUT IT."
+            "\n\nThe backups are encrypted with this password:\n\n    {password}\n\nStore it outside the cluster now. It won't be shown again, and NOTHING CAN BE RESTORED WITHOUT IT."
         );
     }
     message

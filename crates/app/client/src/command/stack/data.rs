@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
+use pontoon_admin_types::data::restores::{RestoredVolume, SnapshotCheck};
 use pontoon_model::stack::{DataCopy, DeploymentPhase, Stack, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_rollback::before_adjustments;
 use pontoon_units::format_size;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use super::client::{StackClient, new_request};
 use super::plan::Deployer;
@@ -51,7 +54,7 @@ pub(super) fn implied_target(
         choose(history, number, migration)?;
         return predecessor(history, number).map(Some).with_context(|| {
             format!(
-                "the history lacks the version from before deployment {number}; add --to NUMBER"
+                "the version before deployment {number} is no longer in the history; choose a version with --to NUMBER"
             )
         });
     }
@@ -61,8 +64,8 @@ pub(super) fn implied_target(
         && first_migration(history, origin).is_some()
     {
         bail!(
-            "the last rollback was to deployment {origin}; add --to {origin} for its data, or a \
-             lower number to go further back"
+            "the last rollback was to deployment {origin}; add --to {origin} to restore its \
+             data, or use a lower number to roll back further"
         );
     }
     Ok(None)
@@ -78,8 +81,8 @@ fn is_matching(history: &[StackDeployment], target: u32, migration: u32) -> bool
 pub(super) fn note_mismatch(history: &[StackDeployment], target: u32, migration: u32) {
     if !is_matching(history, target, migration) {
         output::note(&format!(
-            "warning: the data from before deployment {migration} may not fit deployment \
-             {target}; without --to, it gets the version that ran on it"
+            "warning: the data from before deployment {migration} may not work with deployment \
+             {target}; omit --to to roll back to the version that matches the data"
         ));
     }
 }
@@ -112,19 +115,19 @@ fn describe(migration: &StackDeployment) -> String {
 }
 
 /// Sends a request about each copy of a deployment, and returns the results.
-async fn for_each_copy(
+async fn for_each_copy<T: Serialize + DeserializeOwned>(
     client: StackClient<'_>,
     migration: &StackDeployment,
     action: &str,
-) -> anyhow::Result<Vec<Value>> {
+) -> anyhow::Result<Vec<T>> {
     let mut results = Vec::new();
     for copy in copies(migration) {
         let (namespace, name) = (client.namespace.to_owned(), copy.claim.clone());
         let claim = VolumeClaim { client: client.cluster, namespace, name };
-        let result = claim.work(action, &[("copy", Some(copy.name.clone()))]).await;
+        let result = claim.work::<T>(action, &[("copy", Some(copy.name.clone()))]).await;
         let result = result.with_context(|| format!("restore {}", copy.volumes.join(", ")))?;
-        output::print_warning(&result);
-        results.push(result);
+        output::print_warning(result.document());
+        results.push(result.known);
     }
     Ok(results)
 }
@@ -133,13 +136,12 @@ async fn for_each_copy(
 async fn check(client: StackClient<'_>, migration: &StackDeployment) -> anyhow::Result<()> {
     let mut needs: BTreeMap<String, u64> = BTreeMap::new();
     for copy in for_each_copy(client, migration, "check-copy").await? {
-        let [bytes, room] = ["bytes", "roomBytes"].map(|field| copy[field].as_u64().unwrap_or(0));
-        let node = output::text(&copy["node"]);
+        let SnapshotCheck { node, bytes, room_bytes: room, .. } = copy;
         let needed = needs.entry(node.clone()).or_default();
         *needed = needed.saturating_add(bytes);
         ensure!(
             *needed < room,
-            "the restore needs {} on node {node}, which has room for {}; free some space there",
+            "not enough disk space on node {node}: the restore needs {}, but only {} is available",
             format_size(*needed),
             format_size(room)
         );
@@ -152,11 +154,13 @@ pub(super) fn offer(client: StackClient<'_>, history: &[StackDeployment], target
     let Some(migration) = first_migration(history, target) else { return };
     let (stack, number) = (client.id().argument(), migration.spec.number);
 
-    output::note(&format!("the volumes keep what the steps of deployment {number} have changed"));
+    output::note(&format!(
+        "this rollback doesn't undo data changes made by the pre-deploy commands of deployment {number}"
+    ));
     if !copies(migration).is_empty() {
         output::note(&format!(
             "`pontoon rollback {stack} --to {target} --restore-data` also restores {}, if the \
-             copy is still kept",
+             snapshot hasn't expired",
             describe(migration)
         ));
     }
@@ -178,13 +182,16 @@ pub(super) fn choose(
 
     let others = history.iter().filter(|deployment| !copies(deployment).is_empty());
     let others = others.map(|other| {
-        format!("\n--restore-data={} asks for {}", other.spec.number, describe(other))
+        format!("\n--restore-data={} restores {}", other.spec.number, describe(other))
     });
     let moment = match number {
         Some(number) => format!("from before deployment {number}"),
-        None => format!("as deployment {target} has left it"),
+        None => format!("from deployment {target}"),
     };
-    bail!("there is no copy of the data {moment}; nothing has changed{}", String::from_iter(others))
+    bail!(
+        "there is no snapshot of the data {moment}; nothing has changed{}",
+        String::from_iter(others)
+    )
 }
 
 /// Goes back to a deployment with the data from before a migration. The stack is stopped meanwhile,
@@ -198,12 +205,15 @@ pub(super) async fn roll_back(
     let (client, request) = (deployer.client, new_request());
     check(client, migration).await.context("nothing has changed")?;
     output::note(&format!(
-        "the stack stops, and gets {}; the present data stays as a copy for 7 days",
+        "stopping the stack to restore {}; a snapshot of the current data will be kept for 7 days",
         describe(migration)
     ));
     let changes = migration.status.plan.iter().flat_map(|plan| &plan.changes);
     for skipped in changes.filter(|change| change.action == PlannedAction::Skip) {
-        output::note(&format!("warning: {} has no copy, and stays as it is", skipped.name));
+        output::note(&format!(
+            "warning: {} has no snapshot, so it won't be restored",
+            skipped.name
+        ));
     }
 
     let stop = |stack: &mut Stack| {
@@ -219,13 +229,13 @@ pub(super) async fn roll_back(
     let mut stopped = wait::until_ended(client, &stack).await?;
     ensure!(
         stopped.status.phase == DeploymentPhase::Succeeded,
-        "the stack has not stopped, so no data was restored: {}",
+        "the stack failed to stop, so no data was restored: {}",
         stopped.status.cause
     );
 
-    for_each_copy(client, migration, "restore").await.with_context(|| {
+    for_each_copy::<RestoredVolume>(client, migration, "restore").await.with_context(|| {
         format!(
-            "the stack stays stopped; `pontoon rollback {} --to {} --restore-data={}` tries again",
+            "the stack is still stopped; to try again, run `pontoon rollback {} --to {} --restore-data={}`",
             client.id().argument(),
             target.spec.number,
             migration.spec.number

@@ -1,12 +1,13 @@
 //! The commands of `pontoon volume` for replicated volumes.
 
 use anyhow::ensure;
+use pontoon_admin_types::data::volumes::{ReplicaComparison, Volume, VolumePlacement};
 use pontoon_units::format_size;
-use serde_json::Value;
 
 use super::VolumeClaim;
+use super::cells::cell;
 use crate::cli::OutputFormat;
-use crate::output::{self, text};
+use crate::output;
 
 pub(super) async fn replicate(
     output: OutputFormat,
@@ -15,14 +16,15 @@ pub(super) async fn replicate(
 ) -> anyhow::Result<()> {
     let result = claim.work(if is_off { "unreplicate" } else { "replicate" }, &[]).await?;
 
-    let (node, seconds) = (text(&result["node"]), text(&result["stoppedSeconds"]));
+    let VolumePlacement { node, mirror, stopped_seconds, .. } = &result.known;
+    let seconds = cell(*stopped_seconds);
     let place = match is_off {
         true => format!("on node {node} alone"),
-        false => format!("on the nodes {node} and {}", text(&result["mirror"])),
+        false => format!("on the nodes {node} and {}", cell(mirror.as_ref())),
     };
     let message =
         format!("the volume of {claim} is {place}; its pods were stopped for {seconds} s");
-    output::print_result(output, &result, &message)
+    output::print_result(output, result.document(), &message)
 }
 
 pub(super) async fn verify(
@@ -32,14 +34,14 @@ pub(super) async fn verify(
 ) -> anyhow::Result<()> {
     let result = claim.work(if repairs { "repair" } else { "verify" }, &[]).await?;
 
-    let bytes = result["differingBytes"].as_u64().unwrap_or(0);
+    let ReplicaComparison { differing_bytes: bytes } = result.known;
     ensure!(
         bytes == 0,
         "the copies of {claim} differ in {}; check the disks, then keep the writer's data with \
          --repair, or the mirror's with `pontoon volume move`",
         format_size(bytes)
     );
-    output::print_result(output, &result, &format!("the copies of {claim} are equal"))
+    output::print_result(output, result.document(), &format!("the copies of {claim} are equal"))
 }
 
 pub(super) async fn promote(
@@ -48,21 +50,17 @@ pub(super) async fn promote(
     node: String,
 ) -> anyhow::Result<()> {
     let message = format!("the volume of {claim} goes on with the copy on node {node}");
-    output::print_result(output, &claim.work("promote", &[("node", Some(node))]).await?, &message)
+    let result = claim.work::<VolumePlacement>("promote", &[("node", Some(node))]).await?;
+    output::print_result(output, result.document(), &message)
 }
 
 /// The second copy of a replicated volume, for a table; `None` for other volumes.
-pub(super) fn copies(volume: &Value) -> Option<String> {
-    let all = volume["replicas"].as_array()?;
-    let Some(other) = all.iter().find(|copy| copy["node"] != volume["node"]) else {
+pub(super) fn copies(volume: &Volume) -> Option<String> {
+    let all = volume.replicas.as_ref()?;
+    let Some(other) = all.iter().find(|copy| Some(&copy.node) != volume.node.get()) else {
         return Some("none".to_owned());
     };
 
-    let percent = other["progress"].as_u64().map(|percent| format!(" {percent}%"));
-    Some(format!(
-        "{}: {}{}",
-        text(&other["node"]),
-        text(&other["state"]),
-        percent.unwrap_or_default()
-    ))
+    let percent = other.progress.map(|percent| format!(" {percent}%"));
+    Some(format!("{}: {}{}", other.node, other.state, percent.unwrap_or_default()))
 }
