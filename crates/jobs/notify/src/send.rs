@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn a_refusal_says_why_and_how_long_to_wait() {
         let mut channel = parse("type=slack url=https://a.test/SECRET").unwrap();
-        let plain = "a.test answers 429 Too Many Requests";
+        let plain = "a.test returned 429 Too Many Requests";
         for (header, body, quote, wait) in [
             ("30", "rate_limited", ": rate_limited", Some(30_000)),
             ("2", r#"{"message": "Slow", "retry_after": 1.5}"#, ": Slow", Some(1_500)),

@@ -87,7 +87,7 @@ mod tests {
         std::fs::remove_file(&ignored).unwrap();
 
         let error = write(directory.path(), &generated).unwrap_err();
-        assert!(error.to_string().contains("Dockerfile exists"), "{error}");
+        assert!(error.to_string().contains("Dockerfile already exists"), "{error}");
         assert!(!ignored.exists());
     }
 }

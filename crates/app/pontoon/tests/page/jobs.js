@@ -162,7 +162,7 @@ export async function aPhoneRunsAStack() {
   await press(button(page, 'Template'));
   await fill(page, { 'Stack name': 'notes' });
   await page.keyboard.press('Enter');
-  await sees(dialog(page).getByRole('alert'), 'The volume notes_data exists');
+  await sees(dialog(page).getByRole('alert'), 'The volume notes_data already exists');
 }
 
 export async function aPhoneChangesAnAppAndASecret() {

@@ -73,7 +73,7 @@ mod tests {
             ("a.test", "web", "leads to the ports 80 and 81"),
         ] {
             let error = sites(host, service, 81).unwrap_err();
-            assert!(error.contains(why) && error.contains("--remove"), "{error}");
+            assert!(error.contains(why) && error.contains("domain rm"), "{error}");
         }
     }
 }

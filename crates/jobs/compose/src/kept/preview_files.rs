@@ -171,6 +171,6 @@ mod tests {
         options.env_files.push(".env".into());
         assert!(has_env_file(&options).unwrap());
         options.environment.insert("A".to_owned(), "live".to_owned());
-        assert!(has_env_file(&options).unwrap_err().to_string().contains("named: A;"));
+        assert!(has_env_file(&options).unwrap_err().to_string().contains("shell: A;"));
     }
 }

@@ -112,7 +112,7 @@ fn a_refused_recipient_silences_nobody(cluster: &Cluster) {
     let channel = cluster.receivers.arguments("email").replace("--to ", "--to gone@shop.test,");
     cluster.pontoon(&format!("notify add {channel} --no-test"));
 
-    cluster.assert_told("pontoon-notify-email", "recipients", "refuses gone@shop.test");
+    cluster.assert_told("pontoon-notify-email", "recipients", "rejected gone@shop.test");
     wait_until("the other recipient hears of the clock, and of the refusal", || {
         let subjects = cluster.receivers.subjects("email");
         ["node b", "channel email"]
