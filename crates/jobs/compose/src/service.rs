@@ -325,7 +325,8 @@ fn read_dependencies(
         if let Some(restart) = fields.take("restart")
             && restart.flag()?
         {
-            let why = "has no effect: use `pontoon restart` to restart a service";
+            let why = "has no effect: use `pontoon restart` for a stack, or `docker service \
+                       update --force` for other services";
             notices.push(restart.message(why));
         }
         fields.finish(&[], notices)?;

@@ -44,7 +44,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     (
         "compose",
         "run",
-        "for a one-off container, run `pontoon exec --new -it PROJECT_SERVICE -- sh`",
+        "use `pontoon exec --new -it SERVICE -- sh` for a stack, or `kubectl run once -it --rm --image IMAGE` for other apps",
     ),
     ("compose", "scale", SCALE),
     ("compose", "start", "`pontoon compose up` starts the services"),

@@ -31,7 +31,7 @@ pub(crate) struct RunOptions {
     /// Service port and optional container port, as PORT[:CONTAINER-PORT]
     #[arg(long, value_name = "PORT[:PORT]", value_parser = ports)]
     pub port: Option<PortMapping>,
-    /// Publish any free port on every node, as PORT[:CONTAINER-PORT][/udp] (repeatable)
+    /// Publish this port on every node, as PORT[:CONTAINER-PORT][/udp] (repeatable)
     #[arg(
         long,
         short = 'p',

@@ -78,9 +78,9 @@ pub(super) async fn note_other_addresses(cluster: &NewCluster) {
 }
 
 /// How the managers return that a restore or a forced cluster has removed.
-pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because they contain your volumes. Start them one at a \
-         time, or they could form a quorum of the old cluster. To rejoin a manager, run the \
-         command from `pontoon join-token manager` with --force.";
+pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because they contain your volumes. Rejoin each manager \
+         before you start the next, or they could form a quorum of the old cluster. To rejoin a \
+         manager, run the command from `pontoon join-token manager` with --force.";
 
 /// `pontoon init --force-new-cluster`.
 async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {

@@ -231,7 +231,7 @@ fn lost_note(plan: &RestorePlan) -> String {
         return String::new();
     }
     format!(
-        "\n\nThese paths were never backed up, so they are NOT restored:\n\n  {}\n\n\
+        "\n\nThese paths were not backed up, so they are NOT restored:\n\n  {}\n\n\
          Apps that use them will start without those files, or wait until the path exists.",
         plan.lost.join("\n  ")
     )
