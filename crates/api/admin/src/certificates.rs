@@ -62,8 +62,8 @@ fn unlisted_warning(known: &AdminCertificates, revoked: &[String]) -> Option<Str
     let unlisted: Vec<&str> = revoked.iter().filter(is_unlisted).map(String::as_str).collect();
     (!unlisted.is_empty()).then(|| {
         format!(
-            "not found in `pontoon cert ls`: {}; if the certificate is not older than the upgrade from the first release, \
-             check the serial number",
+            "not found in `pontoon cert ls`: {}; check the serial number for typos. A \
+             certificate issued by Pontoon's first release can be missing from that list",
             unlisted.join(", ")
         )
     })

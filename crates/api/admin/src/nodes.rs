@@ -250,8 +250,9 @@ pub async fn remove_node(
     let manager = member.manager()?.with_quorum()?;
     if let Some(claim) = only_copy_on(&manager.view.read(), name).filter(|_| !force) {
         return Err(RpcError::conflict(format!(
-            "node {name} has the only current copy of the volume {}/{}; wait until `pontoon volume \
-             ls` shows a second one, or add --force",
+            "node {name} has the only current copy of the volume {}/{}. Wait until `pontoon \
+             volume ls` shows a second copy, or add --force to remove the node and risk losing \
+             data",
             claim.namespace(),
             claim.name
         )));

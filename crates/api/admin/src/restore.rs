@@ -30,13 +30,14 @@ async fn restore(
 ) -> Result<Value, RpcError> {
     // The work of an interrupted command goes on, and the next one continues after it.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
-    report("waiting for the restore that is under way".to_owned());
+    report("waiting for an earlier restore to finish".to_owned());
     let _turn = ONE_AT_A_TIME.lock().await;
 
     let (membership, may_replace) = (daemon.status().await.membership, request.replace);
     let refusal = membership.filter(|_| !may_replace).map(|it| {
         RpcError::conflict(format!(
-            "this node is a {} of cluster {}; --replace sets that cluster's state here aside, and stops its pods here",
+            "this node is a {} of cluster {}. To restore here anyway, add --replace, which stops \
+             the pods on this node and moves the existing cluster state aside",
             it.role, it.cluster
         ))
     });

@@ -192,7 +192,8 @@ async fn route_images(
             volumes::serve(daemon, parts, rest, query, boxed(body)).await
         }
         (method, _) => Err(RpcError::not_found(format!(
-            "{method} {}: this daemon ({}) does not know this request; is the command of another version?",
+            "{method} {}: this daemon ({}) does not know this request; check that `pontoon \
+             --version` matches the daemon's version",
             parts.uri.path(),
             env!("CARGO_PKG_VERSION")
         ))),

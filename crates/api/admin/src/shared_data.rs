@@ -120,7 +120,8 @@ async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<VolumeSelection, 
     let request: VolumeSelection = read_json(body).await?;
     if request.volumes.is_empty() {
         return Err(RpcError::forbidden(format!(
-            "{} lacks the role cluster-admin; name your own volumes, which `pontoon volume ls` lists",
+            "{} lacks the role cluster-admin, which is required to run this on all volumes; \
+             specify volumes by name (see `pontoon volume ls`)",
             caller.user.user
         )));
     }
@@ -191,7 +192,7 @@ async fn require_own_copy(
 }
 
 fn no_such_source(name: &str) -> RpcError {
-    RpcError::not_found(format!("{name:.253} has no such backup or copy"))
+    RpcError::not_found(format!("{name:.253} has no such backup or snapshot"))
 }
 
 /// The backups of one volume, or of all that the caller may list.

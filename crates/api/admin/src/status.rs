@@ -32,7 +32,7 @@ use crate::{ingress, network_problems, paths};
 
 /// How many of the cluster's problems a line spells out.
 const PROBLEMS_SHOWN: usize = 5;
-pub(crate) const NOT_INDEXED: &str = "this manager has not diagnosed the cluster yet";
+pub(crate) const NOT_INDEXED: &str = "this manager has not checked the cluster for problems yet";
 
 /// The status of this node and, on a manager, of the cluster.
 pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Status, RpcError> {
@@ -108,7 +108,11 @@ pub(crate) async fn show_to(
     }
     add_diagnosis(&mut status, &Conditions::default(), problems);
     if caller.manager.with_quorum().is_err() {
-        status.problem = Some("the managers have no quorum, so nothing can be changed".to_owned());
+        status.problem = Some(
+            "the managers have no quorum, so you can't make changes until more than half of them \
+             are reachable"
+                .to_owned(),
+        );
     }
     Ok(status)
 }

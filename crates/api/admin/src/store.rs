@@ -125,8 +125,14 @@ fn add_files(description: &mut ManagerReport, checked: Option<&MemberFiles>) {
             description.snapshot_bytes = Some(files.snapshot_bytes);
             problems.extend(files.problems.iter().cloned());
         }
-        Some(Err(problem)) => problems.push(format!("its files were not read: {problem}")),
-        None => problems.push("it has just become a manager; verify again".to_owned()),
+        Some(Err(problem)) => {
+            problems.push(format!("this manager's files were not read: {problem}"))
+        }
+        None => problems.push(
+            "this node has just become a manager, so its files weren't checked; run the command \
+             again"
+                .to_owned(),
+        ),
     }
 }
 

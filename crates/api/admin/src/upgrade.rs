@@ -82,7 +82,7 @@ async fn start(dir: &Path, body: Incoming) -> Result<UpgradeProgress, RpcError> 
     fs::create_dir_all(dir).map_err(failed)?;
     let log = open_log(dir).map_err(failed)?;
     if log.try_lock().is_err() {
-        return Err(RpcError::conflict("this node is being upgraded already"));
+        return Err(RpcError::conflict("an upgrade is already running on this node"));
     }
     log.set_len(0).map_err(failed)?;
     let binary = receive(dir, body).await.map_err(failed)?;
@@ -113,7 +113,8 @@ async fn receive(dir: &Path, mut body: Incoming) -> io::Result<File> {
     while let Some(frame) = body.frame().await {
         let Ok(bytes) = frame.map_err(io::Error::other)?.into_data() else { continue };
         let rest = remaining_bytes.checked_sub(bytes.len() as u64);
-        remaining_bytes = rest.ok_or_else(|| io::Error::other("it is larger than 1 GiB"))?;
+        remaining_bytes =
+            rest.ok_or_else(|| io::Error::other("the binary is larger than 1 GiB"))?;
         file.write_all(&bytes).await?;
     }
     file.flush().await?;

@@ -92,8 +92,9 @@ fn check_protocol(protocol: u32) -> Result<(), RpcError> {
         return Ok(());
     }
     Err(RpcError::conflict(format!(
-        "the managers use protocol version {protocol}, but users need {USERS_PROTOCOL}: upgrade all managers \
-         (`pontoon node ls -o wide` shows their versions); an hour later they use the newer version"
+        "the managers use protocol version {protocol}, but user accounts need version \
+         {USERS_PROTOCOL}; upgrade all managers, wait one hour, and try again. To see each \
+         manager's version, run `pontoon node ls -o wide`"
     )))
 }
 
@@ -161,7 +162,9 @@ async fn issue(
     }
     let config = kubeconfig::create_for_user(&records.cluster().await?, address, user)?;
     let certificate = kubeconfig::certificate(&config, "", now).ok_or_else(|| {
-        RpcError::unavailable("a new certificate has already expired: is the clock right?")
+        RpcError::unavailable(
+            "the new certificate has already expired; check the system clock on this manager",
+        )
     })?;
     let certificate = AdminCertificate { manager: None, user: Some(user.clone()), ..certificate };
     records.add_admin_certificate(&certificate, now).await?;

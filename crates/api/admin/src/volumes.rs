@@ -160,7 +160,7 @@ async fn serve_deleted(
             }))
         }
         (&Method::POST, [_, "erase" | "undelete"]) => {
-            Err(RpcError::bad_request("name a deleted volume and its namespace"))
+            Err(RpcError::bad_request("specify the name and namespace of a deleted volume"))
         }
         (method, _) => Err(no_such_request(method, path)),
     }
@@ -237,7 +237,10 @@ impl BackupRestore {
         let (name, node) = (self.name.as_deref(), self.node.as_deref());
         match backup.bind_path() {
             Some(_) if self.is_off => {
-                return Err(RpcError::bad_request("a bind takes --node instead of --node-is-off"));
+                return Err(RpcError::bad_request(
+                    "--node-is-off doesn't apply to a bind mount; use --node to choose the node \
+                     to restore to",
+                ));
             }
             Some(_) => {
                 let wanted = BindRestore { path: name, node, overwrites: self.overwrites };

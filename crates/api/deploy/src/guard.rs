@@ -270,7 +270,8 @@ impl Caller<'_> {
         }
         let (user, lacking) = (self.name(), grant::arguments(&lacking));
         let why = format!(
-            "{user} cannot {action} the stack {}, which has grants that {user} does not hold: {lacking}",
+            "{user} cannot {action} the stack {}, because the stack has extra permissions \
+             (grants) that {user} does not hold: {lacking}",
             stack.name
         );
         Err(Status::forbidden(self.request.resource, self.request.name, &why))

@@ -25,7 +25,9 @@ pub(crate) fn accept<T: Send + 'static>(
         && request.headers().get(UPGRADE).is_some_and(|wanted| wanted == protocol);
     let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| is_wanted);
     let upgrade = upgrade.ok_or_else(|| {
-        RpcError::bad_request(format!("this takes a POST with an upgrade to {protocol}"))
+        RpcError::bad_request(format!(
+            "this endpoint requires a POST request with the header `Upgrade: {protocol}`"
+        ))
     })?;
 
     let connection = request.extensions_mut().remove::<ConnectionCancellation>();

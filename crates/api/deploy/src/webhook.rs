@@ -48,8 +48,12 @@ impl Webhooks {
         let (namespace, name) = path.split_once('/').unwrap_or((NAMESPACE_DEFAULT, path));
 
         // The answer does not tell whether the stack exists.
-        let refused =
-            || RpcError::new(StatusCode::UNAUTHORIZED, "the stack or the signature is wrong");
+        let refused = || {
+            RpcError::new(
+                StatusCode::UNAUTHORIZED,
+                "unknown stack or invalid signature; check the webhook's URL and secret",
+            )
+        };
         let secret = self.secret_of(Some(namespace), name).await.ok_or_else(refused)?;
         let verified = tokio::time::timeout(
             BODY_TIMEOUT,

@@ -247,10 +247,13 @@ impl DaemonClient {
     pub async fn connect(&self) -> anyhow::Result<BoxedStream> {
         computer::connect_socket(&self.socket).await.map_err(|error| {
             let advice = match error.kind() {
-                std::io::ErrorKind::PermissionDenied => "only root may use it: run this as root",
+                std::io::ErrorKind::PermissionDenied => {
+                    "only root may use it, so run this as root or with sudo"
+                }
                 _ => {
-                    "is it running? Start it with `systemctl start pontoon` (or `pontoon up`, without a service), or \
-                     point --run-dir at its run directory; `pontoon machine ssh` runs commands on a local machine"
+                    "is it running? Start it with `systemctl start pontoon`, or with `pontoon \
+                     up` if you haven't installed the service. If the daemon uses a custom run \
+                     directory, pass --run-dir. For a local test node, use `pontoon machine ssh`"
                 }
             };
             let action = format!("reach the daemon at {}: {advice}", self.socket.display());

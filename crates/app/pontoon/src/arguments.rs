@@ -28,8 +28,11 @@ pub(crate) fn hide_tokens() -> io::Result<()> {
     let fields: Vec<&str> =
         stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
     let start = fields.get(ARG_START).and_then(|field| field.parse().ok());
-    let start =
-        start.ok_or_else(|| io::Error::other("/proc/self/stat has no address of the arguments"))?;
+    let start = start.ok_or_else(|| {
+        io::Error::other(
+            "could not find the memory address of the command-line arguments in /proc/self/stat",
+        )
+    })?;
     OpenOptions::new().write(true).open("/proc/self/mem")?.write_all_at(&arguments, start)
 }
 

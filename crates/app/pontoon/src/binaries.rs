@@ -22,7 +22,11 @@ impl Binaries {
             let name = file.display();
             let architecture = architecture_of(file).with_context(|| format!("read {name}"))?;
             if let Some(other) = all.find(architecture) {
-                bail!("{} and {name} are both for {architecture}; give one", other.display());
+                bail!(
+                    "{} and {name} are both for {architecture}; pass only one binary per \
+                     architecture",
+                    other.display()
+                );
             }
             all.0.push((architecture, file.clone()));
         }

@@ -142,7 +142,7 @@ pub(crate) enum CliCommand {
     Doctor(DoctorOptions),
     /// Install Pontoon as a systemd service and start or join a cluster
     #[command(
-        after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun it again to update the installation. Without options, the daemon keeps its saved options."
+        after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun this command again to update the installation. If you pass no options, the daemon keeps the options from the previous install."
     )]
     Install(Install),
     /// Leave the cluster and uninstall Pontoon
@@ -171,7 +171,7 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
     )]
     Node(NodeCommand),
-    /// List the nodes as seen by gossip
+    /// List the nodes known through gossip (node-to-node checks)
     #[command(
         after_help = "Examples:\n  pontoon members\n  pontoon members --format consul     in the format of `consul members`"
     )]
@@ -254,7 +254,7 @@ pub(crate) enum CliCommand {
     /// Create a plain Deployment and Service
     #[command(
         hide = true,
-        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application. To also get a plan and rollbacks, use `pontoon deploy --image`."
+        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\nTo scale the app, run `kubectl scale deployment hello --replicas 9`. To change the image, run `kubectl set image deployment/hello hello=IMAGE`. To remove the app, run `pontoon service rm hello`. If you want deploy plans and rollbacks, use `pontoon deploy --image` instead of this command."
     )]
     Run(RunOptions),
     /// Run services from Compose files, like `docker stack deploy`
@@ -333,8 +333,8 @@ pub(crate) enum MembersFormat {
 /// Options of `kubeconfig`.
 #[derive(Args)]
 pub(crate) struct Kubeconfig {
-    /// Server for the current context: a manager name, or another API address such as a load
-    /// balancer
+    /// Server that kubectl connects to by default. Pass a manager's name, or an API address such as
+    /// your load balancer's
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
     /// Write the kubeconfig to a file that only you can read, overwriting any existing file
@@ -390,13 +390,13 @@ pub(crate) enum NodeCommand {
         /// Node name
         name: String,
     },
-    /// Cordon a node and evict its pods
+    /// Evict a node's pods, and stop scheduling new pods on it
     #[command(after_help = "Examples:\n  pontoon node drain a")]
     Drain {
         /// Node name
         name: String,
     },
-    /// Uncordon a node so that it accepts pods again
+    /// Let a drained or cordoned node accept pods again
     #[command(after_help = "Examples:\n  pontoon node activate a")]
     Activate {
         /// Node name

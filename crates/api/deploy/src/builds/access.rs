@@ -96,7 +96,12 @@ impl BuildAccess {
         match owned.filter(|(owner, _)| *owner != self.target.namespace) {
             Some((owner, name)) => self
                 .authorize(owner, ["get", RESOURCE_IMAGES, name], "pontoon:image-puller")
-                .map_err(|why| format!("{image} is an image of another namespace, and {why}")),
+                .map_err(|why| {
+                    format!(
+                        "{image} is an image of another namespace, so you need permission to pull \
+                     it: {why}"
+                    )
+                }),
             None => Ok(()),
         }
     }

@@ -37,7 +37,8 @@ pub(super) async fn settle(
         })
         .ok_or_else(|| {
             Status::bad_request(format!(
-                "{ANNOTATION_ADJUST} needs a new spec.request, and an unchanged spec.version"
+                "when you set {ANNOTATION_ADJUST}, you must also change spec.request and leave \
+                 spec.version unchanged"
             ))
         })?;
     if protocol < STACK_APPS_PROTOCOL {

@@ -72,15 +72,16 @@ pub(super) fn complete(
 fn inherit(old: &StackVersion, new: &mut StackVersion) -> Result<(), String> {
     if old.semantics == Semantics::Compose {
         return Err(
-            "it has Compose semantics, which this client is too old for; upgrade the client"
+            "your pontoon CLI is too old to deploy a stack that has Compose semantics (the \
+             default since 0.6.0); upgrade the client"
                 .to_owned(),
         );
     }
     let changes_build = |app: &AppSettings| !(app.dockerfile.is_empty() && app.target.is_empty());
     if !old.build_args.is_empty() || old.app.iter().any(changes_build) {
         return Err(
-            "it uses --build-arg, --dockerfile or --target, which this client is too old to build \
-             with; upgrade the client"
+            "the stack uses --build-arg, --dockerfile or --target, and your pontoon CLI is too \
+             old to build with these options; upgrade the client"
                 .to_owned(),
         );
     }

@@ -83,7 +83,8 @@ impl StackGuard {
         let own = StackName::of(&stack);
         if own != StackName::of(wanted) || wanted.spec.version.has_source() {
             return Err(format!(
-                "this preview must be named {}, and begin without files",
+                "this preview must be named {}, and must be created empty before you deploy \
+                 files to it",
                 own.name
             ));
         }
@@ -113,7 +114,10 @@ fn keep_preview(old: &Stack, new: &mut Stack) -> Result<(), String> {
         ("previews", new.spec.previews.is_some()),
     ];
     match changes.into_iter().find(|(_, is_changed)| *is_changed) {
-        Some((what, _)) => Err(format!("a preview of {} has no {what} of its own", preview.parent)),
+        Some((what, _)) => Err(format!(
+            "this stack is a preview of {}, so it can't have any {what} of its own",
+            preview.parent
+        )),
         None => Ok(()),
     }
 }
@@ -137,7 +141,8 @@ fn settle_settings(old: Option<&Stack>, new: &mut Stack) -> Result<(), String> {
     let mut added = settings.inherit.difference(&before.inherit);
     match added.find(|name| !sources.iter().any(|source| source.contains_key(*name))) {
         Some(name) => Err(format!(
-            "it has no variable {name} outside of files such as .env; use --env {name}=VALUE"
+            "the stack has no variable {name} for previews to inherit. Variables in files such \
+             as .env can't be inherited; use --env {name}=VALUE instead"
         )),
         None => Ok(()),
     }

@@ -68,7 +68,8 @@ impl Change<'_> {
         if !given.is_empty() {
             let (user, given) = (writer.name(), grant::arguments(&given));
             return Err(format!(
-                "{user} does not hold the grants {given}, and so cannot give them"
+                "{user} does not hold the grants {given}; you cannot give a stack permissions \
+                 that you don't have yourself"
             ));
         }
 
@@ -80,8 +81,12 @@ impl Change<'_> {
         let other_setter = setter.as_deref().filter(|setter| *setter != writer.name());
         let is_author = author == writer.name() && other_setter.is_none();
         self.check_approval(&missing, &before, is_author, writer).map_err(|why| {
-            let hint = other_setter
-                .map(|setter| format!("; check the options and variables, which {setter} set"));
+            let hint = other_setter.map(|setter| {
+                format!(
+                    "; {setter} set this stack's options and environment variables, so review \
+                     them first"
+                )
+            });
             why + &hint.unwrap_or_default()
         })?;
         new.spec.grants.get_or_insert_default().extend(grant::texts(&missing));
@@ -128,7 +133,8 @@ impl Change<'_> {
         if !revoked.is_empty() {
             let revoked = grant::arguments(revoked);
             return Err(format!(
-                "it still uses {revoked}; deploy a version that does not, and then revoke that"
+                "the stack still uses {revoked}; first deploy a version that doesn't need this \
+                 access, then revoke the grant"
             ));
         }
 
@@ -140,7 +146,10 @@ impl Change<'_> {
             Some(_) => format!("`pontoon stack grant {} {refused}`", self.name.argument()),
             None => "`pontoon deploy`, or `pontoon stack grant` once the stack exists".to_owned(),
         };
-        Err(format!("it needs the grants {refused}; ask a user who has them to run {command}"))
+        Err(format!(
+            "it needs the grants {refused}; ask a user who has these permissions to run \
+             {command}"
+        ))
     }
 
     fn annotation(&self, name: &str) -> Option<&str> {

@@ -54,7 +54,9 @@ pub(super) async fn promote(session: Session, order: PromoteOrder) -> Result<Val
     drop(caller.build_server()?);
     let (target, running) = read(caller, &caller.stack.name).await?;
     if target.preview().is_some() {
-        return Err("a preview can't get the images of another stack".to_owned());
+        return Err(
+            "you can't promote images to a preview; choose a regular stack with --to".to_owned()
+        );
     }
     let (_, source) = read(caller, &order.source).await?;
     let source =
@@ -73,7 +75,8 @@ pub(super) async fn promote(session: Session, order: PromoteOrder) -> Result<Val
     let promotion = off_runtime(plan).await?;
     if !promotion.different_files.is_empty() {
         session.client.note(&format!(
-            "warning: only images are promoted, and these files differ: {}; `pontoon deploy` updates them",
+            "warning: only images are promoted, but these files also differ between the two \
+             stacks: {}. To update the files, run `pontoon deploy`",
             promotion.different_files.join(", ")
         ));
     }

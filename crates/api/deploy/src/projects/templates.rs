@@ -34,7 +34,8 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     let sites = Vec::from_iter(of_kind(VariableKind::Host).map(|site| site.name.clone()));
     if hosts.len() > sites.len() {
         return Err(format!(
-            "the template {name} takes {} hosts; add more with `pontoon domain add`",
+            "too many --host options: the template {name} takes {}. You can add more domains \
+             after the deploy with `pontoon domain add`",
             sites.len()
         ));
     }
@@ -104,7 +105,10 @@ fn read_directory(
         match tree.read(&directory.join(&file)) {
             // As for a symlink out of the source.
             Err(why) if matches!(why.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
-                notes.push(format!("skipped {file}, which is not a readable file of the source"));
+                notes.push(format!(
+                    "skipped {file}, which is not a readable file inside the template directory \
+                     or repository"
+                ));
             }
             Err(why) => return Err(failed(&why)),
             Ok(content) => {
@@ -120,7 +124,10 @@ fn read_directory(
         }
 
         if bytes > SOURCE_BYTES_MAX || texts.len() + notes.len() > FILES_MAX {
-            return Err(format!("a source has at most {FILES_MAX} YAML files and 1 MiB; split it"));
+            return Err(format!(
+                "a template source can have at most {FILES_MAX} YAML files and 1 MiB in total; \
+                 split the templates across several directories or repositories"
+            ));
         }
     }
     Ok((texts, notes))

@@ -32,8 +32,8 @@ pub enum BackupCommand {
     /// Back up everything now, or only the volumes you name
     #[command(after_help = "Examples:\n  pontoon backup now\n  pontoon backup now chat_db")]
     Now {
-        /// Claims or Docker volumes to back up. Other volumes in the same pods are included
-        /// [default: everything]
+        /// Docker volumes or PersistentVolumeClaims to back up. If a pod uses one of them, the
+        /// pod's other volumes are backed up too [default: everything]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
         /// Namespace of the volumes
@@ -53,7 +53,7 @@ pub enum BackupCommand {
     Rehearsal(RehearsalCommand),
     /// Restore a database from a dump, replacing its current data
     #[command(
-        after_help = "Examples:\n  pontoon backup load shop_db\n  pontoon backup load shop_db --backup 2026-01-31 --as shop_db_january\n\nThe dump is loaded into a temporary volume, so your app only stops for the swap. The old data is kept on its node as a snapshot for 7 days."
+        after_help = "Examples:\n  pontoon backup load shop_db\n  pontoon backup load shop_db --backup 2026-01-31 --as shop_db_january\n\nThe dump is loaded into a temporary volume, so your app keeps running until the restored data is ready to swap in. The old data is kept on its node as a snapshot for 7 days."
     )]
     Load(BackupLoad),
     /// List the backups at the target
@@ -62,7 +62,7 @@ pub enum BackupCommand {
         after_help = "Examples:\n  pontoon backup ls\n  pontoon backup ls db-data -n shop"
     )]
     Ls {
-        /// Only list backups of this claim or Docker volume
+        /// Only list backups of this Docker volume or PersistentVolumeClaim
         volume: Option<String>,
         /// Namespace of the volume
         #[arg(long, short, default_value = "default")]
@@ -70,7 +70,7 @@ pub enum BackupCommand {
     },
     /// Show what is and isn't backed up, and when. Exits with 1 if there is a problem
     #[command(
-        after_help = "Examples:\n  pontoon backup status\n  pontoon backup status --node b    shows what you'd lose if this server failed\n  pontoon backup status -o wide     adds snapshots, users and scratch directories\n\nTo back up a bind mount, add a label or pod annotation with its container path, such as pontoon.io/backup-paths=/photos. To exclude a path, use pontoon.io/backup-exclude=/cache. Paths with neither are listed as not saved, but don't count as a problem."
+        after_help = "Examples:\n  pontoon backup status\n  pontoon backup status --node b    shows what you'd lose if this server failed\n  pontoon backup status -o wide     adds snapshots, users and scratch directories\n\nTo back up a bind mount, put the mount's container path in a label or pod annotation, such as pontoon.io/backup-paths=/photos. To exclude a path, use pontoon.io/backup-exclude=/cache. A bind mount without either label isn't backed up. It appears in the output, but isn't reported as a problem."
     )]
     Status {
         /// List only the data on this node
@@ -115,11 +115,11 @@ pub enum BackupCommand {
     },
     /// Test backups by restoring them to temporary volumes and starting your apps without a network
     #[command(
-        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify chat_db\n\nYour running apps aren't affected. The PROOF column shows how far each test got: files, started, healthy or query. Set the query with the pontoon.io/backup-verify label or annotation on a service or pod. This runs automatically once a week."
+        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify chat_db\n\nYour running apps aren't affected. The PROOF column shows how far each test got: files, started, healthy or query. To test the restored data with your own query, set the pontoon.io/backup-verify label or annotation on a service or pod. The tests run automatically once a week."
     )]
     Verify {
-        /// Claims or Docker volumes to test. Volumes backed up with them are included
-        /// [default: all]
+        /// Docker volumes or PersistentVolumeClaims to test. Other volumes in the same backup are
+        /// tested too [default: all]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
         /// Namespace of the volumes
@@ -133,7 +133,7 @@ pub enum BackupCommand {
     Prune,
     /// Change the password of all backups
     #[command(
-        after_help = "Examples:\n  pontoon backup password --new-password-file new.txt\n\nStore the new password outside the cluster first. If the command is interrupted, run it again. Other clusters with the same target need `pontoon backup setup` with the new password."
+        after_help = "Examples:\n  pontoon backup password --new-password-file new.txt\n\nStore the new password outside the cluster first. If the command is interrupted, run it again. If other clusters back up to the same target, run `pontoon backup setup` on each of them with the new password."
     )]
     Password {
         /// File with the new password
@@ -150,9 +150,11 @@ pub enum BackupCommand {
 /// Options of `backup load`.
 #[derive(Args)]
 pub struct BackupLoad {
-    /// The database's claim or Docker volume. Use NAME@NODE if the name exists on several nodes
+    /// Docker volume or PersistentVolumeClaim that holds the database. Use NAME@NODE if the name
+    /// exists on several nodes
     pub volume: String,
-    /// Use the latest dump up to this date or time (UTC), or an ID from `pontoon backup ls`
+    /// Dump to restore. Pass an ID from `pontoon backup ls`, or a date or time (UTC) to use the
+    /// latest dump made by then
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub backup: Moment,
     /// Load into a new volume with this name, without changing the database
@@ -166,9 +168,10 @@ pub struct BackupLoad {
 /// Chooses one backup of a volume.
 #[derive(Args)]
 pub struct SavedVolumeOptions {
-    /// Claim or Docker volume, even if it has been deleted
+    /// Docker volume or PersistentVolumeClaim whose backup to read. Deleted volumes work too
     pub volume: String,
-    /// Use the latest backup up to this date or time (UTC), or a backup ID
+    /// Backup to read. Pass a backup ID, or a date or time (UTC) to use the latest backup made by
+    /// then
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub time: Moment,
     /// Namespace of the volume
@@ -197,8 +200,9 @@ pub struct BackupSetup {
     /// Use the target even if some nodes can't reach it. Backups on those nodes will fail
     #[arg(long)]
     pub force: bool,
-    /// Store everything in one repository. Every node with data gets the password and keys [default
-    /// in a new bucket or prefix: one repository per set of volumes]
+    /// Store all backups in one restic repository. Every node that has data to back up then gets
+    /// the backup password and the bucket's access keys. By default, a new bucket or prefix uses a
+    /// separate repository for each set of volumes
     #[arg(long)]
     pub single_repository: bool,
     #[command(flatten)]

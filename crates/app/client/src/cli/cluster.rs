@@ -11,12 +11,12 @@ const NAME_MAX: usize = 253;
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Cluster")]
 pub struct ClusterChoice {
-    /// Credentials for a remote cluster [default: this node's daemon, then $KUBECONFIG, your
-    /// `pontoon login` credentials, or ~/.kube/config]
+    /// Kubeconfig file for a remote cluster. By default, Pontoon connects to this node's daemon. If
+    /// there is none, it uses $KUBECONFIG, your `pontoon login` credentials, or ~/.kube/config
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Context to use, from `pontoon login` or the kubeconfig [default: the project's x-context, or
-    /// the current context]
+    /// Cluster to connect to, as a context name from `pontoon login` or the kubeconfig [default:
+    /// x-context in your Compose file, or the current context]
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
     /// The directory or Compose file whose `x-context` counts; by default the current directory.
@@ -43,8 +43,8 @@ pub struct LoginOptions {
     /// Your username in the cluster [default: YOU@THIS-COMPUTER]
     #[arg(long, value_name = "NAME", value_parser = plain_name, help_heading = "With SSH")]
     pub user: Option<String>,
-    /// ClusterRole to give the user [default: cluster-admin for a new user without --user,
-    /// otherwise none]
+    /// ClusterRole to give the user. A new user gets cluster-admin by default. If you pass --user
+    /// or the user already exists, no role is added by default
     #[arg(long, value_parser = plain_name, help_heading = "With SSH")]
     pub role: Option<String>,
     /// Limit the role to this namespace [default: the whole cluster]

@@ -32,7 +32,7 @@ pub struct PlanOptions {
     /// Show the plan without deploying
     #[arg(long)]
     pub dry_run: bool,
-    /// Accept destructive changes to this stack, such as leaving data behind
+    /// Accept destructive changes to this stack, such as no longer mounting a volume that has data
     #[arg(long, short)]
     pub yes: bool,
     /// Show the full build and deploy logs, as when the output is piped
@@ -98,20 +98,23 @@ pub struct DeployOptions {
     /// shell (repeatable)
     #[arg(long, value_name = "OPTION", value_delimiter = ',')]
     pub reset: Vec<KeptOption>,
-    /// Give the stack an extra permission, such as 'domain=*.example.com' for later commits
-    /// (repeatable)
+    /// Give the stack an extra permission. For example, 'domain=*.example.com' lets later commits
+    /// add subdomains of example.com (repeatable)
     #[arg(long, value_name = "KIND=VALUE")]
     pub grant: Vec<Grant>,
     /// Let the cluster read this file or directory outside of the project (repeatable)
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template"])]
     pub allow_path: Vec<PathBuf>,
-    /// Don't save the `docker login` credentials for your images in the namespace
+    /// Don't copy your `docker login` credentials to the cluster. By default, the credentials for
+    /// your images are saved in the namespace
     #[arg(long)]
     pub no_registry_auth: bool,
-    /// Overwrite this project path in its volume, even if a service has changed it
+    /// Replace the server's copy of this mounted file or directory with your local version, even if
+    /// a service has changed the server's copy
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template", "image"])]
     pub overwrite: Vec<String>,
-    /// Switch a stack from before 0.6.0 to Compose semantics, which new stacks have by default
+    /// Make a stack created before 0.6.0 behave like `docker compose` instead of Docker Swarm. New
+    /// stacks do this by default
     #[arg(long)]
     pub compose_semantics: bool,
     /// Don't use the build cache
@@ -157,8 +160,8 @@ pub struct AppOptions {
     /// Port your app listens on [default: the image's exposed port]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
-    /// Publish this port on all nodes, or 0 to unpublish it [default: a free port, unless the app
-    /// has a domain]
+    /// Port to publish on all nodes. Use 0 to stop publishing a port. By default, an app without a
+    /// domain gets a free port
     #[arg(long, value_name = "PORT", value_parser = number::<u16>)]
     pub publish: Option<u16>,
     /// Number of replicas [default: 1]
@@ -212,9 +215,9 @@ fn volume(text: &str) -> Result<(String, String), String> {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
     match is_name && path.starts_with('/') && !path.contains(':') {
         true => Ok((path.to_owned(), name.to_owned())),
-        false => {
-            Err("write NAME:PATH, such as data:/data; other mounts need a Compose file".into())
-        }
+        false => Err("expected NAME:PATH, such as data:/data; for other kinds of mounts, use a \
+                 Compose file"
+            .into()),
     }
 }
 
@@ -227,7 +230,8 @@ pub struct DockerfileOptions {
     /// Save Dockerfile and Dockerfile.dockerignore in DIR, for later deploys to use
     #[arg(long)]
     pub write: bool,
-    /// Stack to take the volumes and language version from [default: the directory's stack]
+    /// Generate the Dockerfile with the volumes and language version of this deployed stack
+    /// [default: the directory's stack]
     #[arg(long, short = 'p', value_name = "NAME")]
     pub name: Option<String>,
     #[command(flatten)]
@@ -248,9 +252,10 @@ pub struct RollbackOptions {
     /// Also roll back environment variables and domains
     #[arg(long)]
     pub exact: bool,
-    /// Also restore volumes to the snapshot taken before the pre-deploy commands that have run
-    /// since, or before the given deployment, along with the version that ran then. Newer data is
-    /// only kept in a snapshot, for 7 days
+    /// Also roll back your data. Volumes are restored from a snapshot, which undoes the pre-deploy
+    /// commands (such as migrations) of later deployments. Pass a number, such as --restore-data=8,
+    /// to get the data and app version from just before deployment 8. Your current data is
+    /// replaced, and kept as a snapshot for 7 days
     #[arg(long, value_name = "NUMBER", require_equals = true, value_parser = number::<u32>)]
     pub restore_data: Option<Option<u32>>,
     #[command(flatten)]
@@ -360,7 +365,7 @@ pub enum StackCommand {
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Revert manually changed or removed services to the last successful deployment
+    /// Undo manual changes to services, so that they match the last successful deployment
     #[command(after_help = "Examples:\n  pontoon stack restore shop")]
     Restore {
         /// Stack name
@@ -404,7 +409,7 @@ pub enum StackCommand {
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Give a stack access to outside resources, and approve any commit waiting for that access
+    /// Let a stack use a domain, port or other resource. Commits that needed it are then deployed
     #[command(
         after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, image, host-path, host-port, device, capability and privilege."
     )]
@@ -415,7 +420,7 @@ pub enum StackCommand {
         #[arg(required = true, value_name = "KIND=VALUE")]
         grants: Vec<Grant>,
     },
-    /// Revoke grants that the current version doesn't need
+    /// Remove permissions (grants) that a stack no longer uses
     #[command(after_help = "Examples:\n  pontoon stack revoke shop host-path=/srv/shop")]
     Revoke {
         /// Stack name
@@ -478,7 +483,7 @@ pub enum TemplateCommand {
         #[arg(long)]
         name: Option<String>,
     },
-    /// Remove a source's templates. Stacks deployed from them are kept
+    /// Remove the templates added from a directory or repository. Deployed stacks are kept
     #[command(after_help = "Examples:\n  pontoon template rm templates")]
     Rm {
         /// Source name, as listed by `template ls`

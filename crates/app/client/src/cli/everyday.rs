@@ -180,7 +180,7 @@ pub struct PromoteOptions {
     /// Stack whose images to deploy, such as your staging stack
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub source: String,
-    /// Stack to deploy them to [default: the stack of the current directory]
+    /// Stack to deploy the images to [default: the stack of the current directory]
     #[arg(long, alias = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub to: Option<String>,
     #[command(flatten)]

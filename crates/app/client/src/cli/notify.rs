@@ -33,7 +33,7 @@ pub struct NotifyOptions {
 
 #[derive(Subcommand)]
 pub enum NotifyCommand {
-    /// Add an alert channel if a test message succeeds. Replaces any channel with the same name
+    /// Add or replace an alert channel. The channel is only saved if a test message is delivered
     #[command(
         after_help = "Examples:\n  pontoon notify add slack https://hooks.slack.com/services/…\n  pontoon notify add email smtp://mail.example.com --to me@example.com --user me --token-file password.txt\n  pontoon notify add telegram --to 123456 --token-file bot.txt\n  pontoon notify add webhook https://example.com/hook -n shop --logs\n  pontoon notify add heartbeat https://example.com/ping --every 5m"
     )]

@@ -38,8 +38,8 @@ pub struct PreviewChanges {
     /// Start each new preview with a copy of the stack's data, and protect it with a password
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub copy_volumes: Option<bool>,
-    /// Fetch submodules with the stack's token or key. Any branch can then read everything those
-    /// credentials can
+    /// Fetch Git submodules with the stack's token or SSH key. Anyone who can push a branch can
+    /// then read every repository that those credentials give access to
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub submodules: Option<bool>,
     /// Maximum number of previews [default: 5]

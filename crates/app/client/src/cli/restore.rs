@@ -24,7 +24,7 @@ pub struct BackupRestore {
     /// Print the join command, and wait until N nodes are ready before restoring volumes
     #[arg(long, value_name = "N", default_value = "1", value_parser = values::number::<u16>)]
     pub wait_for_nodes: u16,
-    /// Start with empty data where there is no backup
+    /// If a volume has no backup, start its app with an empty volume
     #[arg(long)]
     pub allow_empty: bool,
     /// Also restore NFS and CSI volumes to local disks. Use this if their storage is lost
@@ -34,10 +34,11 @@ pub struct BackupRestore {
     /// backups, doesn't touch the original's storage, and sends no alerts
     #[arg(long)]
     pub rehearsal: bool,
-    /// Comma-separated list of what the drill is allowed to do from the start
+    /// Features to allow as soon as the disaster recovery drill starts, separated by commas
     #[arg(long, value_name = "NAME", requires = "rehearsal", value_delimiter = ',', value_parser = outlet())]
     pub allow: Vec<String>,
-    /// Move this server's existing cluster state aside. Volumes and images are kept
+    /// Restore even if this server is already in a cluster. The existing cluster state is moved
+    /// aside. Volumes and images are kept
     #[arg(long)]
     pub replace: bool,
     /// Address that other nodes use to reach this node [default: chosen by the daemon]
@@ -58,14 +59,14 @@ pub enum RehearsalCommand {
     Status,
     /// Let the drill access external systems, using the original cluster's Secrets
     #[command(
-        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. With `storage`, pods write to the original cluster's shares, and CSI drivers can detach and delete its disks. Nodes apply the change within seconds, and waiting pods start within a minute."
+        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. With `storage`, pods in the drill write to the original cluster's network shares, and storage (CSI) drivers can detach and delete the original cluster's disks. Nodes apply the change within seconds, and waiting pods start within a minute."
     )]
     Allow {
         /// What to allow
         #[arg(value_name = "NAME", required = true, value_delimiter = ',', value_parser = outlet())]
         outlets: Vec<String>,
     },
-    /// Make this cluster the replacement for the original, and lift all restrictions
+    /// End the drill and lift its restrictions, so this cluster can replace the original cluster
     #[command(
         after_help = "Examples:\n  pontoon backup rehearsal promote\n\nStop the original cluster first."
     )]

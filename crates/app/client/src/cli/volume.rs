@@ -21,7 +21,7 @@ pub struct VolumeOptions {
 /// Commands on the data of volumes.
 #[derive(Subcommand)]
 pub enum VolumeCommand {
-    /// List claims and named Docker volumes, what uses them, and their snapshots
+    /// List volumes, including what uses each volume and which snapshots it has
     #[command(
         visible_alias = "list",
         after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       lists snapshots with their node and age\n  pontoon volume ls --deleted      lists volumes you can undelete"
@@ -41,7 +41,8 @@ pub enum VolumeCommand {
     Rm {
         /// Volume name; NAME@NODE if several nodes have a volume with that name
         volume: String,
-        /// Delete it even if a stopped service mounts it, or it can't be undeleted
+        /// Delete the volume even if a stopped service still mounts it, or if the deletion would be
+        /// permanent
         #[arg(long, short)]
         force: bool,
         /// Namespace
@@ -95,15 +96,15 @@ pub enum VolumeCommand {
         /// Snapshot name, as listed by `pontoon volume ls --copies`
         #[arg(long, value_name = "NAME", conflicts_with = "file")]
         copy: Option<String>,
-        /// Restore from an off-cluster backup: the latest, the latest up to a date or time (UTC),
-        /// or an ID from `pontoon backup ls`
+        /// Restore from the latest off-cluster backup. For an older backup, pass an ID from
+        /// `pontoon backup ls`, or a date or time (UTC) to use the latest backup made by then
         #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "latest", conflicts_with_all = ["file", "copy"])]
         backup: Option<Moment>,
         /// Restore the backup to a new volume with this name, without changing the original
         #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["file", "copy", "node_is_off"])]
         new_name: Option<String>,
-        /// Node to restore to [default: the snapshot's node if the pods can run there, or the
-        /// volume's node for an archive]
+        /// Node to restore to. By default, a snapshot is restored on the node that stores it, if
+        /// your app can run there. An archive is restored on the volume's current node
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
         /// Confirm that the volume's old node is powered off and no longer runs anything
@@ -112,7 +113,7 @@ pub enum VolumeCommand {
         /// Restore what is readable from a damaged backup, and list the skipped files
         #[arg(long, requires = "backup")]
         skip_damaged: bool,
-        /// Restore only this claim, not the other claims in the same snapshot
+        /// Restore only this volume, even if the snapshot also contains other volumes
         #[arg(long, conflicts_with = "file")]
         only: bool,
         /// Restore a bind mount even if the directory isn't empty. Existing files are moved aside,
@@ -158,8 +159,8 @@ pub enum VolumeCommand {
     Verify {
         #[command(flatten)]
         claim: ClaimOptions,
-        /// First fix the differences found by the last comparison, by copying the writer's data to
-        /// the mirror
+        /// Fix the differences that the last run found, then compare again. The copy that your app
+        /// is using overwrites the mirror copy
         #[arg(long)]
         repair: bool,
     },
@@ -180,7 +181,7 @@ pub enum VolumeCommand {
 
 #[derive(Args)]
 pub struct UndeleteOptions {
-    /// Deleted claim or Docker volume. Use NAME@NODE if the name exists on several nodes
+    /// Name of the deleted volume. Use NAME@NODE if the name exists on several nodes
     pub volume: String,
     /// Volume ID from `pontoon volume ls --deleted` [default: the latest volume with this name]
     #[arg(long)]
@@ -192,14 +193,14 @@ pub struct UndeleteOptions {
     /// Recover the volume under this name
     #[arg(long = "as", value_name = "NAME", conflicts_with = "replace")]
     pub new_name: Option<String>,
-    /// Namespace, which is recreated if it was deleted
+    /// The volume's namespace. If the namespace was deleted too, it's created again
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
 }
 
 #[derive(Args)]
 pub struct EraseOptions {
-    /// Deleted claim or Docker volume. Use NAME@NODE to erase it on one node only
+    /// Name of the deleted volume. Use NAME@NODE to erase it on one node only
     #[arg(required_unless_present = "all", conflicts_with = "all_namespaces")]
     pub volume: Option<String>,
     /// Only erase the volume with this ID, from `pontoon volume ls --deleted`

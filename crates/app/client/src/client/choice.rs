@@ -61,8 +61,9 @@ impl ClusterSources {
             let without_pin = self.choose_with_pin(choice, || Ok(None));
             ensure!(
                 without_pin.is_ok_and(|context| context.map(|it| it.name).as_deref() == chosen),
-                "`x-context: {used_pin}` is not in the files that COMPOSE_FILE selects; nothing \
-                 was changed. Add an `x-context` to them, or choose the cluster with --context"
+                "`x-context: {used_pin}` is not in the files that COMPOSE_FILE selects, so it's \
+                 unclear which cluster to use; nothing was changed. Add an `x-context` to one of \
+                 those files, or choose the cluster with --context"
             );
             return Ok(());
         }

@@ -65,8 +65,8 @@ impl Connection {
         let answer = tokio::time::timeout(CONNECT_TIMEOUT, anonymous.answers_as_pontoon()).await;
         ensure!(
             answer.context("the server is not responding")?? || is_manager,
-            "it doesn't look like a Pontoon cluster, so nothing was sent; run `pontoon login \
-             USER@SERVER`, or choose another cluster with --context"
+            "the server doesn't look like a Pontoon cluster, so nothing was sent; run `pontoon \
+             login USER@SERVER`, or choose another cluster with --context"
         );
         Ok(Self { credentials, ..anonymous })
     }

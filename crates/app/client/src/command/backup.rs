@@ -120,7 +120,8 @@ fn prune_message(pruned: &Pruned) -> String {
     );
 
     if pruned.target.starts_with("s3:") {
-        message += "\nA bucket with versioning or Object Lock keeps removed data until a lifecycle rule expires it.";
+        message += "\nIf your bucket uses versioning or Object Lock, the space isn't freed until a \
+             lifecycle rule deletes the old object versions.";
     }
     message
 }

@@ -25,8 +25,8 @@ use crate::cli::{BuildOptions, Global, SecretSource};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
 use crate::output;
 
-const CANNOT_BUILD: &str = "the daemon cannot build for this version of the command; upgrade the \
-    daemon, or use its own binary";
+const CANNOT_BUILD: &str = "the daemon cannot build images for this version of the CLI; upgrade \
+    the daemon, or use the CLI version that matches the daemon";
 
 /// Builds a Dockerfile.
 pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Result<()> {

@@ -80,7 +80,8 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
         && (options.repository.git.is_some() || options.template.is_some());
     if is_new && stack.spec.version.semantics == Semantics::Swarm {
         output::note(&format!(
-            "warning: {name} has Swarm semantics; deploy with --compose-semantics to switch"
+            "warning: {name} has Swarm semantics, so it behaves like `docker stack deploy`. To \
+             make it behave like `docker compose`, deploy with --compose-semantics"
         ));
     }
     if options.detach {
@@ -199,7 +200,7 @@ async fn send(
         let was_preview = options.preview.is_some() || present.known.preview().is_some();
         ensure!(
             !was_preview || stack.preview().is_some(),
-            "the preview {} was removed in the meantime; nothing was deployed",
+            "the preview {} was removed while this command was running; nothing was deployed",
             client.name
         );
 
@@ -278,7 +279,8 @@ fn check_version(
     ensure!(
         !version.builds.is_empty()
             || (options.build_arg.is_empty() && options.app.target.is_none()),
-        "--build-arg and --target only apply to builds, and {stack} builds nothing"
+        "--build-arg and --target only apply to builds, and {stack} has no images to build; \
+         remove these options"
     );
 
     ensure!(

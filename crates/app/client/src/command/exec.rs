@@ -30,7 +30,8 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
     {
         if options.new {
             bail!(
-                "--new cannot start the sidecar {} alone; run the command without --new",
+                "--new cannot start the sidecar {} without the service it's attached to; run the \
+                 command without --new",
                 options.pod
             );
         }
@@ -57,7 +58,8 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
     let result = session::until_interrupted(command).await;
     if !has_ended && !options.tty {
         crate::output::note(
-            "disconnected, but the command keeps running; with -it, Ctrl-C stops it",
+            "disconnected, but the command keeps running in the container. Next time, add -it so \
+             that Ctrl-C stops the command",
         );
     }
     result

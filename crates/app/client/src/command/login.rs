@@ -18,9 +18,10 @@ use crate::client::remote::RemoteCluster;
 use crate::client::route::Route;
 use crate::output::{self, text};
 
-const FORWARDING_ADVICE: &str = "If ssh says \"administratively prohibited\", set \
-    `AllowTcpForwarding local` in the server's sshd_config. Or open the API's port, or log in with \
-    the link that `pontoon ui` prints there";
+const FORWARDING_ADVICE: &str = "If ssh says \"administratively prohibited\", the server blocks \
+    SSH tunnels. To allow them, set `AllowTcpForwarding local` in the server's sshd_config. To \
+    connect without a tunnel, open the API port in your firewall. You can also run `pontoon ui` on \
+    the server and log in with the link it prints";
 
 pub(super) async fn run(output: OutputFormat, options: &LoginOptions) -> anyhow::Result<()> {
     // An invitation must not be used up if its credentials cannot be kept.

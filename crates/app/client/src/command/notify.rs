@@ -61,7 +61,8 @@ async fn add(client: &DaemonClient, output: OutputFormat, new: NewChannel) -> an
     let (stdin, is_piped) = (Path::new("-"), new.url.as_deref() == Some("-"));
     ensure!(
         !is_piped || new.token_file.as_deref() != Some(stdin),
-        "only one of the URL and the token can come from standard input"
+        "can't read both the URL and the token from standard input; pass the token in a file \
+         with --token-file"
     );
     let read = |path: &Path| {
         std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))

@@ -21,7 +21,7 @@ impl std::fmt::Display for ManagerTooOld {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(
             "the manager is too old for this command; upgrade it with `pontoon upgrade`, or use \
-             its own version of pontoon",
+             the CLI version that matches the manager",
         )
     }
 }

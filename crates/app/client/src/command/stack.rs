@@ -259,8 +259,9 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
             .find(|deployment| deployment.spec.number == number)
             .with_context(|| format!("deployment {number} not found; {advice}"))?,
         None if !options.exact && has_only_lasting_changes(&history) => bail!(
-            "the last deployment only changed domains or options that a rollback keeps; add \
-             --exact to undo those changes, or --to NUMBER for an earlier version"
+            "the last deployment only changed domains or options, which a rollback doesn't undo \
+             by default; add --exact to undo those changes. To roll back to an earlier version \
+             instead, add --to NUMBER"
         ),
         None => rollback_target(&history, options.exact).with_context(|| {
             format!("{name} has no other successful version to roll back to; {advice}")
@@ -295,8 +296,9 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
     for (name, value) in &present.environment {
         if target.environment.get(name) != Some(value) && !present.variables.contains_key(name) {
             output::note(&format!(
-                "warning: {name} came from a shell, so it is also rolled back; use `pontoon env \
-                 set` to keep a value across rollbacks"
+                "warning: {name} is also rolled back, because its value came from a shell \
+                 environment at deploy time. To keep a value across rollbacks, set it with \
+                 `pontoon env set`"
             ));
         }
     }
@@ -308,7 +310,8 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
     ] {
         if present != target {
             output::note(&format!(
-                "warning: {option} is also rolled back, which affects later deployments too"
+                "warning: {option} is also rolled back. Later deploys will use the rolled-back \
+                 value unless you pass {option} again"
             ));
         }
     }

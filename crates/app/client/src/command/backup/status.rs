@@ -48,7 +48,8 @@ pub(crate) fn summary(backups: &BackupSummary) -> String {
         }
         (false, _) if backups.is_rehearsal => (
             "off in this rehearsal".to_owned(),
-            "; backups need another target, or `pontoon backup rehearsal promote`",
+            "; to turn backups on, set up another target, or first end the drill with `pontoon \
+             backup rehearsal promote`",
         ),
         (false, _) => ("off".to_owned(), "; run `pontoon backup setup` to turn them on"),
     };

@@ -24,8 +24,8 @@ use crate::command::stack::client::{StackClient, new_request};
 use crate::command::stack::plan::{Deployer, accept};
 use crate::output;
 
-const NEEDS_EDIT: &str = "the repository's credentials need a Secret; if you don't have \
-                          permission to create one, ask a user with the edit role";
+const NEEDS_EDIT: &str = "Git credentials are stored in a Secret; if you don't have permission to \
+    create Secrets, ask a user with the edit role";
 
 type SecretData = BTreeMap<String, ByteString>;
 
@@ -130,7 +130,10 @@ impl NextCommit<'_> {
             return Ok(Some(String::new()));
         }
         let plan = self.plan(edit).await.unwrap_or_else(|why| {
-            output::note(&format!("warning: only the leader can check the commit: {why:#}"));
+            output::note(&format!(
+                "warning: could not check the commit in advance, so it will be checked when the \
+                 cluster deploys it: {why:#}"
+            ));
             None
         });
         deployer.show(plan.as_ref().filter(|plan| !plan.harms.is_empty()))?;

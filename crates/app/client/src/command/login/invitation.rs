@@ -104,8 +104,9 @@ impl<'l> Invitation<'l> {
         let connected = self.connect(host_of(&self.url), Trust::system_and(&[])?).await;
         let stream = connected.map_err(|error| {
             anyhow!(
-                "verify {}: {error}; the link is still valid, so try again when `pontoon ingress \
-                 ls` shows the host's certificate, or set $SSL_CERT_FILE to your private CA",
+                "verify {}: {error}; the link is still valid. Try again when `pontoon ingress \
+                 ls` shows a certificate for this host. If you use a private CA, set \
+                 $SSL_CERT_FILE to the CA's certificate file",
                 self.origin
             )
         })?;

@@ -46,8 +46,9 @@ pub(super) async fn run(host: &SshHost, user: &NewUser) -> anyhow::Result<Answer
             bail!("Pontoon is not installed on {destination}; run `pontoon install` there first")
         }
         Some(NEEDS_ROOT) => bail!(
-            "{destination} could not run pontoon with sudo; log in as root, in a terminal if \
-             sudo needs a password, or with an invitation link"
+            "{destination} could not run pontoon with sudo. If sudo needs a password, run this \
+             command in an interactive terminal. Otherwise, log in as root or use an invitation \
+             link"
         ),
         Some(REFUSED) => {
             bail!("Pontoon on {destination} did not add the user, for the reason above")

@@ -64,8 +64,9 @@ pub(super) fn implied_target(
         && first_migration(history, origin).is_some()
     {
         bail!(
-            "the last rollback was to deployment {origin}; add --to {origin} to restore its \
-             data, or use a lower number to roll back further"
+            "the last rollback was to deployment {origin}, so it's unclear which data to \
+             restore; add --to {origin} to restore that deployment's data, or use a lower number \
+             to roll back further"
         );
     }
     Ok(None)

@@ -96,7 +96,7 @@ pub(super) async fn set(
         let version = &mut stack.spec.version;
         let before = version.domains.remove(host);
         let advice = match version.app {
-            Some(_) => "if it came from --host, deploy again with another --host",
+            Some(_) => "if you set the domain with --host, deploy again with another --host",
             None => "if it is in the Compose file, remove it there",
         };
         ensure!(

@@ -111,7 +111,8 @@ pub(super) async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::R
             let was_set = version.variables.remove(name).is_some();
             ensure!(
                 was_set || !version.environment.contains_key(name),
-                "{name} came from a shell; remove it with `pontoon deploy --reset shell`"
+                "{name} came from a shell environment during an earlier deploy. To clear all \
+                 variables that were set that way, run `pontoon deploy --reset shell`"
             );
             ensure!(
                 was_set,
@@ -131,8 +132,8 @@ async fn deploy_variables(
     let builds = deployer.client.get().await?.spec.version.builds;
     if builds.values().any(|built| !built.recipe.is_empty()) {
         output::note(
-            "note: values that are built in, such as VITE_* and NEXT_PUBLIC_*, change only with \
-             the next `pontoon deploy` or commit",
+            "note: this command doesn't rebuild your app. Build-time variables, such as VITE_* \
+             and NEXT_PUBLIC_*, only change with the next `pontoon deploy` or commit",
         );
     }
     deploy_change(deployer, edit).await

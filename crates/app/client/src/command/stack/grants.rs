@@ -38,7 +38,10 @@ pub(super) async fn give(
         return wait::for_commit(client, &stack, output).await;
     }
     if !missing.is_empty() {
-        output::note(&format!("a commit is still waiting for {}", grant::arguments(&missing)));
+        output::note(&format!(
+            "a commit can't be deployed until you also grant {}",
+            grant::arguments(&missing)
+        ));
     }
     print(client, &stack, output)
 }

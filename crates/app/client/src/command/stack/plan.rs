@@ -91,8 +91,10 @@ impl<'d> Deployer<'d> {
             return Ok(());
         }
 
-        let plan = plan
-            .context("there is no plan: the stack has no version yet, or the manager is too old")?;
+        let plan = plan.context(
+            "can't show a plan: either the stack has never been deployed, or the manager is \
+                 too old to create plans",
+        )?;
         plan.warnings.iter().for_each(|text| output::note(&format!("warning: {text}")));
         let result = json!({"namespace": namespace, "stack": name, "plan": plan});
         output::print_result(self.output, &result, &describe(name, plan))

@@ -41,7 +41,7 @@ pub(in crate::command) async fn run(
         // The images were checked against the settings that the stack had then.
         ensure!(
             stack.spec.version == target.stack.spec.version,
-            "{} was changed in the meantime; try again",
+            "{} was changed while this command was running; try again",
             target.name
         );
         stack.spec.version.clone_from(&version.known);

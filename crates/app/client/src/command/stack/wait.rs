@@ -172,7 +172,7 @@ impl<'w> Waiter<'w> {
         loop {
             let stack = self.stack().await?;
             if stack.spec.git.as_ref().is_none_or(|git| git.request != request) {
-                bail!("a newer request has replaced this one");
+                bail!("a newer deploy request for this stack has replaced yours");
             }
             let Some(git) = stack.status.git.clone().filter(|git| git.request == request) else {
                 continue;

@@ -37,8 +37,9 @@ pub(super) async fn verify(
     let ReplicaComparison { differing_bytes: bytes } = result.known;
     ensure!(
         bytes == 0,
-        "the copies of {claim} differ in {}; check the disks, then keep the writer's data with \
-         --repair, or the mirror's with `pontoon volume move`",
+        "the copies of {claim} differ in {}. Check the disks on both nodes first. To keep the \
+         copy that your app is using, run this command with --repair. To keep the mirror copy \
+         instead, run `pontoon volume move`",
         format_size(bytes)
     );
     output::print_result(output, result.document(), &format!("the copies of {claim} are equal"))
