@@ -84,7 +84,7 @@ pub enum VolumeCommand {
     },
     /// Restore a volume from a snapshot, backup or archive, replacing its data
     #[command(
-        after_help = "Examples:\n  pontoon volume restore db-data                 the latest snapshot, on the node that has it\n  pontoon volume restore db-data --node-is-off   if the volume's node is lost\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nYour app stops briefly. The old data is kept on its node for 7 days, as a snapshot\nor in the images of a replicated volume."
+        after_help = "Examples:\n  pontoon volume restore db-data                 the latest snapshot, on the node that has it\n  pontoon volume restore db-data --node-is-off   if the volume's node is lost\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nYour app stops briefly. The old data is kept on its node as a snapshot for 7 days.\nFor a replicated volume, the old disk images are kept instead."
     )]
     Restore {
         /// PersistentVolumeClaim, Docker volume, or host path of a backed-up bind mount. Use
@@ -166,7 +166,7 @@ pub enum VolumeCommand {
     },
     /// Fail over to a copy of a replicated volume that may be missing recent writes
     #[command(
-        after_help = "Examples:\n  pontoon volume promote db-data b --accept-loss\n\nUse this only when the node with the current copy is lost for good, and make sure that it is off.\nIf it returns, its copy is set aside for 7 days."
+        after_help = "Examples:\n  pontoon volume promote db-data b --accept-loss\n\nUse this only if you've permanently lost the node with the up-to-date copy.\nMake sure that node is powered off first.\nIf the lost node comes back, its data is kept for 7 days but isn't used."
     )]
     Promote {
         #[command(flatten)]
