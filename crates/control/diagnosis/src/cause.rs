@@ -71,7 +71,8 @@ impl Cause {
                 "The network will be deleted once nothing is connected to it".to_owned()
             }
             Self::KindInUse => {
-                "The kind will be deleted once all of its objects are gone".to_owned()
+                "This custom resource type will be deleted once all of its objects are gone"
+                    .to_owned()
             }
             Self::Member(name, cause) => format!("{name}: {}", cause.sentence()),
         })
@@ -161,7 +162,9 @@ pub enum ClaimCause {
 impl ClaimCause {
     fn sentence(&self) -> String {
         match self {
-            Self::Lost(why) => format!("The claim has lost its volume{}", because(why)),
+            Self::Lost(why) => {
+                format!("The volume for this PersistentVolumeClaim is missing{}", because(why))
+            }
             Self::AwaitsConsumer => {
                 "The volume will be created when a pod that uses this claim is scheduled".to_owned()
             }
@@ -238,7 +241,9 @@ pub enum CustomCause {
 impl CustomCause {
     fn sentence(&self) -> String {
         match self {
-            Self::Finalizers(names) => format!("Deletion is waiting for the finalizers {names}"),
+            Self::Finalizers(names) => {
+                format!("Deletion is waiting for these cleanup steps (finalizers): {names}")
+            }
             Self::NoStatus => "No operator has reported a status yet".to_owned(),
             Self::Outdated => "Its operator has not acted on the last change yet".to_owned(),
             Self::Condition { reason, parent, message } => {

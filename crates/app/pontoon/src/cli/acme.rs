@@ -13,7 +13,8 @@ const DNS_WAIT_MAX: u32 = 1800;
 /// Commands on the CA that certifies the hosts of Ingresses.
 #[derive(Subcommand)]
 pub(crate) enum AcmeCommand {
-    /// Accept a CA's terms and turn on automatic HTTPS certificates. Replaces all earlier options
+    /// Turn on automatic HTTPS certificates. If you run this again, repeat the options you want to
+    /// keep
     #[command(
         after_help = "Examples:\n  pontoon acme enable                    links to the Let's Encrypt terms\n  pontoon acme enable --accept-terms\n  pontoon acme enable --accept-terms --dns-server ns1.example.com --dns-key-file tsig.key\n  pontoon acme enable --accept-terms --cloudflare-token-file token.txt\n  pontoon acme enable --accept-terms --server https://ca.internal/acme/directory --ca-file root.pem --private-names"
     )]
@@ -46,8 +47,8 @@ pub(crate) struct AcmeOptions {
     /// The CA's ACME directory
     #[arg(long, value_name = "URL", default_value = LETS_ENCRYPT)]
     pub server: String,
-    /// Verify the server with these CA certificates (PEM) instead of the managers' root
-    /// certificates
+    /// PEM file with the CA certificates to trust when connecting to the ACME server. By default,
+    /// managers use their system's root certificates
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Key ID for external account binding (EAB), if the CA requires it
@@ -66,10 +67,12 @@ pub(crate) struct AcmeOptions {
     /// otherwise unlimited]
     #[arg(long, value_name = "ORDERS", value_parser = values::number::<u32>)]
     pub order_limit: Option<u32>,
-    /// Primary DNS server for DNS-01 challenges over RFC 2136. Use this for wildcard certificates
+    /// Your domain's primary DNS server, which must accept dynamic updates (RFC 2136). Use this to
+    /// get wildcard certificates with DNS-01 challenges
     #[arg(long, value_name = "HOST[:PORT]", requires = "dns_key_file", group = "dns")]
     pub dns_server: Option<String>,
-    /// File with the DNS server's TSIG key, from tsig-keygen or keymgr -t, or - for standard input
+    /// File with the TSIG key that authorizes DNS updates, or - for standard input. You can create
+    /// a key with `tsig-keygen` or `keymgr -t`
     #[arg(
         long,
         value_name = "FILE",

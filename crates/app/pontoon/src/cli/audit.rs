@@ -37,14 +37,15 @@ pub(crate) enum AuditLevelName {
     Writes,
     /// Both read and write requests
     Metadata,
-    /// Like metadata, plus the objects sent to the Kubernetes API, except Secrets and ConfigMaps
+    /// Log metadata and the objects sent to the Kubernetes API. The contents of Secrets and
+    /// ConfigMaps are left out
     Request,
 }
 
 /// How writes of users' keys are logged.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AuditKeys {
-    /// Combine frequent writes into one line per minute, client and verb
+    /// Summarize frequent writes once a minute, with one line for each client and type of request
     Count,
     /// Log every write on a separate line
     Each,
@@ -53,7 +54,7 @@ pub(crate) enum AuditKeys {
 /// Options of `audit`.
 #[derive(Args)]
 pub(crate) struct AuditQuery {
-    /// Only requests by this user, or by others who impersonate the user
+    /// Only show requests made as this user, including impersonated requests
     #[arg(long, value_name = "USER")]
     pub user: Option<String>,
     /// Only requests with this verb, such as delete

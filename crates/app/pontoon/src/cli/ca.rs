@@ -6,7 +6,7 @@ use clap::Subcommand;
 /// key that signs the tokens of service accounts.
 #[derive(Subcommand)]
 pub(crate) enum Ca {
-    /// Show the CA and, during a rotation, the nodes that still need the old CA
+    /// Show the cluster's CA and which nodes still need the old CA during a rotation
     #[command(after_help = "Examples:\n  pontoon ca status")]
     Status,
     /// Rotate the CA without downtime. The old CA is trusted until you run --finish
@@ -17,12 +17,12 @@ pub(crate) enum Ca {
         /// Stop trusting the old CA. Kubeconfigs from before the rotation stop working
         #[arg(long)]
         finish: bool,
-        /// Finish even if some nodes still need the old CA. Those nodes must rejoin. With
-        /// --token-key, finish even if pods still have tokens signed by an old key
+        /// Finish the rotation even if the old CA or token key is still in use. Nodes that need the
+        /// old CA will have to rejoin the cluster
         #[arg(long, requires = "finish")]
         force: bool,
-        /// Rotate the signing key for service account tokens instead of the CA. With --finish,
-        /// invalidate tokens signed by old keys
+        /// Rotate the signing key for service account tokens instead of the CA. Existing tokens
+        /// keep working until they expire or you run this again with --finish
         #[arg(long)]
         token_key: bool,
     },

@@ -14,7 +14,7 @@ pub(crate) enum Cert {
         after_help = "Examples:\n  pontoon cert revoke 3f0c       a serial number prefix from `pontoon cert ls`\n  pontoon cert revoke --all      after a backup or a kubeconfig was leaked\n\nManagers replace their certificates automatically. Run `pontoon kubeconfig` for a new admin kubeconfig, or `pontoon user add` for a new user certificate."
     )]
     Revoke {
-        /// Serial numbers, or their first digits
+        /// Serial numbers of the certificates to revoke. The first few digits are enough
         serial: Vec<String>,
         /// Revoke all certificates
         #[arg(long)]

@@ -42,7 +42,8 @@ pub(crate) enum ComposeCommand {
         after_help = "Examples:\n  pontoon compose up\n  pontoon compose up --build\n  pontoon compose -f compose.yaml -f production.yaml -p shop up --detach\n\nThe command lists any fields that the cluster doesn't support."
     )]
     Up {
-        /// Build images for all services with `build`, even if they already exist
+        /// Rebuild the image of every service that has a `build` section, even if the image already
+        /// exists
         #[arg(long)]
         build: bool,
         /// Return when everything is created
@@ -81,7 +82,7 @@ pub(crate) enum ComposeCommand {
         #[arg(long, short)]
         timestamps: bool,
     },
-    /// Print the Kubernetes objects, without a cluster
+    /// Convert the Compose file to Kubernetes manifests. No cluster is needed
     #[command(
         after_help = "Examples:\n  pontoon compose convert > shop.yaml\n  pontoon compose convert | kubectl apply -f -"
     )]
@@ -91,8 +92,8 @@ pub(crate) enum ComposeCommand {
 /// Where services are taken from.
 #[derive(Subcommand)]
 pub(crate) enum ImportSource {
-    /// Import services from Docker Swarm, without changing the Swarm or anything that already
-    /// exists here
+    /// Copy services from Docker Swarm. The Swarm and this cluster's existing objects are not
+    /// changed
     #[command(
         after_help = "Examples:\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --dry-run\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --stack shop --secret shop_password=password.txt"
     )]
@@ -103,7 +104,7 @@ pub(crate) enum ImportSource {
         /// Only import this stack
         #[arg(long, value_name = "NAME")]
         stack: Option<String>,
-        /// Content of a secret, NAME=FILE (repeatable)
+        /// Read a secret's value from a file, as NAME=FILE (repeatable)
         #[arg(long, value_name = "NAME=FILE", value_parser = named_file)]
         secret: Vec<(String, PathBuf)>,
         /// Print what would be created

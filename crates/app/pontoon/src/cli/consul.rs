@@ -55,14 +55,14 @@ pub(crate) enum KvCommand {
     Put {
         /// The key
         key: String,
-        /// The value; @FILE reads a file, - standard input
+        /// Value to store. Use @FILE to read it from a file, or - to read from standard input
         #[arg(default_value = "")]
         value: String,
         /// Check-and-set: write only if the key's ModifyIndex is INDEX. With 0, write only if the
         /// key doesn't exist
         #[arg(long, value_name = "INDEX")]
         cas: Option<u64>,
-        /// Flags, a number stored with the value
+        /// Number to store in the key's Flags field, for your app's own use
         #[arg(long, default_value_t = 0)]
         flags: u64,
     },
@@ -80,7 +80,7 @@ pub(crate) enum KvCommand {
         #[arg(long, value_name = "INDEX")]
         cas: Option<u64>,
     },
-    /// List keys up to the next separator after the prefix
+    /// List the keys directly under a prefix, like files in a directory
     #[command(
         after_help = "Examples:\n  pontoon kv ls\n  pontoon kv ls app/\n  pontoon kv ls --separator \"\" app/     all keys below app/"
     )]
@@ -110,13 +110,13 @@ pub(crate) enum KvCommand {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Import the keys of an export
+    /// Import keys from an exported JSON file
     #[command(
         after_help = "Examples:\n  pontoon kv import app.json\n  consul kv export | pontoon kv import -"
     )]
     Import {
-        /// File from `pontoon kv export` or `consul kv export`, also as @FILE, or - for standard
-        /// input
+        /// File from `pontoon kv export` or `consul kv export`. Pass FILE or @FILE, or use - for
+        /// standard input
         file: String,
     },
 }
@@ -132,8 +132,8 @@ pub(crate) enum Acl {
         /// Policy for requests that no rule matches
         #[arg(long, value_enum, default_value_t, value_name = "WORD")]
         default_policy: DefaultPolicyName,
-        /// File with the secret (a UUID) for an initial management token, or - for standard input
-        /// [default: `consul acl bootstrap` creates the first token]
+        /// File with a UUID to use as the first management token, or - for standard input. If you
+        /// omit this, create the token with `consul acl bootstrap`
         #[arg(long, value_name = "FILE")]
         initial_management: Option<PathBuf>,
     },
@@ -148,7 +148,7 @@ pub(crate) enum DefaultPolicyName {
     /// Deny all requests
     #[default]
     Deny,
-    /// Allow all requests except those on ACLs
+    /// Allow everything except managing ACLs
     Allow,
 }
 
@@ -160,10 +160,10 @@ pub(crate) struct LockOptions {
     /// Seconds to wait for the lock [default: no limit]
     #[arg(long, value_name = "SECONDS")]
     pub timeout: Option<u64>,
-    /// Number of concurrent holders (semaphore); must be the same for all
+    /// Number of clients that can hold the lock at once. All clients must use the same number
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub holders: u32,
-    /// Prefix of the lock's key, PREFIX/.lock, as with `consul lock`
+    /// Key prefix for the lock. The lock is stored at PREFIX/.lock, as with `consul lock`
     pub prefix: String,
     /// Command to run while the lock is held; it is not run by a shell
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]

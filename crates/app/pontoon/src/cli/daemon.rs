@@ -31,13 +31,13 @@ pub(crate) struct DaemonOptions {
     /// address, or the default route's address]
     #[arg(long, env = "PONTOON_ADVERTISE_ADDR", hide_env_values = true, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Bind the cluster ports (2377, 4789, 6443, 6444, 7946, 10250) to this address only, and
-    /// advertise it. Sites and published ports still listen on all addresses [default: all
-    /// addresses]
+    /// Listen for cluster traffic only on this address, and tell other nodes to use it. This
+    /// applies to ports 2377, 4789, 6443, 6444, 7946 and 10250. Sites and published ports still
+    /// listen on all addresses [default: all addresses]
     #[arg(long, env = "PONTOON_LISTEN_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = listen_address)]
     pub listen_addr: Option<Ipv4Addr>,
-    /// Public address for load balancers and Ingresses. Behind NAT, it doesn't have to be on an
-    /// interface [default: the advertised address]
+    /// Public address for load balancers and Ingresses. If this server is behind NAT, you can use
+    /// its external IP address [default: the advertised address]
     #[arg(long, env = "PONTOON_PUBLIC_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = public_address)]
     pub public_addr: Option<Ipv4Addr>,
     #[command(flatten)]
@@ -56,8 +56,8 @@ pub(crate) struct DaemonOptions {
     /// Parent of all cgroups that this daemon creates
     #[arg(long, default_value = "pontoon", value_name = "PATH", value_parser = cgroup_path)]
     pub cgroup_parent: String,
-    /// Directory that CSI drivers and device plugins see as /var/lib/kubelet [default: that path,
-    /// or `kubelet` inside a custom --data-dir]
+    /// Host directory to mount as /var/lib/kubelet in storage (CSI) drivers and device plugins
+    /// [default: /var/lib/kubelet, or `kubelet` inside a custom --data-dir]
     #[arg(long, env = "PONTOON_KUBELET_DIR", hide_env_values = true, value_name = "DIR")]
     pub kubelet_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -71,12 +71,12 @@ pub(crate) struct DaemonOptions {
     /// Maximum number of pods on this node
     #[arg(long, env = "PONTOON_MAX_PODS", hide_env_values = true, default_value_t = DEFAULT_MAX_PODS, value_name = "PODS", value_parser = max_pods)]
     pub max_pods: u32,
-    /// Maximum number of processes and threads in a pod, as kubelet's podPidsLimit; -1 disables the
-    /// limit
+    /// Maximum number of processes and threads in a pod, or -1 for no limit. Equivalent to
+    /// kubelet's podPidsLimit
     #[arg(long, env = "PONTOON_POD_PIDS_LIMIT", hide_env_values = true, default_value_t = i64::from(DEFAULT_POD_PIDS_LIMIT), value_name = "PIDS", allow_negative_numbers = true, value_parser = pids_limit)]
     pub pod_pids_limit: i64,
-    /// Give containers writable copies of ConfigMap, Secret, downward API and projected volumes,
-    /// which are made when the pod starts and not updated
+    /// Make ConfigMap, Secret, downward API and projected volumes writable. The files are copied
+    /// when a pod starts, so the pod won't see later updates
     #[arg(long, env = "PONTOON_WRITABLE_CONFIG_VOLUMES", hide_env_values = true)]
     pub writable_config_volumes: bool,
     /// Erase deleted volumes immediately, instead of keeping them for 7 days
@@ -85,18 +85,18 @@ pub(crate) struct DaemonOptions {
     /// Run containers without an AppArmor profile
     #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
     pub no_apparmor: bool,
-    /// Attach `docker run` containers to the pod network instead of the node's default bridge, and
-    /// store new bridge networks in the cluster
+    /// Connect `docker run` containers to the cluster's pod network instead of this node's default
+    /// bridge. New bridge networks are also stored in the cluster
     #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
     pub docker_pod_network: bool,
-    /// Publish the host ports of Docker's containers and tasks only on IPv4
+    /// Use only IPv4 for host ports published by Docker containers and Swarm tasks
     #[arg(long, env = "PONTOON_NO_IPV6_PORTS", hide_env_values = true)]
     pub no_ipv6_ports: bool,
     /// Link /var/run/docker.sock to this node's Docker API, unless Docker has a socket there
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,
-    /// Group with access to the Docker socket, which is equivalent to root: a name, a number, or
-    /// `none`. Defaults to `docker` if that group exists
+    /// Name or ID of the group that can use the Docker socket, or `none`. Members of this group
+    /// effectively have root access. Defaults to `docker` if that group exists
     #[arg(long, value_name = "GROUP", env = "PONTOON_DOCKER_GROUP", hide_env_values = true)]
     pub docker_group: Option<String>,
     /// Don't move running pods when a node joins or comes back. Set it on all managers
@@ -111,7 +111,7 @@ pub(crate) struct DaemonOptions {
     pub bypass_proxy: bool,
     #[command(flatten)]
     pub forwarding: ForwardingOptions,
-    /// Seconds that pods have to stop when this server shuts down, before they are killed
+    /// Seconds to wait for pods to stop when this server shuts down. Remaining pods are then killed
     #[arg(long, env = "PONTOON_SHUTDOWN_GRACE_PERIOD", hide_env_values = true, default_value_t = DEFAULT_SHUTDOWN_GRACE_SECONDS, value_name = "SECONDS", value_parser = seconds)]
     pub shutdown_grace_period: u32,
     #[command(flatten)]
@@ -127,8 +127,8 @@ pub(crate) struct DaemonOptions {
     pub etcd: EtcdPort,
     #[command(flatten)]
     pub page: PagePort,
-    /// Listen address of Consul's API, which is plain HTTP without authentication unless ACLs are
-    /// enabled
+    /// Address for the Consul API to listen on. The API uses plain HTTP, and only requires
+    /// authentication if you enable ACLs
     #[arg(
         long,
         env = "PONTOON_CLIENT_ADDR",
@@ -140,7 +140,8 @@ pub(crate) struct DaemonOptions {
     /// Port of Consul's API; 0 disables it
     #[arg(long, env = "PONTOON_CONSUL_PORT", hide_env_values = true, default_value_t = CONSUL_PORT, value_name = "PORT")]
     pub consul_port: u16,
-    /// UDP and TCP port of Consul's DNS at the same address; 0 disables it
+    /// Port for Consul DNS (UDP and TCP), or 0 to disable it. Consul DNS listens on the same
+    /// address as the Consul API
     #[arg(long, env = "PONTOON_CONSUL_DNS_PORT", hide_env_values = true, default_value_t = CONSUL_DNS_PORT, value_name = "PORT")]
     pub consul_dns_port: u16,
     /// Directory with Consul service and check definitions (*.json, *.hcl); checks may run scripts
@@ -212,10 +213,12 @@ pub(crate) struct Registries {
         value_name = "HOST:PORT"
     )]
     pub insecure_registry: Vec<String>,
-    /// Mirror to try before Docker Hub, or before REGISTRY (repeatable)
+    /// Registry mirror to try first when pulling images. Applies to Docker Hub unless you specify
+    /// REGISTRY (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<pontoon_config::registries::RegistryMirror>,
-    /// Registry for image names without one, HOST[:PORT][/PATH] [default: Docker Hub]
+    /// Registry to use when an image name doesn't include a registry, as HOST[:PORT][/PATH]
+    /// [default: Docker Hub]
     #[arg(long, value_name = "HOST")]
     pub default_registry: Option<String>,
     /// PEM file with certificates of registries or their CAs (repeatable)
@@ -235,7 +238,8 @@ pub(crate) struct InitOptions {
     /// Range of service addresses
     #[arg(long, default_value = SERVICE_CIDR, value_name = "CIDR", value_parser = service_range)]
     pub service_cidr: String,
-    /// Recover from permanently losing the other managers, using this manager's local state
+    /// Recover the cluster from this manager's data. Use this if the other managers are permanently
+    /// lost
     #[arg(long, requires = "yes", conflicts_with_all = ["advertise_addr", "cluster_cidr", "service_cidr"])]
     pub force_new_cluster: bool,
     /// Confirm that the other managers are removed and must never be started again
@@ -259,8 +263,9 @@ pub(crate) struct JoinOptions {
     /// Address to advertise to other nodes [default: the address used to reach the manager]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Leave the current cluster once this node is admitted. Former managers need this after a
-    /// restore. Volumes are kept, and the old state is moved aside
+    /// Join even if this node is already in a cluster, for example to rejoin a former manager after
+    /// a restore. The node leaves its old cluster only after it is accepted, and keeps its volumes
+    /// and a copy of its old state
     #[arg(long, requires = "secret")]
     pub force: bool,
     #[command(flatten)]
@@ -270,8 +275,8 @@ pub(crate) struct JoinOptions {
 /// The trial of the network that precedes a join.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct TrialOptions {
-    /// Join without testing connections to other nodes, even if a local network overlaps the
-    /// cluster's address ranges
+    /// Skip the checks for unreachable nodes and for local networks that overlap the cluster's
+    /// address ranges
     #[arg(long, env = pontoon_join::trial::SKIP_VARIABLE, hide_env_values = true)]
     pub skip_network_check: bool,
 }
@@ -279,7 +284,7 @@ pub(crate) struct TrialOptions {
 /// Options of `doctor`.
 #[derive(Args, Clone)]
 pub(crate) struct DoctorOptions {
-    /// Also test connectivity with this manager's cluster, without joining it
+    /// Address of a manager. Tests whether this server can reach that cluster, without joining it
     #[arg(long, value_name = "[TOKEN@]HOST[:PORT]", value_parser = join_target)]
     pub join: Option<(Option<String>, String)>,
     /// File with the token for --join, or - for standard input

@@ -5,10 +5,11 @@ use clap::Args;
 /// The listener of the etcd API on managers.
 #[derive(Args, Clone)]
 pub(crate) struct EtcdPort {
-    /// Listen address of etcd's API, if this node is a manager; the default port is 2379
+    /// Address for the etcd API to listen on (managers only). The default port is 2379
     #[arg(long, env = "PONTOON_ETCD_LISTEN", hide_env_values = true, value_name = "ADDR[:PORT]")]
     pub etcd_listen: Option<String>,
-    /// Serve etcd's API without TLS to local root processes; needs a loopback address
+    /// Let root processes on this server use the etcd API without TLS. --etcd-listen must be a
+    /// loopback address, such as 127.0.0.1
     #[arg(long, env = "PONTOON_ETCD_INSECURE", hide_env_values = true, requires = "etcd_listen")]
     pub etcd_insecure: bool,
     /// Serve etcd's API without TLS to all local users, which gives them root access to all nodes
@@ -19,8 +20,8 @@ pub(crate) struct EtcdPort {
         requires = "etcd_insecure"
     )]
     pub etcd_insecure_any_user: bool,
-    /// Use lease reads in etcd's API instead of quorum reads: faster, but stale for up to half a
-    /// second after the leader's machine was suspended
+    /// Speed up etcd reads by not confirming each read with a majority of managers. If the leader's
+    /// machine is suspended and resumes, reads may return stale data for up to half a second
     #[arg(
         long,
         env = "PONTOON_ETCD_LEASE_READS",

@@ -6,8 +6,8 @@ use pontoon_config::{Ipv4Net, parse_network};
 /// Connections that the packet filter allows in addition.
 #[derive(Args, Clone, Default)]
 pub(crate) struct ForwardingOptions {
-    /// Forward connections from this external network, such as a VPN or Docker network, to pods,
-    /// services and the host's other networks. Use 0.0.0.0/0 to allow all (repeatable)
+    /// Let an external network connect to pods, services and this host's other networks. This is
+    /// useful for a VPN or a Docker network. Use 0.0.0.0/0 to allow all (repeatable)
     #[arg(long, env = "PONTOON_FORWARD_FROM", hide_env_values = true, value_delimiter = ',', value_name = "CIDR", value_parser = parse_network)]
     pub forward_from: Vec<Ipv4Net>,
     /// Allow pods to reach the cloud metadata service, such as 169.254.169.254, and allow probes to
@@ -18,8 +18,8 @@ pub(crate) struct ForwardingOptions {
     /// impersonate each other
     #[arg(long, env = "PONTOON_ALLOW_SPOOFING", hide_env_values = true)]
     pub allow_spoofing: bool,
-    /// Allow pods to send to the overlay's UDP port in this external network, which must not
-    /// include any node address (repeatable)
+    /// Allow pods to send VXLAN traffic (UDP port 4789 by default) to this external network. The
+    /// network must not include any of your nodes (repeatable)
     #[arg(long, env = "PONTOON_ALLOW_VXLAN_TO", hide_env_values = true, value_delimiter = ',', value_name = "CIDR", value_parser = parse_network)]
     pub allow_vxlan_to: Vec<Ipv4Net>,
 }

@@ -36,7 +36,8 @@ pub(crate) enum ImageCommand {
         /// Image name
         #[arg(value_parser = image)]
         source: String,
-        /// New name. If another image has this name, the name is reassigned
+        /// New name for the image. If the name is already in use, it will point to this image
+        /// instead
         #[arg(value_parser = image)]
         target: String,
     },
@@ -50,13 +51,14 @@ pub(crate) enum ImageCommand {
         /// Image name
         #[arg(value_parser = image)]
         reference: String,
-        /// Program or argument of the entrypoint (repeatable)
+        /// Entrypoint for the image. Repeat this option to add arguments
         #[arg(long, value_name = "WORD", allow_hyphen_values = true)]
         entrypoint: Vec<String>,
-        /// One argument of the default command, which follows the entrypoint (repeatable)
+        /// Default command, like CMD in a Dockerfile. Repeat this option for each argument
         #[arg(long, value_name = "WORD", allow_hyphen_values = true)]
         cmd: Vec<String>,
-        /// User that containers run as; `runAsNonRoot` needs a number [default: root]
+        /// User to run containers as. Use a numeric ID if your pods set `runAsNonRoot` [default:
+        /// root]
         #[arg(long, value_name = "USER[:GROUP]")]
         user: Option<String>,
         /// Environment variable, NAME=VALUE (repeatable)
@@ -66,7 +68,8 @@ pub(crate) enum ImageCommand {
         #[arg(long, value_name = "DIR")]
         workdir: Option<String>,
     },
-    /// Pull an image from its registry; on a manager, this replaces a loaded image of that name
+    /// Pull an image from its registry. On a manager, this replaces any image you loaded under the
+    /// same name
     #[command(
         after_help = "Examples:\n  pontoon image pull nginx\n  pontoon image pull registry.example:5000/web:1\n  pontoon image pull registry.example:5000/web:1 --username me --password-stdin < password"
     )]
@@ -80,7 +83,8 @@ pub(crate) enum ImageCommand {
         #[arg(long, requires = "username")]
         password_stdin: bool,
     },
-    /// Remove an image from this node; on a manager, a loaded image is removed from all nodes
+    /// Remove an image from this node. On a manager, images added with `image load` are removed
+    /// from all nodes
     #[command(after_help = "Examples:\n  pontoon image rm web:1")]
     Rm {
         /// Image name

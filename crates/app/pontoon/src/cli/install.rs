@@ -11,8 +11,8 @@ use super::UpOptions;
 pub(crate) struct Install {
     #[command(flatten)]
     pub up: UpOptions,
-    /// Installation prefix of the binary, manual page and shell completion [default: the current
-    /// one, or /usr/local]
+    /// Where to install the binary, man page and shell completions [default: the existing
+    /// installation's prefix, or /usr/local]
     #[arg(long, value_name = "DIR")]
     pub prefix: Option<PathBuf>,
     /// Only write the files, without enabling or starting the service
@@ -22,7 +22,8 @@ pub(crate) struct Install {
     /// join` or `docker swarm`
     #[arg(long, conflicts_with_all = ["join", "cluster_cidr", "service_cidr"])]
     pub no_cluster: bool,
-    /// Alternative root directory, for packages and images; implies --no-start
+    /// Install under this directory instead of /, for example to build a package or disk image.
+    /// Implies --no-start
     #[arg(long, value_name = "DIR", conflicts_with = "join")]
     pub root: Option<PathBuf>,
 }
@@ -50,7 +51,7 @@ pub(crate) struct Upgrade {
     /// Roll back to the version before the last `upgrade` or `install`
     #[arg(long, conflicts_with = "files")]
     pub rollback: bool,
-    /// Rolling upgrade of all nodes, managers first (on a manager)
+    /// Upgrade all nodes one at a time, starting with the managers. Run this on a manager
     #[arg(long)]
     pub all: bool,
 }

@@ -32,7 +32,10 @@ pub(crate) enum MachineCommand {
     Env(MachineEnvironment),
     /// Run a command or open a shell on a machine. Local machines use the current directory
     #[command(
-        after_help = "Examples:\n  pontoon machine ssh a -- pontoon status\n  pontoon machine ssh a -- docker swarm join --token SWMTKN-1-… 10.213.0.2:2377\n  pontoon machine ssh a 'df -h | grep data'\n\nA single argument with spaces runs as an `sh` script. `docker` uses the machine's own API."
+        after_help = "Examples:\n  pontoon machine ssh a -- pontoon status\n  pontoon machine ssh a -- \
+             docker swarm join --token SWMTKN-1-… 10.213.0.2:2377\n  pontoon machine ssh a 'df -h \
+             | grep data'\n\nIf you quote the whole command, it runs in `sh`, so you can use \
+             pipes. Any `docker` commands connect to that machine's Docker API."
     )]
     Ssh {
         /// Machine name
@@ -134,15 +137,17 @@ pub(crate) enum HelloCommand {
         #[arg(long, default_value_t = 10_000, value_name = "MS", value_parser = number::<u64>)]
         timeout_ms: u64,
     },
-    /// Keep lists of JSON values in a directory and serve them over HTTP, as a small database
+    /// Run a small demo database that stores JSON lists and serves them over HTTP
     #[command(
-        after_help = "Examples:\n  pontoon hello store /data\n\n`POST /LIST` appends the value in the body, `GET /LIST` returns all, and `DELETE /LIST` removes and returns the first. The list `starts` has the name of the pod for each start."
+        after_help = "Examples:\n  pontoon hello store /data\n\n`POST /LIST` appends the value in the \
+             body, `GET /LIST` returns all values, and `DELETE /LIST` removes and returns the \
+             first value. Each time the store starts, it adds its pod name to the `starts` list."
     )]
     Store {
-        /// The directory; only one store can use it at a time
+        /// Data directory. Only one store can use it at a time
         dir: PathBuf,
-        /// Lock file shared by stores in any directory. If it's already locked, the store adds its
-        /// pod name to FILE.refused and exits
+        /// Lock file that prevents two stores from running at once, even in different directories.
+        /// The second store adds its pod name to FILE.refused and exits
         #[arg(long, value_name = "FILE")]
         witness: Option<PathBuf>,
     },
@@ -152,7 +157,7 @@ pub(crate) enum HelloCommand {
         /// URL of the store, http://HOST[:PORT]
         url: String,
     },
-    /// Resolve a name as pods do and print its addresses
+    /// Look up a hostname the way a pod would, and print its IP addresses
     #[command(after_help = "Examples:\n  pontoon hello resolve hello.default")]
     Resolve {
         /// The name

@@ -120,7 +120,7 @@ pub(crate) struct MachineRemoval {
     /// Remove a server even if it doesn't respond or the cluster won't let it leave
     #[arg(long, short)]
     pub force: bool,
-    /// Also uninstall Pontoon from a server, with its data
+    /// Also uninstall Pontoon from the server and delete its data
     #[arg(long)]
     pub purge: bool,
 }

@@ -19,14 +19,15 @@ pub(crate) struct UiOptions {
     /// Sign in with the view role, plus read access to nodes and volumes
     #[arg(long, conflicts_with = "user")]
     pub read_only: bool,
-    /// Fixed session length, up to 365d [default: expires after 12h of inactivity, or 30d at most]
+    /// How long you stay signed in, up to 365d. By default, sessions last up to 30d and end after
+    /// 12h of inactivity
     #[arg(long = "for", value_name = "TIME", value_parser = values::time_to_live)]
     pub lifetime: Option<u32>,
     /// How long the link is valid, up to 7d. Useful for invitations [default: 5m]
     #[arg(long, value_name = "TIME", value_parser = values::time_to_live)]
     pub valid: Option<u32>,
-    /// Server to use in the link: a manager name, or another dashboard address such as a tunnel
-    /// [default: the published domain, or this manager]
+    /// Manager name or address that the sign-in link points to, such as the address of an SSH
+    /// tunnel [default: the published domain, or this manager]
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
     /// Publish the dashboard on this domain through the Ingress, and use the domain in new links
@@ -35,7 +36,7 @@ pub(crate) struct UiOptions {
     /// Stop publishing the dashboard, and end all sessions
     #[arg(long, conflicts_with_all = LINK_OPTIONS)]
     pub no_host: bool,
-    /// End all sessions, and revoke all link-based logins and unused links
+    /// Sign out everyone who signed in with a link, and revoke all unused links
     #[arg(long, conflicts_with_all = LINK_OPTIONS, conflicts_with = "no_host")]
     pub sign_out_all: bool,
 }

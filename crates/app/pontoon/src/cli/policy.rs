@@ -16,11 +16,13 @@ pub(crate) enum PolicyCommand {
 /// Options of `policy explain`.
 #[derive(Args)]
 pub(crate) struct PolicyQuestion {
-    /// The client: [NAMESPACE/]NAME of a pod, service or application, or an IPv4 address
+    /// Source of the connection. Use an IPv4 address, or the [NAMESPACE/]NAME of a pod, service or
+    /// app
     pub client: String,
-    /// The server, in the same format as the client, or `dns` for cluster DNS
+    /// Destination of the connection: a pod, service, app or IPv4 address. Use `dns` for the
+    /// cluster's DNS server
     pub server: String,
-    /// Port on the server's pod, not the Service port
+    /// Port that the destination pod listens on, which may differ from its Service's port
     #[arg(long, short, value_name = "PORT[/tcp|/udp|/sctp]", value_parser = port)]
     pub port: (u16, PortProtocol),
     /// Namespace for pod names that don't include a namespace
@@ -32,5 +34,8 @@ fn port(text: &str) -> Result<(u16, PortProtocol), &'static str> {
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let number = number.parse().ok().filter(|number| *number != 0);
     let port = number.zip(PortProtocol::parse(Some(&protocol.to_ascii_uppercase())));
-    port.ok_or("write a number from 1 to 65535 and perhaps a protocol, as in 5432 or 53/udp")
+    port.ok_or(
+        "expected a port number from 1 to 65535 with an optional protocol, such as 5432 or \
+         53/udp",
+    )
 }

@@ -8,7 +8,7 @@ pub(crate) enum SecretsKeyCommand {
     /// Show the keys and how many Secrets each of them encrypts
     #[command(after_help = "Examples:\n  pontoon secrets-key status")]
     Status,
-    /// Create a key and encrypt all Secrets with it; the first key enables encryption
+    /// Encrypt all Secrets with a new key. This turns encryption on if it is off
     #[command(
         after_help = "Examples:\n  pontoon secrets-key rotate\n  cp /var/lib/pontoon/secrets.keys /safe/place/        a backup cannot be restored completely without this file"
     )]
@@ -21,9 +21,9 @@ pub(crate) enum SecretsKeyCommand {
         after_help = "Examples:\n  pontoon secrets-key rm 3f0c                       a key prefix from `pontoon secrets-key status`\n  pontoon secrets-key rm 3f0c --delete-secrets      if the key is lost"
     )]
     Rm {
-        /// The key, or its first digits
+        /// ID of the key to remove. The first few digits are enough
         key: String,
-        /// Delete the Secrets that need the key, if no manager has it any more
+        /// If the key is lost on all managers, delete the Secrets that were encrypted with it
         #[arg(long)]
         delete_secrets: bool,
     },

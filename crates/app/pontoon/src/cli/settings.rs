@@ -14,7 +14,7 @@ pub(crate) enum SettingsCommand {
         after_help = "Examples:\n  pontoon settings set failover-delay=10s snapshot-retention=10\n  pontoon settings set encryption=true    tests the tunnel first"
     )]
     Set {
-        /// The settings with their new values
+        /// Settings to change, as NAME=VALUE
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = assignment)]
         settings: Vec<(Setting, String)>,
         /// Turn on encryption without testing the tunnel first

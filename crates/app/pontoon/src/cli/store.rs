@@ -14,7 +14,7 @@ pub(crate) enum StoreCommand {
         after_help = "Examples:\n  pontoon store snapshot save /backup/pontoon.snap\n  pontoon store snapshot status /backup/pontoon.snap\n  pontoon store snapshot restore /backup/pontoon.snap --node-name a"
     )]
     Snapshot(SnapshotCommand),
-    /// Verify the checksums of all managers' files, and compare the hashes of their states
+    /// Check that the cluster state is undamaged and identical on all managers
     #[command(
         after_help = "Examples:\n  pontoon store verify              all managers, while they run\n  pontoon store verify --offline    this node's files in --data-dir, while its daemon is stopped"
     )]
@@ -40,7 +40,7 @@ pub(crate) enum SnapshotCommand {
         /// Snapshot from `pontoon store snapshot save`, or from `etcdctl snapshot save` on Pontoon
         file: PathBuf,
     },
-    /// Create a manager's data directory from a snapshot; it becomes the only manager
+    /// Restore the cluster state from a snapshot, with this node as the only manager
     #[command(
         after_help = "Examples:\n  pontoon store snapshot restore /backup/pontoon.snap --node-name a --data-dir /var/lib/pontoon\n  pontoon daemon --node-name a"
     )]
@@ -50,7 +50,8 @@ pub(crate) enum SnapshotCommand {
         /// Manager name [default: the hostname]
         #[arg(long, env = "PONTOON_NODE_NAME", hide_env_values = true, value_name = "NAME", value_parser = super::values::node_name)]
         node_name: Option<String>,
-        /// Manager address [default: the address for this node name in the snapshot]
+        /// Address of the restored manager [default: the address this node had when the snapshot
+        /// was taken]
         #[arg(long, value_name = "ADDR")]
         advertise_addr: Option<IpAddr>,
         /// A manager's secrets.keys file, for encrypted Secrets [default: secrets.keys in the data
@@ -60,7 +61,8 @@ pub(crate) enum SnapshotCommand {
         /// Delete the Secrets whose key is lost
         #[arg(long)]
         delete_secrets: bool,
-        /// Move the existing state in the data directory aside. Volumes and images are kept
+        /// Restore even if the data directory already contains cluster state. Volumes, images and a
+        /// copy of the old state are kept
         #[arg(long)]
         replace: bool,
     },

@@ -9,7 +9,12 @@ use clap::{Args, Subcommand};
 pub(crate) enum UserCommand {
     /// Add a user with a role, and print their kubeconfig
     #[command(
-        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve --role edit --namespace shop --file eve.yaml\n  pontoon user add eve --group devs --role view\n\nThe roles are ClusterRoles: `kubectl get clusterroles` lists them. Among the default roles, view reads applications, edit also changes them and reads Secrets, admin also gives others permissions, and cluster-admin can do everything."
+        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve \
+             --role edit --namespace shop --file eve.yaml\n  pontoon user add eve --group devs \
+             --role view\n\nUse the `view` role for read-only access to apps, or `edit` to also \
+             change apps and read Secrets. The `admin` role can also grant permissions, and \
+             `cluster-admin` can do everything. To list all roles, run `kubectl get \
+             clusterroles`."
     )]
     Add(NewUserOptions),
     /// List the users with their roles
@@ -37,8 +42,7 @@ pub(crate) struct NewUserOptions {
     /// Group to add the user to. Groups can have their own roles
     #[arg(long)]
     pub group: Option<String>,
-    /// Server for the current context: a manager name, or another API address such as a load
-    /// balancer
+    /// Manager name or address that the kubeconfig connects to, such as a load balancer's address
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
     /// Write the kubeconfig to a file that only you can read, overwriting any existing file

@@ -15,8 +15,8 @@ pub(super) fn listen_address(text: &str) -> Result<Ipv4Addr, String> {
     match text.parse::<Ipv4Addr>() {
         Ok(address) if address.is_unspecified() => Ok(address),
         Ok(address) if address.is_loopback() => Err(format!(
-            "pods and other nodes cannot reach the API at {address}; give a private address of this \
-             server, or close the ports in its firewall"
+            "pods and other nodes cannot reach the API at {address}; to keep the API private, \
+             use this server's private address or close the ports in your firewall"
         )),
         _ => public_address(text),
     }
@@ -116,8 +116,8 @@ pub(super) fn unix_socket(text: &str) -> Result<PathBuf, String> {
         return Ok(path.into());
     }
     Err(format!(
-        "{text:?} is not of the form unix:///PATH; for another server, `ssh -L /tmp/swarm.sock:/var/run/docker.sock \
-         HOST` makes its socket available as unix:///tmp/swarm.sock"
+        "{text:?} is not of the form unix:///PATH; to reach a remote server, run `ssh -L \
+         /tmp/swarm.sock:/var/run/docker.sock HOST` and then use unix:///tmp/swarm.sock"
     ))
 }
 
@@ -170,7 +170,8 @@ pub(super) fn node_label(text: &str) -> Result<(String, String), String> {
     }
     if !pontoon_cluster::node_labels::is_allowed(&key) {
         return Err(format!(
-            "a node cannot give itself the label {key}; once it has joined: kubectl label node NAME {text}"
+            "a node cannot give itself the label {key}; join the cluster first, then run \
+             `kubectl label node NAME {text}`"
         ));
     }
     Ok((key, value))

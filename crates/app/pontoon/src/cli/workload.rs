@@ -68,8 +68,8 @@ pub(crate) struct RunOptions {
 /// Whether and how long `run` waits until the application works.
 #[derive(Args, Default)]
 pub(crate) struct WaitOptions {
-    /// Wait until the app and its site are working, or fail with the cause. This is the default on
-    /// a terminal
+    /// Wait until the app and its site are working, and show the reason if they fail. This is the
+    /// default on a terminal
     #[arg(long)]
     pub wait: bool,
     /// Return as soon as a container has started. This is the default without a terminal
@@ -92,8 +92,7 @@ pub(crate) enum ServiceCommand {
     /// List the services
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon service ls")]
     Ls(NamespaceOptions),
-    /// Remove a service from a stack, or remove a standalone app's Deployment, Service and own
-    /// Ingress
+    /// Remove a stack's service or a standalone app, including the Ingress created for the app
     #[command(after_help = "Examples:\n  pontoon service rm shop_worker hello")]
     Rm {
         /// Names of the services or applications

@@ -68,7 +68,10 @@ async fn enable(
             false => terms_of_service(&config).await?,
         };
         let Some(terms) = terms else {
-            bail!("{server} has no terms of service; add --accept-terms to use it")
+            bail!(
+                "{server} has no terms of service, but you still need --accept-terms to confirm \
+                 that you want to use this CA"
+            )
         };
         bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
     }
@@ -180,12 +183,18 @@ async fn wait_for_account(client: &DaemonClient, config: &Config) -> anyhow::Res
             match stored.filter(|stored| stored.accepted_at == config.accepted_at) {
                 Some(stored) if stored.trial.is_none() => return Ok(()),
                 Some(_) => {}
-                None => bail!("the CA rejected the options, or another command replaced them"),
+                None => bail!(
+                    "your certificate settings are not in effect: either the CA rejected them, \
+                     or another command changed them at the same time"
+                ),
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    bail!("the leader has not registered the account; all managers must have this version")
+    bail!(
+        "the cluster has not registered an account with the CA; check that all managers run this \
+         version of Pontoon"
+    )
 }
 
 /// Goes back to the former configuration, unless the leader has done that already.
@@ -237,7 +246,10 @@ async fn retry(
         }
     }
     let message = match (&host, retried.is_empty()) {
-        (Some(host), true) => bail!("no order of {host} has failed; see `pontoon acme status`"),
+        (Some(host), true) => bail!(
+            "there is nothing to retry, because no order of {host} has failed; see `pontoon acme \
+             status`"
+        ),
         (None, true) => "No order has failed.".to_owned(),
         (_, false) => format!("Trying again: {}", retried.join(", ")),
     };

@@ -100,8 +100,8 @@ pub(super) async fn run(
         Err(Failure::Other(cause)) => {
             let (name, option) = (&options.name, namespace_option(&options));
             bail!(
-                "{name} does not work: {cause}\nThe cluster keeps trying; `pontoon service rm \
-                 {name}{option}` removes {name}."
+                "{name} does not work: {cause}\nThe cluster keeps trying to start the app. Run \
+                 `pontoon service rm {name}{option}` to remove {name}."
             );
         }
     }
@@ -147,7 +147,8 @@ fn check_name(options: &RunOptions) -> anyhow::Result<()> {
     let check = if ports(options).is_empty() { dns_label } else { dns_label_1035 };
     ensure!(
         check(name).is_empty(),
-        "invalid name {name:?}: use up to {LABEL_MAX} of a-z, 0-9 and '-', beginning with a letter and not ending with '-'"
+        "invalid name {name:?}: use up to {LABEL_MAX} lowercase letters, digits and hyphens. The \
+         name must start with a letter and can't end with a hyphen"
     );
     Ok(())
 }
@@ -159,16 +160,17 @@ fn exists(options: &RunOptions, existing: &Value) -> anyhow::Error {
     if let Some(old) = container["image"].as_str().filter(|old| *old != options.image) {
         let (container, new) = (output::text(&container["name"]), &options.image);
         return anyhow!(
-            "deployment {name:?} already exists, with the image {old}; `kubectl set image \
-             deployment/{name}{option} {container}={new}` changes the image, `pontoon service rm \
-             {name}{option}` removes the application"
+            "deployment {name:?} already exists, with the image {old}. To change the image, run \
+             `kubectl set image deployment/{name}{option} {container}={new}`. To remove the app, \
+             run `pontoon service rm {name}{option}`"
         );
     }
 
     let replicas = options.replicas;
     anyhow!(
-        "deployment {name:?} already exists; `pontoon service rm {name}{option}` removes it for another \
-         run, and `kubectl scale deployment {name}{option} --replicas {replicas}` changes the number of pods"
+        "deployment {name:?} already exists; `pontoon service rm {name}{option}` removes it so \
+         that you can start over. To scale the app, run `kubectl scale deployment {name}{option} \
+         --replicas {replicas}`"
     )
 }
 
@@ -178,7 +180,8 @@ fn without_service(options: &RunOptions, error: anyhow::Error) -> anyhow::Error 
     if already_exists(&error) {
         // `docker service rm` removes only the Deployment.
         return anyhow!(
-            "{name} was not started: another service has this name; `pontoon service rm {name}{option}` removes it"
+            "{name} was not started: another service has this name. If you no longer need that \
+             service, `pontoon service rm {name}{option}` removes it"
         );
     }
     // Most likely another service has the port.
@@ -315,7 +318,10 @@ async fn remove_service(
     let path = format!("{}?propagationPolicy=Background", workload.path());
     let removed = delete(client, name, [service, (workload.resource.singular, path)]).await?;
     if workload.label(LABEL_DOCKER_STACK).is_some() {
-        output::note(&format!("the next deployment brings {name} back if its stack still has it"));
+        output::note(&format!(
+            "the next deployment will recreate {name} unless you also remove the service from \
+             your Compose file"
+        ));
     }
     Ok(removed)
 }

@@ -28,8 +28,8 @@ pub(super) async fn create(
     let created = client.post(&collection(namespace), &manifest(options, port, deployment)).await;
     created.map_err(|error| match already_exists(&error) {
         true => anyhow!(
-            "{name} was not started: an Ingress has this name; `kubectl delete ingress {name} -n \
-             {namespace}` removes it"
+            "{name} was not started: an Ingress has this name. Choose a different name, or \
+             remove the Ingress with `kubectl delete ingress {name} -n {namespace}`"
         ),
         false => error.context(format!("{name} was not started")),
     })
@@ -78,8 +78,8 @@ pub(super) async fn remove(
             client.call(Method::DELETE, &path, None).await?;
         } else {
             note(&format!(
-                "the Ingress {name} stays, since `pontoon run` did not create it; \
-                 `kubectl delete ingress {name} --namespace {namespace}` removes it"
+                "the Ingress {name} was kept because `pontoon run` did not create it. To remove \
+                 it, run `kubectl delete ingress {name} --namespace {namespace}`"
             ));
         }
         anyhow::Ok(is_own)

@@ -229,9 +229,9 @@ fn blocked(cause: String) -> State {
 fn exit_of(pod: &Pod) -> Option<String> {
     let Exit { kind, code, message } = pod_problem::any_exit(pod)?;
     Some(match kind {
-        ExitKind::OutOfMemory { .. } => "its program ran out of memory (OOMKilled)".to_owned(),
+        ExitKind::OutOfMemory { .. } => "the app ran out of memory (OOMKilled)".to_owned(),
         _ if !message.is_empty() => format!("its container ended with code {code}: {message}"),
-        _ if code == 0 => "its program must keep running, but exited with code 0".to_owned(),
+        _ if code == 0 => "the app exited with code 0, but a service must keep running".to_owned(),
         _ => format!("its program exited with code {code}"),
     })
 }
@@ -244,7 +244,9 @@ fn site_state(ingress: &Value) -> State {
         (Some(problem), _) => State::Blocked(problem, SITE_TIME),
         (None, warning) if is_served => State::Working(warning),
         (None, Some(problem)) => blocked(problem),
-        (None, None) => blocked("no node serves its hosts; see `pontoon ingress ls`".to_owned()),
+        (None, None) => {
+            blocked("no node is serving the app's domains; see `pontoon ingress ls`".to_owned())
+        }
     }
 }
 

@@ -78,9 +78,9 @@ pub(super) async fn note_other_addresses(cluster: &NewCluster) {
 }
 
 /// How the managers return that a restore or a forced cluster has removed.
-pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because they contain your volumes. Rejoin each manager \
-         before you start the next, or they could form a quorum of the old cluster. To rejoin a \
-         manager, run the command from `pontoon join-token manager` with --force.";
+pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because your volumes are stored there. To rejoin a manager, \
+     run the command from `pontoon join-token manager` with --force. Start and rejoin one manager \
+     at a time, so that they can't bring the old cluster back up.";
 
 /// `pontoon init --force-new-cluster`.
 async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
@@ -89,9 +89,9 @@ async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyho
         client.post_as::<ForcedCluster>("/pontoon/v1/force-new-cluster", &Value::Null).await?;
     drop(spinner);
     let message = format!(
-        "This node ({}) is the only manager now. The other managers were removed. {RETURN_ADVICE}\n\
-         The previous state is kept in store.before-force in the data directory, or in store/before-force if store is a \
-         mount point.",
+        "This node ({}) is the only manager now. The other managers were removed. \
+         {RETURN_ADVICE}\nThe previous state is kept in store.before-force in the data directory. \
+         If the store directory is a mount point, look in store/before-force instead.",
         cluster.known.node
     );
     output::print_result(output, cluster.document(), &message)
@@ -153,16 +153,18 @@ pub(super) async fn join(
         (true, None) => {
             let warning = unreached.as_ref().map(|reason| {
                 format!(
-                    " But {manager} could not be reached to confirm it: {reason}. If this node was \
-                     removed, or the cluster was restored, join with --force."
+                    " However, {manager} could not be reached to confirm that this node is still \
+                     a member: {reason}. If this node was removed, or the cluster was restored, \
+                     join with --force."
                 )
             });
             let warning = warning.unwrap_or_default();
             format!("This node ({node}) is already a {role} of that cluster.{warning}")
         }
         (true, Some(problem)) => anyhow::bail!(
-            "this node ({node}) is already a {role} of that cluster, but cannot rejoin it: {problem}; it retries until that \
-             is fixed, or run `pontoon leave` to give up its membership"
+            "this node ({node}) is already a {role} of that cluster, but cannot rejoin it: \
+             {problem}. The node will keep retrying. To leave the cluster instead, run `pontoon \
+             leave`"
         ),
     };
     output::print_result(output, response.document(), &message)
@@ -188,7 +190,8 @@ pub(super) async fn leave(
             .to_owned();
     if options.force {
         message.push_str(
-            " If the cluster still lists it, run `pontoon node rm NAME --force` on a manager before it joins again.",
+            " If the cluster still lists this node, run `pontoon node rm NAME --force` on a \
+             manager before you rejoin.",
         );
     }
     output::print_result(output, response.document(), &message)
@@ -274,7 +277,9 @@ pub(super) async fn join_token(
 fn expiry_text(expires: Option<jiff::Timestamp>) -> String {
     match expires {
         Some(end) => format!("The token expires on {}.", end.strftime("%F %R UTC")),
-        None => "The token never expires; --rotate replaces it.".to_owned(),
+        None => {
+            "The token never expires. To replace it, run this command with --rotate.".to_owned()
+        }
     }
 }
 

@@ -55,12 +55,16 @@ impl ConsulClient {
             None => http_addr,
             Some(("http" | "tcp", address)) => address,
             Some((scheme, _)) => bail!(
-                "{http_addr}: {scheme}:// is not supported; give HOST:PORT or http://HOST:PORT of Consul's API"
+                "{http_addr}: {scheme}:// is not supported; specify the Consul API address as \
+                 HOST:PORT or http://HOST:PORT"
             ),
         };
         let address = address.trim_end_matches('/');
         if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-            bail!("{http_addr}: give HOST:PORT of Consul's API, such as 127.0.0.1:8500");
+            bail!(
+                "{http_addr}: specify the Consul API address as HOST:PORT, such as \
+                 127.0.0.1:8500"
+            );
         }
         let token = api.token.clone().filter(|token| !token.is_empty());
         Ok(ConsulClient { address: address.to_owned(), token })
@@ -113,7 +117,8 @@ impl ConsulClient {
         let address = &self.address;
         let stream = TcpStream::connect(address).await.with_context(|| {
             format!(
-                "reach Consul's API at {address}; another node's can be given with --http-addr or $CONSUL_HTTP_ADDR"
+                "reach Consul's API at {address}; to use another node, set --http-addr or \
+                 $CONSUL_HTTP_ADDR"
             )
         })?;
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, address);

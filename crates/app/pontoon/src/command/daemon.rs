@@ -209,9 +209,9 @@ pub(super) fn check_pod_range(requested: Option<&str>, actual: Option<&str>) -> 
     match wanted.zip(present) {
         Some((wanted, present)) if present.contains(&wanted) => Ok(()),
         Some((wanted, present)) if wanted.contains(&present) => bail!(
-            "--cluster-cidr {wanted}: this node's cluster has {present}; omit --cluster-cidr, and \
-             widen the range with `pontoon settings set cluster-cidr={wanted}`, which cannot be \
-             undone"
+            "--cluster-cidr {wanted}: this node's cluster has {present} as its pod address \
+             range, so omit --cluster-cidr. To widen the range, run `pontoon settings set \
+             cluster-cidr={wanted}`. Widening cannot be undone"
         ),
         _ => check_range("--cluster-cidr", requested, actual),
     }
@@ -251,7 +251,8 @@ fn node_ports(options: &cli::DaemonOptions) -> anyhow::Result<Ports> {
         || port_options.vxlan_port.is_some();
     if has_port_options && options.protocol == FIRST_PROTOCOL {
         bail!(
-            "--protocol {FIRST_PROTOCOL} cannot be combined with port options: this version supports only the default ports"
+            "--protocol {FIRST_PROTOCOL} cannot be combined with port options: that protocol \
+             version supports only the default ports"
         );
     }
     Ok(ports)

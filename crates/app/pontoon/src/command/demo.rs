@@ -38,7 +38,10 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// When a step fails. The machines are removed in any case.
 pub(super) async fn run(global: &Global, options: &cli::Demo) -> anyhow::Result<ExitCode> {
     if matches!(global.output, OutputFormat::Json | OutputFormat::Yaml) {
-        bail!("the demo prints text only; use the exit code of --once");
+        bail!(
+            "the demo prints text only; to check the result in a script, run it with --once and \
+             use the exit code"
+        );
     }
     if global.data_dir != Path::new(cli::DATA_DIR) {
         bail!("the demo uses a temporary directory: omit --data-dir ($PONTOON_DATA_DIR)");
@@ -67,7 +70,9 @@ pub(super) async fn run(global: &Global, options: &cli::Demo) -> anyhow::Result<
         // It has the records of the remaining machines, which still run.
         let data_dir = temp_dir.keep();
         let again = format!("pontoon --data-dir {} machine rm --all", data_dir.display());
-        return Err(error.context(format!("some machines remain, which `{again}` removes")));
+        return Err(error.context(format!(
+            "some demo machines were not removed; run `{again}` to remove them"
+        )));
     }
     progress("removed all machines");
     match result {
@@ -202,7 +207,10 @@ async fn check_load_balancing(client: &DaemonClient) -> anyhow::Result<()> {
 
 /// Requests the application by its host name at each of these machines.
 async fn check_site(machines: &[Machine]) -> anyhow::Result<()> {
-    progress(&format!("each node serves https://{}/ to this computer:", site::HOST));
+    progress(&format!(
+        "you can reach https://{}/ from this computer through any node:",
+        site::HOST
+    ));
     for Machine { name, address, .. } in machines {
         let what = format!("{name} serves the site");
         let pod = wait_for(&what, || site::responding_pod(address.addr()), |_| true).await?;
@@ -215,7 +223,7 @@ async fn check_site(machines: &[Machine]) -> anyhow::Result<()> {
 async fn kill_one(machines: &Machines, running_machines: &[Machine]) -> anyhow::Result<()> {
     let client = DaemonClient::new(&running_machines[0].run_dir());
     let killed = &running_machines[2].name;
-    progress(&format!("power off: {killed} (everything in it is killed at once)"));
+    progress(&format!("power off: {killed} (simulating a power failure)"));
     machines.kill(killed).await?;
     let killed_at = Instant::now();
     let are_elsewhere = |pods: &Vec<(String, String)>| {

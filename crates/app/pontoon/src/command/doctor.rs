@@ -35,7 +35,10 @@ pub(super) async fn run(
             Some(JoinTarget { token: secret::read(file)?, manager })
         }
         (Some(_), _) => {
-            bail!("give one token: --join TOKEN@HOST, or --join HOST with --token-file")
+            bail!(
+                "specify exactly one join token: use either --join TOKEN@HOST, or --join HOST \
+                 with --token-file"
+            )
         }
     };
     let (ports, defaults) = (options.ports, ClusterPorts::default());

@@ -52,7 +52,8 @@ pub(super) async fn env(
     let status = client.get_as::<Status>("/pontoon/v1/status").await?.known.dialects;
     let Some(url) = status.etcd.get() else {
         bail!(
-            "this node does not serve etcd's API; a node only serves it while it is a manager and runs with --etcd-listen"
+            "this node does not serve etcd's API; start a node with --etcd-listen, and it will \
+             serve the API while it is a manager"
         );
     };
     let endpoints = endpoints(url, &status.etcd_endpoints.unwrap_or_default());
@@ -134,7 +135,8 @@ fn replace_files(dir: &Path, contents: &[(&str, Vec<u8>)]) -> anyhow::Result<()>
         let is_current = existing == *new;
         if !is_current && !is_replaceable(file, &existing, &certificate) {
             bail!(
-                "{} is not from `pontoon etcd-env`, and would be lost; give another directory with --dir, or move the file",
+                "{} was not created by `pontoon etcd-env` and would be overwritten; choose \
+                 another directory with --dir, or move the file",
                 path.display()
             );
         }

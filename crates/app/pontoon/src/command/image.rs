@@ -140,7 +140,10 @@ fn read_credentials(username: String) -> anyhow::Result<PullRequest> {
     let action = "read the password from standard input";
     result.context(action)?;
     if content.len() as u64 > PASSWORD_BYTES_MAX {
-        bail!("{action}: it has more than {PASSWORD_BYTES_MAX} bytes, so it is not a password");
+        bail!(
+            "{action}: the input has more than {PASSWORD_BYTES_MAX} bytes, which is too long for \
+             a password"
+        );
     }
     let password =
         pontoon_model::text::decode(&content).context(action)?.trim_end_matches(['\r', '\n']);

@@ -26,8 +26,9 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The most hosts that are named before a problem.
 const NAMES_MAX: usize = 3;
-const UNREAD_LABELS: &str = "Traefik's labels have no effect, since no Traefik of the cluster \
-    serves port 80; `pontoon settings set ingress-traefik-labels=true` makes the nodes serve them";
+const UNREAD_LABELS: &str = "Traefik's labels have no effect because Traefik isn't running on port 80 in this cluster. \
+     To have the built-in proxy use these labels, run `pontoon settings set \
+     ingress-traefik-labels=true`";
 /// If a line is so much older than one before it, the clock was set back.
 const DISORDER_MAX: SignedDuration = SignedDuration::from_mins(1);
 

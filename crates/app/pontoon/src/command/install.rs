@@ -51,8 +51,9 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
     }
     if starts_service && !systemd::is_running() {
         bail!(
-            "this server does not run systemd. `pontoon install --no-start` writes the binary, its manual page and \
-             completion; let your init system run `pontoon up` at boot, with the same options"
+            "this server does not run systemd. Run `pontoon install --no-start` to install only \
+             the files. Then configure your init system to run `pontoon up` at boot, with the \
+             same options"
         );
     }
     let join = cluster::join_options(&options.up)?;
@@ -177,13 +178,12 @@ async fn join_or_create_cluster(
 fn next_steps(cluster: &NewCluster) -> String {
     let NewCluster { node, worker_token: token, address, .. } = cluster;
     format!(
-        "Pontoon runs as a service; this node ({node}) is the first manager of a new cluster.\n\n\
-         Next:\n    \
-         pontoon deploy --image nginx --name blog --port 80     an application to try\n    \
-         pontoon kubeconfig --file ~/.kube/config               for kubectl\n\n\
-         To add another server as a worker, copy this binary there and run as root\n\n    \
-         ./pontoon install --join {token}@{address}\n\n\
-         To add it as a manager, use the token that `pontoon join-token manager` prints."
+        "Pontoon runs as a service; this node ({node}) is the first manager of a new \
+         cluster.\n\nNext:\n    pontoon deploy --image nginx --name blog --port 80     an \
+         application to try\n    pontoon kubeconfig --file ~/.kube/config               for \
+         kubectl\n\nTo add another server as a worker, copy this binary there and run as \
+         root\n\n    ./pontoon install --join {token}@{address}\n\nTo add the server as a \
+         manager, use the token that `pontoon join-token manager` prints."
     )
 }
 

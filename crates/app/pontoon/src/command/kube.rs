@@ -88,7 +88,9 @@ pub(super) async fn evict_all(client: &DaemonClient, node: &str) -> anyhow::Resu
             refusal = Some(reason);
         }
         if Instant::now() >= deadline {
-            let why = refusal.unwrap_or_else(|| "`pontoon ps -A -o wide` shows them".to_owned());
+            let why = refusal.unwrap_or_else(|| {
+                "run `pontoon ps -A -o wide` to see the remaining pods".to_owned()
+            });
             bail!("{node} still has pods, and none were evicted in the last five minutes: {why}");
         }
         let pause = if refusal.is_some() { REFUSED_INTERVAL } else { EVICTION_INTERVAL };

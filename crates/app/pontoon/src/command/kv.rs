@@ -96,7 +96,7 @@ fn normalize_key(key: &str) -> anyhow::Result<&str> {
     let (parts, last) =
         normalized.rsplit_once('/').map_or((None, normalized), |(all, last)| (Some(all), last));
     if parts.is_some_and(|parts| parts.split('/').any(is_invalid)) || matches!(last, "." | "..") {
-        bail!("{key:?} is not a valid key: its parts between slashes cannot be empty, . or ..");
+        bail!("{key:?} is not a valid key: a path segment cannot be empty, `.` or `..`");
     }
     Ok(normalized)
 }

@@ -84,7 +84,9 @@ impl AnyLock {
                 // `consul lock` runs its argument in a shell. Not so here, because only the shell
                 // would be stopped when the lock is lost.
                 true => {
-                    format!("run {program:?}; run a script by a shell: pontoon lock … sh -c '…'")
+                    format!(
+                        "run {program:?}; to run a shell command, use: pontoon lock … sh -c '…'"
+                    )
                 }
                 false => format!("run {program}"),
             })?;

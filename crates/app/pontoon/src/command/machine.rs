@@ -60,7 +60,8 @@ impl MachineStore {
         match self.find(name)? {
             AnyMachine::Local(_) => self.local(),
             AnyMachine::Server(machine) => bail!(
-                "{name} is the server {}: only local machines can be killed, disconnected and connected",
+                "{name} is a remote server ({}): only local machines can be killed, disconnected \
+                 and connected",
                 machine.destination.host
             ),
         }
@@ -146,7 +147,8 @@ async fn create(
         };
         drop(spinner);
         let message = format!(
-            "{name} runs at {}; `pontoon machine ssh {name} -- pontoon init` creates a cluster, `join` joins one",
+            "{name} runs at {}; to create a cluster, run `pontoon machine ssh {name} -- pontoon \
+             init`, or use `join` for an existing cluster",
             machine.address.addr()
         );
         output::print_result(output, &describe(&machine), &message)?;
@@ -272,7 +274,7 @@ pub(super) async fn start(machines: &Machines, name: &str) -> anyhow::Result<Mac
             continue;
         }
         bail!(
-            "machine {name} was switched off or removed before its daemon listened{}",
+            "machine {name} was switched off or removed before its daemon finished starting{}",
             end_of_log(&machine.log_file())
         );
     }

@@ -39,7 +39,10 @@ pub(super) async fn run(
             output::print_result(
                 output,
                 &json!({ "node": name, "drained": true }),
-                &format!("{name} is drained; `pontoon node activate {name}` uncordons it"),
+                &format!(
+                    "{name} is drained; run `pontoon node activate {name}` to let it run pods \
+                     again"
+                ),
             )
         }
         NodeCommand::Activate { name } => {
@@ -85,7 +88,10 @@ async fn note_host_paths(client: &DaemonClient, node: &str) {
         for (service, pin) in serde_json::from_str::<Pins>(pins).unwrap_or_default() {
             if !pin.data.is_empty() && pin.nodes.iter().all(|name| name == node) {
                 let paths = Vec::from_iter(pin.data).join(", ");
-                output::note(&format!("{service} waits for {node}, which has its data in {paths}"));
+                output::note(&format!(
+                    "{service} can't run until {node} is active again, because the service \
+                     stores data on that node in {paths}"
+                ));
             }
         }
     }

@@ -122,7 +122,8 @@ fn explain(objects: &Objects, question: &PolicyQuestion) -> anyhow::Result<Expla
     let client = address(objects, &question.client, &question.namespace)?;
     let server = if question.server == "dns" {
         let node = objects.pod_at(client).and_then(|pod| objects.node_of(pod));
-        node.and_then(gateway).context("only pods of the pod network can be clients of `dns`")?
+        node.and_then(gateway)
+            .context("to check access to `dns`, the source must be a pod on the pod network")?
     } else {
         address(objects, &question.server, &question.namespace)?
     };
@@ -156,7 +157,10 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
     if let Ok(address) = given.parse() {
         let mut specs = objects.services.values().filter_map(|service| service.spec.as_ref());
         if specs.any(|spec| spec.cluster_ip.as_deref() == Some(given)) {
-            bail!("{given} belongs to a Service; policies apply to its pods, so name one of them");
+            bail!(
+                "{given} belongs to a Service; network policies apply to pods, so specify one of \
+                 the Service's pods instead"
+            );
         }
         return Ok(address);
     }
@@ -173,12 +177,19 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
 fn describe(decision: &Decision, namespace: &str, direction: &str) -> Verdict {
     let mut named = Vec::new();
     let reason = match decision {
-        Decision::NoPod => "allowed, because this end is not a pod of the pod network".to_owned(),
+        Decision::NoPod => {
+            "allowed, because this address is not a pod on the pod network, so no policy applies"
+                .to_owned()
+        }
         Decision::NotSelected => format!("allowed, because no {direction} policy selects the pod"),
         Decision::Itself => "allowed, because the pod connects to itself".to_owned(),
-        Decision::OwnNode => "allowed, because the client is the pod's node".to_owned(),
+        Decision::OwnNode => {
+            "allowed, because the connection comes from the node that the pod runs on".to_owned()
+        }
         Decision::Proxy => {
-            "allowed, because an Ingress or a route leads the proxy to this port".to_owned()
+            "allowed, because an Ingress or a route sends traffic to this port through the \
+             built-in proxy"
+                .to_owned()
         }
         Decision::Rule { policy, index } => {
             named.push(format!("{namespace}/{policy}"));

@@ -185,9 +185,10 @@ async fn follow(client: &DaemonClient, plan: &RestorePlan) -> anyhow::Result<Res
         let status = match client.get(&path).await {
             Ok(status) => status,
             Err(error) if is_not_found(&error) || answered.elapsed() > ABSENCE_MAX => {
-                return Err(
-                    error.context("follow the restore; see `pontoon status`, and run this again")
-                );
+                return Err(error.context(
+                    "get the restore's progress; check `pontoon status`, then run this \
+                         command again",
+                ));
             }
             Err(_) => {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -245,8 +246,8 @@ fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {
     let containers = count(progress.containers.len(), "container");
     if !progress.is_complete() {
         return format!(
-            "The cluster runs with {volumes} and {containers} of Docker, but not everything is back:\n\n  {}\n\n\
-             Run this command again after you fix these problems.",
+            "The cluster is running with {volumes} and {containers}, but the restore is \
+             incomplete:\n\n  {}\n\nRun this command again after you fix these problems.",
             progress.problems.join("\n  ")
         );
     }
@@ -258,7 +259,7 @@ fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {
         false => "Point your domains at the new servers.",
     };
     format!(
-        "The cluster is back, with {volumes} and {containers} of Docker. {backups}\n\
-         Run `pontoon status` to check that all your apps have started."
+        "The cluster is back, with {volumes} and {containers}. {backups}\nRun `pontoon status` \
+         to check that all your apps have started."
     )
 }

@@ -37,7 +37,8 @@ pub(super) async fn run(
             let key = encode(&key);
             let path = format!("/pontoon/v1/encryption/keys/{key}?deleteSecrets={delete_secrets}");
             let status = client.call(Method::DELETE, &path, None).await?;
-            let message = "The managers delete the key from their files. Keep a copy for as long as you keep backups that need it.";
+            let message = "The key is being deleted from all managers. Keep your own copy, because you \
+                 need the key to restore backups made while it was in use.";
             output::print_result(output, &status, message)
         }
     }
@@ -53,8 +54,9 @@ fn rotated(status: &EncryptionStatus) -> String {
     );
     if status.keys.len() > 1 {
         message.push_str(
-            "\nWhen `pontoon secrets-key status` shows no Secrets for an old key, you can remove it with `pontoon secrets-key rm KEY`. \
-             Older backups still need it.",
+            "\nWhen `pontoon secrets-key status` shows no Secrets for an old key, you can remove \
+             it with `pontoon secrets-key rm KEY`. Keep a copy of the old key to restore older \
+             backups.",
         );
     }
     message

@@ -47,7 +47,10 @@ pub(super) async fn run(
         false => client.merge(&path, &patch).await?,
     };
     if was_encrypted && !is_on(ENCRYPTION, &namespace) {
-        output::note("Pods now need VXLAN's port, by default 4789/udp, open between the nodes.");
+        output::note(
+            "Pod traffic now uses VXLAN. Make sure the VXLAN port (4789/udp by default) is open \
+             between your nodes.",
+        );
     }
 
     let annotations = &namespace["metadata"]["annotations"];

@@ -128,7 +128,8 @@ async fn save_to(client: &DaemonClient, new_file: NewFile) -> anyhow::Result<Val
     new_file.finish()?;
     if !is_confirmed {
         snapshot["warning"] = json!(
-            "no quorum confirmed the snapshot: it may lack recent writes that the other managers have acknowledged"
+            "the snapshot may lack recent writes, because no quorum (majority of managers) \
+             confirmed that it is up to date"
         );
     }
     Ok(snapshot)
@@ -171,12 +172,11 @@ async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
     let restored = blocking(restore).await.context("mount the disk of the machine")??;
     drop(spinner);
     let message = format!(
-        "{dir} has the state of manager {node} at {address}, with {keys} keys.\n\
-         Start it with `systemctl start pontoon`, or, without a service, with `pontoon daemon --node-name {node} \
-         --data-dir {dir}`.\n\
-         The other managers in the backup were removed. {RETURN_ADVICE}\n\
-         Workers reconnect by themselves if the address was a manager's \
-         before.{former}",
+        "{dir} has the state of manager {node} at {address}, with {keys} keys.\nStart it with \
+         `systemctl start pontoon`, or, without a service, with `pontoon daemon --node-name \
+         {node} --data-dir {dir}`.\nThe other managers in the backup were removed. \
+         {RETURN_ADVICE}\nWorkers reconnect automatically if this node uses the address of a \
+         previous manager.{former}",
         former = former_state_note(&restored),
         dir = text(&restored["dataDir"]),
         node = text(&restored["node"]),
@@ -204,8 +204,8 @@ async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
     let torn_write = match report["tornBytes"].as_u64() {
         None | Some(0) => String::new(),
         Some(bytes) => format!(
-            "; the log ends with a torn write of {bytes} bytes, as after a crash: it was never acknowledged, and the next \
-             start truncates it"
+            "; the log ends with an incomplete write of {bytes} bytes, which is normal after a \
+             crash. No confirmed data was lost, and the daemon will repair the log when it starts"
         ),
     };
     let message = format!(
@@ -226,8 +226,7 @@ async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
 /// `pontoon store verify`: has all managers check their files, and compares the hashes of their
 /// states.
 async fn verify_managers(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<ExitCode> {
-    let spinner =
-        output::spinner("the managers are verifying their files and hashing their states …");
+    let spinner = output::spinner("the managers are verifying their copies of the cluster state …");
     let report = client.get_as::<StoreReport>("/pontoon/v1/store/verify").await?;
     drop(spinner);
     let managers = &report.known.managers;

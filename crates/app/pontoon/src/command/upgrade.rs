@@ -82,7 +82,11 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
         drop(spinner);
         upgraded.with_context(|| match options.all {
             true => {
-                format!("{node} is not upgraded; {upgraded_count} of {} nodes are", nodes.len())
+                format!(
+                    "{node} is not upgraded; {upgraded_count} of {} nodes are on the new version \
+                     so far",
+                    nodes.len()
+                )
             }
             false => format!("{node} is not upgraded"),
         })?;
@@ -112,7 +116,8 @@ fn binaries_to_install(layout: &Layout, options: &cli::Upgrade) -> anyhow::Resul
     let previous = layout.rollback_binary();
     if !previous.exists() {
         bail!(
-            "there is no previous version: `upgrade` and `install` keep the binary that they replace as {}",
+            "there is no previous version to roll back to: no earlier `upgrade` or `install` \
+             saved a binary at {}",
             previous.display()
         );
     }
@@ -246,7 +251,7 @@ fn new_problem(before: &Status, now: &Status, version: Option<&str>) -> Option<S
         return Some(now.waits_for.as_deref().unwrap_or_default().join("; "));
     }
     if now.diagnosed == Some(false) && before.diagnosed != Some(false) {
-        return Some("the manager has not diagnosed the cluster yet".to_owned());
+        return Some("the manager has not checked the cluster's health yet".to_owned());
     }
     own_problem(now).filter(|_| own_problem(before).is_none()).map(str::to_owned)
 }

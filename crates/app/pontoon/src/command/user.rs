@@ -70,7 +70,7 @@ async fn add(
     };
     write_kubeconfig(file, config)?;
     let file = file.display().to_string();
-    let message = format!("wrote {file}: whoever has it is {name} in the cluster");
+    let message = format!("wrote {file}: anyone with this file can access the cluster as {name}");
     output::print_result(output, &json!({ "user": name, "file": file }), &message)
 }
 
@@ -81,8 +81,8 @@ async fn remove(client: &DaemonClient, output: OutputFormat, name: &str) -> anyh
     let others = &response.known.other_bindings;
     if !others.is_empty() {
         message += &format!(
-            "\nThese role bindings were created separately, and would apply to a new user with \
-             the same name: {}",
+            "\nThese role bindings were kept because they were created separately. A new user \
+             with the same name would inherit them: {}",
             others.join(", ")
         );
     }

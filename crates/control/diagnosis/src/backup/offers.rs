@@ -43,7 +43,7 @@ fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
         None => "its pod template the annotation",
     };
     Some(format!(
-        "The database in {volume} can be backed up without a pause: give {place} \
+        "Backups pause the database in {volume}. To back it up without a pause, give {place} \
          `{ANNOTATION_BACKUP_DUMP}: {}`.",
         database.name()
     ))

@@ -248,7 +248,9 @@ impl Ailment {
             Self::VolumeDiskPressure => "A disk with volumes is almost full",
             Self::VolumesNotRecorded => "Some volumes have no snapshots or backups",
             Self::VolumesNotReleased => "A storage driver is not releasing a volume",
-            Self::ReplicationAtRisk => "The node's replicated volumes need another DRBD module",
+            Self::ReplicationAtRisk => {
+                "The node's replicated volumes need a different DRBD kernel module"
+            }
             Self::CleanupFailing => "The node cannot clean up after deleted pods",
             Self::NetworkUnavailable => "The pod network is not available",
             Self::NetworkIncomplete => "Part of the pod network is not working",
@@ -274,7 +276,7 @@ impl Ailment {
             Self::AuditLogFailing => "The audit log is incomplete",
             Self::ApiUnavailable => "The node does not serve all of its APIs",
             Self::DefinitionsInvalid => "Some Consul service definitions have no effect",
-            Self::ApiExposed => "An API is open to others",
+            Self::ApiExposed => "An API is exposed to other users or hosts",
             Self::HostLimited => "The host lacks a feature",
             Self::TwoManagers => "The cluster cannot tolerate a manager failure",
             Self::RotationUnfinished => "The old CA is still trusted",

@@ -73,8 +73,8 @@ impl AppCause {
                 format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
             }
             Self::AwaitsApproval { commit, command } => format!(
-                "Commit {commit:.12} is waiting for approval, because it needs grants that the \
-                 stack doesn't have; to approve it, run `{command}`"
+                "Commit {commit:.12} is waiting for approval, because it needs permissions \
+                 (grants) that the stack doesn't have; to approve it, run `{command}`"
             ),
             Self::Drifted { stack, differences } => format!(
                 "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \

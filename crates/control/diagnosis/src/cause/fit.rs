@@ -66,7 +66,9 @@ impl Misfit {
             Self::NodeNotReady => "the node is ready again".to_owned(),
             Self::Taint(_) => "it tolerates that taint".to_owned(),
             Self::MissingLabels(labels) => format!("the node gets the label {labels}"),
-            Self::NodeAffinity => "its affinity or the node's labels change".to_owned(),
+            Self::NodeAffinity => {
+                "you change the pod's node affinity or the node's labels".to_owned()
+            }
             Self::Cordoned => "the node is uncordoned".to_owned(),
             Self::OtherNode => "it isn't pinned to a node".to_owned(),
             Self::PortTaken => "it uses another host port".to_owned(),
@@ -77,10 +79,14 @@ impl Misfit {
             | Self::Volume(_)
             | Self::AwaitsVolume(_)
             | Self::OtherPods(Violation::ExistingAntiAffinity) => return None,
-            Self::OtherPods(_) => "its rules about other pods are preferences".to_owned(),
+            Self::OtherPods(_) => {
+                "its pod affinity and spread rules are preferred instead of required".to_owned()
+            }
             Self::Platform => "the image is built for the node's platform".to_owned(),
             Self::TaskLimit => "--replicas-max-per-node is higher".to_owned(),
-            Self::Constraints => "its constraints or the node's labels change".to_owned(),
+            Self::Constraints => {
+                "you change the placement constraints or the node's labels".to_owned()
+            }
         })
     }
 

@@ -70,7 +70,10 @@ impl HostCause {
             Self::ServerErrors { percent, closed } => {
                 let why = match closed {
                     Some(closed) => format!("on this host, {closed}"),
-                    None => "check the app's log, and that it listens on the route's port".into(),
+                    None => {
+                        "check the app's logs, and make sure the app listens on the route's port"
+                            .into()
+                    }
                 };
                 format!("{percent}% of the requests get a server error (5xx): {why}")
             }

@@ -141,7 +141,10 @@ impl Loss {
             LossKind::AtLeastOneWay => format!("Packets {way} do not arrive"),
             LossKind::Unanswered => format!("Probes {way} get no answer"),
             LossKind::OnHost => {
-                format!("Packets {way} arrive, but a host drops the pods' packets inside them")
+                format!(
+                    "Packets {way} arrive, but a host drops the pods' packets after unpacking \
+                     them"
+                )
             }
             LossKind::TooNarrow => format!("Only packets of less than {MTU_MIN} bytes get {way}"),
             LossKind::Relayed(relay) => {
@@ -165,11 +168,11 @@ impl Remedy {
                 format!("The {} {verb} them, so open that port at the provider", firewalls(nodes))
             }
             Self::ProviderOrFirewalls(nodes) => {
-                format!("Open that port at the provider, and in the {}", firewalls(nodes))
+                format!("Open the port at your hosting provider and in the {}", firewalls(nodes))
             }
             Self::Links => "Check the MTU of the links between these nodes".to_owned(),
             Self::Forwarding => {
-                "Check that their firewalls forward the packets of `pontoon0`".to_owned()
+                "Check that the nodes' firewalls allow forwarding on `pontoon0`".to_owned()
             }
         }
     }

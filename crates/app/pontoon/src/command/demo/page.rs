@@ -17,7 +17,8 @@ pub(super) async fn invite(machine: &Machine, unattended: bool) -> anyhow::Resul
     let link =
         DaemonClient::new(&machine.run_dir()).post_as::<SignInLink>(LINKS, &json!({})).await?;
     progress(&format!(
-        "watch the cluster in a browser on this computer, and accept the cluster's certificate:\n\n    {}\n",
+        "to watch the cluster, open this link on this computer and accept the browser's \
+         certificate warning:\n\n    {}\n",
         link.known.url
     ));
     if unattended || !io::stdin().is_terminal() {

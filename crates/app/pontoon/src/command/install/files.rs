@@ -275,7 +275,7 @@ fn back_up_unit(path: &Path) -> anyhow::Result<()> {
         Some(text) => {
             let backup = path.with_extension("service.old");
             replace(&backup, 0o644, &mut text.as_bytes())?;
-            note(&format!("Your own {} is kept as {}.", units::DAEMON, backup.display()));
+            note(&format!("Your customized {} was saved as {}.", units::DAEMON, backup.display()));
             Ok(())
         }
         None => Ok(()),

@@ -26,7 +26,7 @@ pub(super) fn page(mut command: Command) -> String {
     for (path, description) in [
         (units::SETTINGS, "options of the daemon in the systemd service"),
         ("/var/lib/pontoon", "state, images, volumes of pods"),
-        ("/run/pontoon/pontoon.sock", "the daemon's socket for this command"),
+        ("/run/pontoon/pontoon.sock", "socket that the CLI uses to connect to the daemon"),
     ] {
         append(&mut page, format_args!(".TP\n.I {path}\n{description}\n"));
     }

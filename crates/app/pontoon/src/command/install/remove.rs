@@ -109,7 +109,7 @@ async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Resul
             return Ok(None);
         }
         status => status.context(
-            "get this node's status; nothing was removed yet, and --force continues anyway",
+            "get this node's status; nothing was removed yet. Use --force to uninstall anyway",
         )?,
     };
     let Some(cluster) = status.cluster.as_deref() else { return Ok(None) };
@@ -131,7 +131,8 @@ async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Resul
     let response =
         client.post("/pontoon/v1/leave", &json!(LeaveParameters { force: options.force })).await;
     drop(spinner);
-    response.context("leave the cluster; nothing was removed yet, and --force continues anyway")?;
+    response
+        .context("leave the cluster; nothing was removed yet. Use --force to uninstall anyway")?;
     Ok(None)
 }
 
@@ -150,7 +151,7 @@ fn config(settings: &EnvironmentFile) -> anyhow::Result<DaemonConfig> {
     cli.global.run_dir = settings.run_dir();
     match cli.command {
         CliCommand::Daemon(options) => daemon::config(&cli.global, options),
-        _ => bail!("{} has no options of the daemon", units::SETTINGS),
+        _ => bail!("{} does not contain daemon options", units::SETTINGS),
     }
 }
 
@@ -177,21 +178,25 @@ fn report(
         true => String::new(),
         false => format!(" --data-dir {dir}"),
     };
-    let removal_advice = "Its daemon was not running, so other nodes still list it: if there are any, `pontoon node rm NAME \
-                     --force` on a manager removes it.";
+    let removal_advice = "This node could not leave its cluster because the daemon was not running. If the \
+         cluster has other nodes, run `pontoon node rm NAME --force` on a manager.";
     let kept_text = match (purged, kept) {
         (true, RemainingData::Membership) => format!("{dir} is removed, too. {removal_advice}"),
         (true, _) => format!("{dir} is removed, too."),
         (false, RemainingData::Cluster(_)) => format!(
-            "{dir} keeps the state of its cluster, of which this was the only node, and its images: `pontoon \
-             install{option}` uses them again, `rm -r {dir}` removes them."
+            "This was the only node, so {dir} keeps the state of its cluster and your images. \
+             Run `pontoon install{option}` to use them again. Otherwise, `rm -r {dir}` removes \
+             them."
         ),
         (false, RemainingData::Membership) => format!(
-            "{removal_advice} {dir} keeps its membership and images: `pontoon install{option}` uses them again, `rm -r {dir}` \
-             removes them."
+            "{removal_advice} This node's membership data and images are still in {dir}. Run \
+             `pontoon install{option}` to use them again. Otherwise, `rm -r {dir}` removes them."
         ),
         (false, RemainingData::Images) => {
-            format!("{dir} keeps its images; `rm -r {dir}` removes them.")
+            format!(
+                "Your images are still in {dir}. If you no longer need them, `rm -r {dir}` \
+                 removes them."
+            )
         }
     };
     let mut volumes = std::fs::read_dir(data_dir.join("volumes")).into_iter().flatten();

@@ -80,8 +80,9 @@ impl EnvironmentFile {
         // Do not guess, or the daemon might not start.
         let Some(matches) = matches.ok().filter(is_daemon) else {
             bail!(
-                "{} starts Pontoon with {command_line:?}, from which the daemon's options cannot be migrated: write them to \
-                 {} first, as {OPTIONS}=\"--node-name=a …\"",
+                "{} starts Pontoon with {command_line:?}. The daemon options in that command \
+                 cannot be migrated automatically. Add the options to {} first, as \
+                 {OPTIONS}=\"--node-name=a …\"",
                 units::DAEMON,
                 units::SETTINGS,
             );

@@ -30,5 +30,5 @@ pub(crate) fn run(words: &[&str]) -> anyhow::Result<()> {
 /// When it does not start.
 pub(crate) fn restart() -> anyhow::Result<()> {
     run(&["restart", units::DAEMON])
-        .context("start Pontoon; `journalctl -u pontoon -n 30` shows what the daemon says")
+        .context("start Pontoon; run `journalctl -u pontoon -n 30` to see the daemon's logs")
 }

@@ -97,7 +97,10 @@ impl ConsulSemaphore {
             });
         };
         if lock["Flags"].as_u64() != Some(FLAG) {
-            bail!("the lock is exclusive: omit -n, or use another prefix");
+            bail!(
+                "the lock is exclusive, so only one client can hold it: omit -n, or use another \
+                 prefix"
+            );
         }
         let value = STANDARD.decode(lock["Value"].as_str().unwrap_or_default());
         let value = value.context("read the lock's value")?;
@@ -135,7 +138,7 @@ impl ConsulSemaphore {
                 continue;
             };
             if !state.holders.contains(&session.id) {
-                return anyhow!("this session is no longer among the holders");
+                return anyhow!("this session no longer holds the lock");
             }
             index = state.index;
             pause_without_index(index).await;

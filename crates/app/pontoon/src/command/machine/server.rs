@@ -78,7 +78,8 @@ pub(super) fn create(
     };
     let message = match is_new {
         true => format!(
-            "{name} runs at {}; `pontoon machine ssh {name} -- pontoon init` creates a cluster, `join` joins one",
+            "{name} runs at {}; to create a cluster, run `pontoon machine ssh {name} -- pontoon \
+             init`, or use `join` for an existing cluster",
             machine.address
         ),
         false => format!(
@@ -121,7 +122,7 @@ fn set_up(
     let probe = format!("SOCKET={}; {PROBE}", shell_quoted(&socket.to_string_lossy()));
     let report = run(machine.script(&[], &probe)).context("connect")?;
     let Some(server) = ServerReport::parse(&report) else {
-        bail!("{host} answered {report:?}, which no Linux server does");
+        bail!("{host} does not look like a Linux server; it responded with {report:?}");
     };
     machine.address = server.address;
     machine.uses_sudo = server.uses_sudo;
@@ -130,14 +131,15 @@ fn set_up(
     if !server.is_running {
         if let Some(binary) = server.binary {
             bail!(
-                "{binary} is installed on {host}, but its daemon does not run: `systemctl start \
-                 pontoon` there starts it, and `pontoon install` repairs it"
+                "{binary} is installed on {host}, but its daemon is not running. Run `systemctl \
+                 start pontoon` on that server, or `pontoon install` to repair the installation"
             );
         }
         let own = is_own(&server.architecture).then(|| Path::new("/proc/self/exe"));
         let Some(binary) = binaries.find(&server.architecture).or(own) else {
             bail!(
-                "{host} has the architecture {}, and this binary needs {}: give one for the server with --binary",
+                "{host} has the architecture {}, but this binary is built for {}; use --binary \
+                 to provide a binary that matches the server",
                 server.architecture,
                 std::env::consts::ARCH
             );
@@ -249,9 +251,12 @@ pub(super) fn remove(machine: &SshMachine, options: &MachineRemoval) -> anyhow::
         false => leave(machine, force),
     };
     let message = match left {
-        Ok(()) if options.purge => format!("{name} is removed, and Pontoon with its data from it"),
+        Ok(()) if options.purge => {
+            format!("{name} is removed; Pontoon and its data were deleted from the server")
+        }
         Ok(()) => format!(
-            "{name} is removed; Pontoon still runs there, without a cluster, until `pontoon uninstall`"
+            "{name} is removed; Pontoon still runs on the server, but is not in a cluster. To \
+             remove Pontoon too, run `pontoon uninstall` there"
         ),
         Err(error) if options.force => {
             note(&format!("{name} has not confirmed this: {error:#}"));

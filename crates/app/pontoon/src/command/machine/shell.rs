@@ -112,7 +112,10 @@ pub(super) fn copy(store: &MachineStore, options: &MachineCopy) -> anyhow::Resul
     }
     let mut command = match (&source.server, &target.server) {
         (Some(_), Some(_)) => {
-            bail!("both files are on servers: copy the first one to this computer, then from here")
+            bail!(
+                "both files are on servers: copy the file to this computer first, and then to \
+                 the destination server"
+            )
         }
         (Some(server), None) | (None, Some(server)) => server.scp(&flags),
         (None, None) => scp(&flags),

@@ -31,9 +31,9 @@ pub(super) fn check(
     let protocol = status.cluster_protocol.unwrap_or(1);
     if protocol > 1 && accepts(binary, &["daemon", &format!("--protocol={protocol}")]).is_err() {
         bail!(
-            "the managers have agreed on protocol version {protocol}, which pontoon {version} does not support, so it cannot \
-             read their state: use a newer binary, or restore a backup that was made before the upgrade \
-             (`pontoon store snapshot restore`, docs/guides/recovery.md)"
+            "the cluster's data uses protocol version {protocol}, which pontoon {version} does \
+             not support. Use a newer binary, or restore a backup that was made before the \
+             upgrade (`pontoon store snapshot restore`, docs/guides/recovery.md)"
         );
     }
     Ok(())

@@ -54,8 +54,8 @@ fn foreign_binaries(
         let name = node.name.clone();
         let Some(file) = binaries.find(architecture) else {
             bail!(
-                "{name} needs a binary for {architecture}, so no node was upgraded: give a file for \
-                 each architecture, or run `pontoon upgrade` on each node"
+                "{name} needs a binary for {architecture}, so no node was upgraded: use a file \
+                 for each architecture, or run `pontoon upgrade` on each node"
             );
         };
         foreign.insert(name, file.to_owned());
@@ -133,7 +133,7 @@ pub(super) async fn upgrade_node(
         }
     }
     let waited = CHECK_INTERVAL * CHECKS_MAX;
-    bail!("it is not ready after {}", format_span(waited.as_secs().cast_signed()))
+    bail!("the node is not ready after {}", format_span(waited.as_secs().cast_signed()))
 }
 
 /// Extracts the reason from a node's output, without the prefix that the caller adds itself: from
