@@ -267,14 +267,15 @@ fn lock_for_restore(dir: &Path, may_replace: bool) -> Result<LockedFile, RpcErro
     let path = dir.display();
     if let Some(file) = unknown_file(dir)? {
         return Err(RpcError::conflict(format!(
-            "restore: {path} contains {} and is not a data directory of Pontoon: give an empty or a new directory with \
-             --data-dir",
+            "restore: {path} is not a Pontoon data directory, and already contains {}; pass an \
+             empty or a new directory with --data-dir",
             file.display()
         )));
     }
     let dir_lock = lock(dir).map_err(|error| match error {
         TryLockError::WouldBlock => RpcError::conflict(format!(
-            "restore: a daemon uses {path}: stop it, restore, and start it again"
+            "restore: a daemon uses {path}: stop the daemon, run the restore again, and then \
+             start the daemon"
         )),
         TryLockError::Error(error) => io_error("lock", dir, &error),
     })?;
@@ -289,8 +290,9 @@ fn lock_for_restore(dir: &Path, may_replace: bool) -> Result<LockedFile, RpcErro
         store
     };
     Err(RpcError::conflict(format!(
-        "restore: {} exists: this directory belongs to a node already. --replace sets its state aside, and keeps its \
-         volumes and images. Or give another directory with --data-dir",
+        "restore: {} exists, so this directory belongs to a node already. Choose another \
+         directory with --data-dir. To restore over the node instead, --replace sets its state \
+         aside, and keeps its volumes and images",
         existing.display()
     )))
 }
@@ -396,7 +398,9 @@ fn forced_membership(state: &DetachedState, name: &str) -> Result<Membership, Rp
     let cluster = cluster_of(state)?;
     let node = state.range(&Range::key(node_key(name))).map_err(|e| RpcError::internal(&e))?;
     let node = node.kvs.first().ok_or_else(|| {
-        RpcError::bad_request(format!("the forced store has no record of the node {name}"))
+        RpcError::bad_request(format!(
+            "the recovered cluster state has no record of the node {name}"
+        ))
     })?;
     sole_manager_membership(&cluster, &decode(&node.value)?)
 }
@@ -405,7 +409,9 @@ fn forced_membership(state: &DetachedState, name: &str) -> Result<Membership, Rp
 fn cluster_of(state: &DetachedState) -> Result<ClusterRecord, RpcError> {
     let found = state.range(&Range::key(CLUSTER_KEY)).map_err(|e| RpcError::internal(&e))?;
     let cluster = found.kvs.first().ok_or_else(|| {
-        RpcError::bad_request("this state has no cluster record, so it is not that of a manager")
+        RpcError::bad_request(
+            "this state has no cluster record, so it did not come from a manager node",
+        )
     })?;
     decode(&cluster.value)
 }
@@ -486,8 +492,8 @@ fn sole_manager_record(
     let address = address.or_else(|| existing.map(|record| record.address)).ok_or_else(|| {
         let names: Vec<&str> = records.iter().map(|record| record.name.as_str()).collect();
         RpcError::bad_request(format!(
-            "{name} is not a node in this state (it has {}), so its address is unknown; give it with \
-             --advertise-addr, or one of these names with --node-name",
+            "{name} is not a node in this state (it has {}), so its address is unknown; set the \
+             address with --advertise-addr, or choose one of the listed nodes with --node-name",
             names.join(", ")
         ))
     })?;
@@ -499,7 +505,8 @@ fn sole_manager_record(
         |r: &&NodeRecord| r.name != name && r.role == NodeRole::Worker && r.address == address;
     if let Some(worker) = records.iter().find(is_worker_at_address) {
         return Err(RpcError::conflict(format!(
-            "{address} is the address of the worker {}; give another with --advertise-addr",
+            "{address} is the address of the worker {}; choose a different address for this \
+             manager with --advertise-addr",
             worker.name
         )));
     }
@@ -541,7 +548,8 @@ pub fn verify(data_dir: &Path) -> Result<Value, RpcError> {
             Err(refusal) => refusal,
             Ok(true) => store_error(&error),
             Ok(false) => RpcError::not_found(format!(
-                "verify {}: there is no store, so this is not the data directory of a manager; give that with --data-dir",
+                "verify {}: there is no store in this directory; pass a manager's data directory \
+                 with --data-dir",
                 dir.display()
             )),
         },

@@ -54,9 +54,10 @@ pub(crate) fn find_keys(
     if !options.delete_secrets {
         let ids: Vec<String> = missing_ids.into_iter().collect();
         return Err(RpcError::conflict(format!(
-            "restore: the key {}, which encrypts {} Secrets in this backup, is missing: give the file secrets.keys of a \
-             manager, or your copy of it, with --secrets-keys FILE; if it is lost, --delete-secrets deletes these \
-             Secrets and restores everything else",
+            "restore: the key {}, which encrypts {} Secrets in this backup, is missing. Pass a \
+             manager's secrets.keys file (or your copy) with --secrets-keys FILE. If you have \
+             lost the file, add --delete-secrets to delete these Secrets and restore everything \
+             else",
             ids.join(" and the key "),
             unreadable.len()
         )));

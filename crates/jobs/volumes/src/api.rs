@@ -245,7 +245,10 @@ impl LocalVolumes {
         let ticket = parts.uri.query().and_then(|query| query.strip_prefix("ticket="));
         let source = ticket.and_then(|ticket| self.redeem_ticket(ticket, reader));
         let Some(source) = source else {
-            return RpcError::forbidden("this node has no ticket for that").into_response();
+            return RpcError::forbidden(
+                "the requesting node has no valid ticket to read this volume's data",
+            )
+            .into_response();
         };
         let response = self.read_tree(source, path, body).await;
         response.unwrap_or_else(RpcError::into_response)

@@ -31,7 +31,10 @@ impl VolumeBackup {
         let listed = listed.map_err(|error| self.explain(path, error))?;
 
         let warning = (listed.omitted > 0).then(|| {
-            format!("{} more entries are not listed, but can be asked for by name", listed.omitted)
+            format!(
+                "{} more entries are not listed; you can still request an entry by name",
+                listed.omitted
+            )
         });
         Ok(FileList {
             backup: short_id(&snapshot.id).to_owned(),
@@ -92,7 +95,9 @@ impl VolumeBackup {
         }
         let (id, volume) = (short_id(&self.snapshot.snapshot.id), self.volume.title());
         RpcError::not_found(format!(
-            "the backup {id} of {volume} has no {path:?}; paths begin at the volume's root, `pontoon backup files` lists them, and --time chooses an earlier backup"
+            "the backup {id} of {volume} has no {path:?}. Paths are relative to the volume's \
+             root; list them with `pontoon backup files`. To look in an earlier backup, add \
+             --time"
         ))
     }
 }

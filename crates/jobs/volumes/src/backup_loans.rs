@@ -70,7 +70,8 @@ impl VolumeCoordinator {
         }
         let (_, Some(name)) = split_snapshot_id(snapshot) else {
             return Err(RpcError::conflict(format!(
-                "the snapshot {snapshot:.8} is in the repository of the cluster's state, which no node may open; restore it with restic"
+                "the snapshot {snapshot:.8} is in the same repository as the cluster state, which \
+                 nodes are not allowed to read; restore the snapshot with restic"
             )));
         };
 
@@ -91,7 +92,8 @@ impl VolumeCoordinator {
     ) -> Result<Loan, RpcError> {
         if !self.can_borrow(node) {
             return Err(RpcError::conflict(format!(
-                "node {node} has a version that would need the keys to the bucket; see `pontoon upgrade`"
+                "node {node} runs an older version that can't access backups without the bucket's \
+                 credentials; see `pontoon upgrade`"
             )));
         }
         let lender =

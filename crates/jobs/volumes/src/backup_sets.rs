@@ -260,8 +260,10 @@ fn place(volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Result<(String, Place)
     let node = match (only_node(volume), running.first()) {
         (Some(node), _) => node,
         (None, Some(node)) if running.len() == 1 => *node,
-        (None, Some(_)) => return Err("its pods have its directory on several nodes"),
-        (None, None) => return Err("it names no node, and no running pod uses it"),
+        (None, Some(_)) => {
+            return Err("its pods run on several nodes, each with a separate data directory");
+        }
+        (None, None) => return Err("it is not assigned to a node, and no running pod uses it"),
     };
     Ok((node.to_owned(), Place::Directory(directory.into())))
 }

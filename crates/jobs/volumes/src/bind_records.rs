@@ -81,7 +81,9 @@ impl VolumeCoordinator {
         for (count, bind) in (records.len()..).zip(new.values()) {
             let created = match count {
                 ..BINDS_MAX => self.create_bind(node, bind).await.map_err(|status| status.message),
-                _ => Err(format!("node {node} has {BINDS_MAX} saved binds already")),
+                _ => Err(format!(
+                    "node {node} has reached the limit of {BINDS_MAX} backed-up bind mounts"
+                )),
             };
             if let Err(why) = created {
                 let own = mounts.iter_mut().filter(|mount| bind.is_source_of(mount));

@@ -68,7 +68,9 @@ impl VolumeCoordinator {
             }
             let error = read_json::<RpcError, _>(response.into_body()).await;
             Err(error.unwrap_or_else(|_| {
-                let message = format!("node {node} answered {status}; is its version older?");
+                let message = format!(
+                    "node {node} returned {status}; it may be running an older version of Pontoon"
+                );
                 RpcError::new(status, message)
             }))
         })
@@ -101,7 +103,9 @@ impl VolumeCoordinator {
                 TransferReport::Failed(error) => return Err(error),
             }
         }
-        Err(RpcError::unavailable(format!("node {node} has stopped copying; is it alive?")))
+        Err(RpcError::unavailable(format!(
+            "node {node} has stopped copying; check that it is online with `pontoon node ls`"
+        )))
     }
 }
 

@@ -187,7 +187,8 @@ impl VolumeCoordinator {
             return Ok(());
         }
         Err(RpcError::conflict(
-            "volumes are served once all managers have run a version that supports them for an hour",
+            "volumes are served once all managers have run a version that supports them for an \
+             hour; upgrade any older managers, wait an hour, and try again",
         ))
     }
 
@@ -211,14 +212,16 @@ impl VolumeCoordinator {
                 found.spec.and_then(|spec| spec.volume_name).filter(|name| !name.is_empty());
             let volume = volume.ok_or_else(|| {
                 RpcError::conflict(format!(
-                    "the claim {claim} has no volume yet: it gets one with the first pod that uses it"
+                    "the claim {claim} has no volume yet: the volume is created when a pod first \
+                     uses the claim"
                 ))
             })?;
             let found = self.objects.get_as::<PersistentVolume>(None, &volume).await;
             let found = found?;
             let (node, data) = location(&found).ok_or_else(|| {
                 RpcError::conflict(format!(
-                    "the volume {volume} of {claim} is not of the provisioner pontoon.io/local, so its data is not on the nodes"
+                    "the volume {volume} of {claim} was not created by the provisioner \
+                     pontoon.io/local, so its data is not on the nodes"
                 ))
             })?;
             Ok(ClaimedVolume { claim: claim.clone(), data, node: node.to_owned() })
@@ -281,7 +284,9 @@ impl VolumeCoordinator {
         for volume in volumes {
             if self.find(&volume.claim).await? != *volume {
                 let claim = &volume.claim;
-                let message = format!("the volume of {claim} was moved or restored meanwhile");
+                let message = format!(
+                    "the volume of {claim} was moved or restored while this command was running"
+                );
                 return Err(RpcError::conflict(message));
             }
         }

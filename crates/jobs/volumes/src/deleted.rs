@@ -169,7 +169,10 @@ impl VolumeCoordinator {
                 silent.extend(answer.is_none().then(|| node.clone()));
                 let volumes = answer.unwrap_or_default();
                 if volumes.len() >= LISTED_MAX {
-                    warnings.push(format!("node {node} has more than its newest {LISTED_MAX}"));
+                    warnings.push(format!(
+                        "node {node} has more than {LISTED_MAX} deleted volumes; only the newest \
+                         are listed"
+                    ));
                 }
                 all.extend(volumes.into_iter().map(|volume| Found { node: node.clone(), volume }));
             }
@@ -177,7 +180,10 @@ impl VolumeCoordinator {
 
         if !silent.is_empty() {
             let nodes = silent.join(", ");
-            warnings.push(format!("nodes that do not answer may have deleted volumes: {nodes}"));
+            warnings.push(format!(
+                "the list of deleted volumes may be incomplete, because these nodes are not \
+                 responding: {nodes}"
+            ));
         }
         all.retain(|found| choice.id.as_ref().is_none_or(|id| *id == found.volume.id));
         all.sort_by_key(|found| Reverse(found.volume.deleted));
@@ -213,7 +219,8 @@ impl VolumeCoordinator {
             let Some(taken) = &found.volume.taken else { continue };
             if Timestamp::now().duration_since(taken.since).abs() < ABANDONED_AFTER {
                 return Err(RpcError::conflict(format!(
-                    "another command is bringing {} back; if it has failed, try again in 5 minutes",
+                    "another command is already recovering {}; if that command has failed, try \
+                     again in 5 minutes",
                     found.volume.name
                 )));
             }

@@ -74,7 +74,9 @@ impl PartialTree {
     fn check_complete(&self, operation: &str) -> io::Result<()> {
         match fs::read_to_string(self.mark()) {
             Ok(last) if last == operation => Ok(()),
-            _ => Err(io::Error::other("another command has copied the volume to here meanwhile")),
+            _ => Err(io::Error::other(
+                "another command copied the volume to this node while this command was running",
+            )),
         }
     }
 }
@@ -364,7 +366,7 @@ impl TreeDirectories {
     pub(crate) fn retire(&self, data: &VolumeData, copy: &VolumeCopy) -> io::Result<()> {
         let (path, directory) = (self.entry(data)?, self.copy(copy)?);
         if !fs::symlink_metadata(&path)?.is_dir() {
-            return Err(io::Error::other("the volume still has this data"));
+            return Err(io::Error::other("the volume is still using this data"));
         }
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         write_description(&directory, copy)?;

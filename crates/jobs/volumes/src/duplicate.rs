@@ -113,7 +113,8 @@ impl VolumeCoordinator {
             if Instant::now() > deadline {
                 let size = format_size(requested_size(&claim).unsigned_abs());
                 return Err(RpcError::conflict(format!(
-                    "node {node} has made no volume of {size} for {name}; see `pontoon problems`"
+                    "node {node} has not created a volume of {size} for {name}; see `pontoon \
+                     problems`"
                 )));
             }
             tokio::time::sleep(BINDING_INTERVAL).await;
@@ -148,7 +149,7 @@ fn check_room(original: &Original, bytes: u64) -> Result<(), RpcError> {
     }
     let [needed, free] = [needed, original.free_bytes].map(format_size);
     Err(RpcError::conflict(format!(
-        "node {} needs room for twice the data, {needed}, and has {free}",
+        "node {} needs {needed} of free disk space (twice the size of the data), but has {free}",
         original.node()
     )))
 }

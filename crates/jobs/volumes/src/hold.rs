@@ -268,7 +268,7 @@ fn check_free(volume: &Value, holder: &str, expected: &VolumeData) -> Result<(),
     if has_data && is_free {
         return Ok(());
     }
-    let why = "another command moves or restores its data, or has just done so";
+    let why = "another command is moving or restoring this volume, or has just finished";
     Err(Status::conflict(PERSISTENT_VOLUMES, &expected.volume, why))
 }
 
@@ -287,7 +287,8 @@ fn check_holder(volume: &Value, name: &str, holder: &str) -> Result<(), Status> 
     if hold_text(volume).is_some_and(|text| text.starts_with(holder)) {
         return Ok(());
     }
-    let why = "it took too long to reach the cluster, so the application was started again";
+    let why =
+        "this command took too long to reach the cluster, so the application was started again";
     Err(Status::conflict(PERSISTENT_VOLUMES, name, why))
 }
 

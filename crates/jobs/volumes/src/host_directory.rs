@@ -88,7 +88,7 @@ impl HostDirectory {
             return Err(refuse("overlaps Pontoon's data directory"));
         }
         if found.exists() && !found.is_dir() {
-            return Err(refuse("is not a directory; mount the directory that has it"));
+            return Err(refuse("is not a directory; mount its parent directory instead"));
         }
         Ok(found)
     }
@@ -133,7 +133,10 @@ impl Replacement {
     fn tree(&self, operation: &str) -> io::Result<PathBuf> {
         let tree = self.staging().join(operation);
         if !is_safe_file_name(operation) || resolve(&tree)? != tree {
-            return Err(io::Error::other(format!("{} is not a plain path", tree.display())));
+            return Err(io::Error::other(format!(
+                "{} is not a safe path: it contains a symbolic link or an invalid name",
+                tree.display()
+            )));
         }
         Ok(tree)
     }
@@ -183,7 +186,9 @@ impl Replacement {
     pub(crate) fn finish(&self, operation: &str, overwrites: bool) -> io::Result<Option<PathBuf>> {
         let (tree, has_files) = (self.tree(operation)?, self.has_files()?);
         if !tree.is_dir() {
-            return Err(io::Error::other("another restore of the directory has begun meanwhile"));
+            return Err(io::Error::other(
+                "another restore of the directory started while this restore was running",
+            ));
         } else if has_files && !overwrites {
             let directory = self.directory.display();
             return Err(io::Error::other(format!("{directory} has got files meanwhile")));

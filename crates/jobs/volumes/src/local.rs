@@ -320,7 +320,7 @@ impl LocalVolumes {
         Err(io::Error::new(
             io::ErrorKind::StorageFull,
             format!(
-                "the copy needs {} on the disk of node {}, which has {} for copies",
+                "the copy needs {} on the disk of node {}, which has {} available for copies",
                 format_size(needed),
                 self.node,
                 format_size(free)

@@ -57,8 +57,8 @@ impl LocalVolumes {
         let why = match self.replacement(directory) {
             Ok(found) if found.is_unfinished() => {
                 return Err(io::Error::other(format!(
-                    "a restore of {} was interrupted, and has moved files to `*.before-restore-*`; \
-                     run it again",
+                    "a restore of {} was interrupted after moving the existing files to \
+                     `*.before-restore-*`; run the restore again",
                     directory.path
                 )));
             }

@@ -24,7 +24,7 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
     let help = "The replicated volumes that lack a current copy, or whose copies differ.";
     out.gauge("pontoon_volume_replication_problems", help, troubled.count());
 
-    let help = "The copies of a replicated volume that have every write, on nodes that respond.";
+    let help = "Number of up-to-date copies of a replicated volume on reachable nodes.";
     out.gauges("pontoon_volume_current_copies", help, |family| {
         for (labels, replication) in &volumes {
             let copies = replication.copies().into_iter();
@@ -40,7 +40,7 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
             percent.into_iter().for_each(|percent| family.add(labels, f64::from(percent) / 100.0));
         }
     });
-    let help = "The bytes in which the last comparison has found the copies to differ.";
+    let help = "Bytes that differed between a volume's copies at the last comparison.";
     out.gauges("pontoon_volume_differing_bytes", help, |family| {
         for (labels, replication) in &volumes {
             replication.verified.into_iter().for_each(|it| family.add(labels, it.differing_bytes));

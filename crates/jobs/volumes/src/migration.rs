@@ -54,7 +54,7 @@ impl Measurement {
         let seconds = self.busy_bytes.div_ceil(BYTES_PER_SECOND);
         if pause_seconds > 0 && seconds > pause_seconds {
             return Err(format!(
-                "needs a pause of about {seconds} s, and may take {pause_seconds} s"
+                "needs a pause of about {seconds} s, but the pause limit is {pause_seconds} s"
             ));
         }
 
@@ -64,7 +64,10 @@ impl Measurement {
             return Ok(needed >= free);
         }
         let (needed, free) = (format_size(needed), format_size(free));
-        Err(format!("needs {needed} with its restore, and its node has room for {free}"))
+        Err(format!(
+            "needs {needed} of disk space to take and restore a snapshot, but its node only has \
+             room for {free}"
+        ))
     }
 }
 

@@ -82,8 +82,8 @@ impl VolumeCoordinator {
             running.map(|pod| user_name(pod)).chain(VolumeUse::of(record).containers);
         let why = if let Some(container) = containers.next().filter(|_| is_alive) {
             format!(
-                "the container {container} has it, and cannot leave node {}; remove the container \
-                 first, or run it as a service",
+                "the container {container} uses the volume, and cannot be moved off node {}; \
+                 remove the container first, or run it as a service",
                 volume.node
             )
         } else if record_on(&cache, target, name).is_some() {

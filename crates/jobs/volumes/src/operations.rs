@@ -144,7 +144,8 @@ impl VolumeCoordinator {
         let others: Vec<String> = others.into_iter().map(shown).collect();
         if !others.is_empty() {
             described.warning = Some(format!(
-                "its pods also use {}: archives of several claims are of different moments, unless the pods are stopped",
+                "its pods also use {}. Each volume is exported at a different time, so stop the \
+                 pods first if the archives must be consistent",
                 others.join(", ")
             ));
         }
@@ -298,7 +299,10 @@ impl VolumeCoordinator {
         transfer: &TreeTransfer<'_>,
     ) -> Result<VolumeLocation, RpcError> {
         if self.find(&volume.claim).await? != *volume {
-            return Err(RpcError::conflict("the volume has failed over meanwhile; try again"));
+            return Err(RpcError::conflict(
+                "the volume has failed over to another node while this command was running; try \
+                 again",
+            ));
         }
 
         transfer.run(SourceUser::Stopped).await?;

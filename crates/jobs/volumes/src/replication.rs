@@ -143,14 +143,16 @@ impl VolumeCoordinator {
     ) -> Result<(), RpcError> {
         let name = self.shown(&volume.claim);
         let why = if self.objects.store().protocol() < STORAGE_PROTOCOL {
-            "volumes are replicated once all managers have run this version for an hour".to_owned()
+            "volumes can only be replicated after all managers have run this version for an hour"
+                .to_owned()
         } else if is_replicated(found) {
             format!("{name} is replicated already")
         } else if is_record(found) {
             format!(
-                "{name} is a volume of Docker's driver `local`, which has no size and belongs to \
-                 its node; save it with `pontoon volume export`, give it `driver: replicated` in \
-                 the Compose file, and load the archive with `pontoon volume restore`"
+                "{name} uses Docker's `local` driver, so it has no fixed size and can't be \
+                 replicated. To convert the volume, export it with `pontoon volume export`, set \
+                 `driver: replicated` in the Compose file, and load the archive with `pontoon \
+                 volume restore`"
             )
         } else if capacity(found) > BYTES_MAX {
             placement::too_large()
@@ -225,7 +227,7 @@ impl VolumeCoordinator {
                 None => {
                     return Err(conflict(
                         volume,
-                        "it has one current copy; see `pontoon volume ls`",
+                        "it has only one up-to-date copy; see `pontoon volume ls`",
                     ));
                 }
             }
@@ -257,7 +259,7 @@ impl VolumeCoordinator {
     async fn repair(&self, volume: &ClaimedVolume, report: &ReportStep) -> Result<(), RpcError> {
         self.edit(volume, |it| it.repaired_link = it.record.link).await?;
 
-        report("copying the writer's data to the mirror".to_owned());
+        report("copying data from the active copy to the mirror".to_owned());
         let is_repaired = |it: &Replication, _: &PersistentVolume| {
             it.current_mirror().filter(|_| it.record.link != it.repaired_link).map(drop)
         };
@@ -301,7 +303,8 @@ impl VolumeCoordinator {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
         Err(RpcError::unavailable(
-            "the volume has lost a copy meanwhile; the comparison goes on when that is back",
+            "one of the volume's copies became unavailable; the comparison will continue when \
+             that copy is back",
         ))
     }
 
@@ -326,11 +329,14 @@ impl VolumeCoordinator {
         let answer = |it: &Replication, _: &PersistentVolume| it.recalled(node).cloned();
         let recalled = self.wait_for(&volume, &format!("node {node} answers"), answer).await;
         let note = recalled.and_then(|recalled| match recalled.note {
-            _ if !was_recovering && !self.is_unusable(&volume, false) => {
-                Err(RpcError::conflict("a current copy is back, so nothing was given up"))
-            }
+            _ if !was_recovering && !self.is_unusable(&volume, false) => Err(RpcError::conflict(
+                "an up-to-date copy is available again, so no writes were discarded",
+            )),
             Some(note) if !recalled.is_partial && note.synced > 0 => Ok(note),
-            Some(_) => Err(RpcError::conflict(format!("the copy on node {node} is in the middle of a resync, and of no use; restore a backup"))),
+            Some(_) => Err(RpcError::conflict(format!(
+                "the copy on node {node} is in the middle of a resync, so its data is unusable; \
+                 restore a backup instead"
+            ))),
             None => Err(RpcError::conflict(format!("node {node} has no copy of the volume"))),
         });
 
@@ -365,7 +371,8 @@ impl VolumeCoordinator {
 
         if !self.is_unusable(volume, true) {
             return Err(RpcError::conflict(format!(
-                "{name} has a current copy that responds, so nothing has to be given up"
+                "{name} has an up-to-date copy on a reachable node, so there is no need to accept \
+                 data loss"
             )));
         }
         Ok(replication.recovery.is_some())

@@ -134,19 +134,22 @@ impl VolumeCoordinator {
         let silent = self.live_nodes().into_iter().find(|node| !stored.contains_key(node));
         if let Some(node) = silent.filter(|_| name.is_none()) {
             return Err(RpcError::unavailable(format!(
-                "node {node} does not answer, and may have a newer copy; try again, or name one of `pontoon volume ls --copies` with --copy"
+                "node {node} does not answer, and may have a newer copy; try again, or pick a \
+                 copy from `pontoon volume ls --copies` and pass it with --copy"
             )));
         }
         newest_copy(&stored, claim, name, only).ok_or_else(|| {
             let which = name.map_or_else(String::new, |name| format!(" {name:?}"));
             if newest_copy(&stored, claim, name, true).is_some() {
                 return RpcError::conflict(format!(
-                    "the copy{which} of {claim} lacks other claims of its set; --only restores this claim alone"
+                    "the copy{which} of {claim} doesn't include all the volumes that are restored \
+                     together with it; add --only to restore just this volume"
                 ));
             }
             if let Some(former) = newest_former(&stored, claim).filter(|_| name.is_none()) {
                 return RpcError::conflict(format!(
-                    "{claim} has only data that a move or restore has replaced; --copy {} chooses the newest",
+                    "the only copies of {claim} hold old data that a move or restore has \
+                     replaced; --copy {} restores the newest of these copies",
                     former.name
                 ));
             }
@@ -249,12 +252,13 @@ impl VolumeCoordinator {
         let left: Vec<String> = left.into_iter().collect();
         let warnings = [
             passed_over.map(|former| {
-                format!("the data that a move or restore has replaced is newer: --copy {} chooses it", former.name)
+                format!("there is a newer copy, kept when a move or restore replaced the volume's \
+                     data; to restore that copy, use --copy {}", former.name)
             }),
             why_pods_avoid(&cache, target, &claim.namespace, &claim.name)
                 .map(|why| format!("the pods cannot start on node {target} yet: {why}")),
             (!left.is_empty()).then(|| {
-                format!("the pods also use {}, whose data is of another moment", left.join(", "))
+                format!("the pods also use {}, whose data is of another point in time", left.join(", "))
             }),
             is_tainted.then(|| {
                 format!(
@@ -273,7 +277,8 @@ fn joined(warnings: impl IntoIterator<Item = Option<String>>) -> Option<String> 
 fn of_set(error: &RpcError, claim: &ClaimName) -> RpcError {
     let message = &error.message;
     RpcError::conflict(format!(
-        "{message}; it was copied with {claim}, which --only restores alone"
+        "{message}; that volume was copied together with {claim}. To restore just {claim}, add \
+         --only"
     ))
 }
 

@@ -73,7 +73,10 @@ impl VolumeBackup {
         let names = Vec::from_iter(left.map(SavedVolume::title)).join(", ");
         let id = short_id(&self.snapshot.snapshot.id);
         (!names.is_empty()).then(|| {
-            format!("the same backup also has {names}; for data of one moment, restore that with --backup {id}")
+            format!(
+                "the same backup also has {names}; to keep your data consistent, restore those \
+                 volumes too with --backup {id}"
+            )
         })
     }
 
@@ -84,7 +87,8 @@ impl VolumeBackup {
     pub fn skip_damaged(&mut self) -> Result<(), RpcError> {
         if self.snapshot.tags.is_dump {
             return Err(RpcError::conflict(
-                "this backup is a dump, which is loaded whole or not at all; drop --skip-damaged, or choose an earlier backup with --backup TIME",
+                "this backup is a database dump, which can't be partially restored; remove \
+                 --skip-damaged, or choose an earlier backup with --backup TIME",
             ));
         }
         self.skips_damaged = true;
@@ -198,7 +202,10 @@ impl VolumeCoordinator {
 fn note_on_newer(newest: &TaggedSnapshot, chosen: &TaggedSnapshot) -> Option<String> {
     let (id, time) = (short_id(&newest.snapshot.id), newest.snapshot.time);
     (time > chosen.snapshot.time).then(|| {
-        format!("a newer backup, of {time:.0}, has files instead of a dump; `pontoon volume restore` takes that with --backup {id}")
+        format!(
+            "a newer backup from {time:.0} contains files instead of a dump; to use that backup, \
+             run `pontoon volume restore` with --backup {id}"
+        )
     })
 }
 

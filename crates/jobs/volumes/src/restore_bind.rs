@@ -89,8 +89,8 @@ impl VolumeCoordinator {
         let found = self.ask_bind(&destination, BindStep::Inspect).await?;
         if found.has_files && !wanted.overwrites {
             return Err(RpcError::conflict(format!(
-                "{path} has files on node {node}; --overwrite moves them aside, and --as \
-                 DIRECTORY restores to another place"
+                "{path} has files on node {node}; add --overwrite to move the existing files \
+                 aside, or --as DIRECTORY to restore somewhere else"
             )));
         }
         self.pods_to_stop(&destination, &found)?;
@@ -125,7 +125,7 @@ impl VolumeCoordinator {
         let node = wanted.node.unwrap_or(home);
         if !self.live_nodes().iter().any(|live| live == node) {
             return Err(RpcError::conflict(format!(
-                "node {node} does not respond; name the node that is to get {path} with --node"
+                "node {node} does not respond; use --node to restore {path} to another node"
             )));
         }
 
@@ -292,7 +292,7 @@ impl VolumeCoordinator {
         let (node, directory) = (&destination.node, destination.directory.clone());
         match self.call(node, "bind", &BindRequest { directory, step }).await {
             Err(error) if error.status == 404 => Err(RpcError::conflict(format!(
-                "node {node} has a version that restores no binds; see `pontoon upgrade`"
+                "node {node} runs a version that can't restore bind mounts; see `pontoon upgrade`"
             ))),
             answer => answer,
         }

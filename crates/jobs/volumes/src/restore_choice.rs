@@ -92,7 +92,9 @@ pub fn notes_on_late_backups(
         let time = saved.snapshot.time;
         for subject in subjects(saved).into_iter().filter(|subject| seen.insert(subject.clone())) {
             notes.push(format!(
-                "warning: the first backup of {subject} is of {time:.0}, which is too late; `--time {id} --replace` restores that whole round"
+                "warning: the first backup of {subject} was taken at {time:.0}, after the time \
+                 you chose; to restore everything from that backup run, use `--time {id} \
+                 --replace`"
             ));
         }
     }

@@ -143,7 +143,8 @@ impl VolumeCoordinator {
             Err(refusal) => refusal,
             Ok(()) => match tokio::time::timeout(BINDING_TIMEOUT, is_bound).await {
                 Ok(Ok(false)) => RpcError::conflict(format!(
-                    "{claim} has got another volume meanwhile; run the command again to replace its data"
+                    "{claim} was bound to another volume during the restore; run the command \
+                     again to replace that volume's data"
                 )),
                 Ok(bound) => return bound.map(drop),
                 Err(_) => {
@@ -168,7 +169,9 @@ impl VolumeCoordinator {
         let (existing, original) =
             (self.claim(&claim).await?, self.claim(&backup.volume.claim).await?);
         if existing.as_ref().is_some_and(|it| volume_name(it).is_some()) {
-            return Err(RpcError::conflict(format!("{claim} has a volume; choose another name")));
+            return Err(RpcError::conflict(format!(
+                "{claim} already has a volume; choose another name"
+            )));
         }
 
         let volume = format!("pvc-{}", Uuid::new_v4());
@@ -196,7 +199,8 @@ impl VolumeCoordinator {
         let found = self.view.read().get::<StorageClass>(None, class).cloned();
         let Some(found) = found.filter(|found| found.provisioner == PROVISIONER_LOCAL) else {
             return Err(RpcError::conflict(format!(
-                "backups are restored to the nodes' disks, and the class {class:?} of {claim} is not one of {PROVISIONER_LOCAL}"
+                "backups can only be restored to the nodes' disks, but the StorageClass {class:?} \
+                 of {claim} doesn't use the provisioner {PROVISIONER_LOCAL}"
             )));
         };
 

@@ -98,7 +98,9 @@ impl VolumeCoordinator {
                 TransferReport::Failed(error) => return Err(error),
             }
         }
-        Err(RpcError::unavailable(format!("node {node} has stopped restoring; is it alive?")))
+        Err(RpcError::unavailable(format!(
+            "node {node} has stopped restoring; check that it is online with `pontoon node ls`"
+        )))
     }
 
     /// Frees the room of complete downloads, after another one of their set has failed.
@@ -228,7 +230,9 @@ impl LocalVolumes {
         steps: watch::Sender<Progress>,
     ) -> Result<Vec<String>, RpcError> {
         let BackupFiles::Saved { repository, snapshot, path, skips_damaged } = files else {
-            return Err(RpcError::bad_request("a bind is restored only from saved files"));
+            return Err(RpcError::bad_request(
+                "a bind mount can only be restored from a file backup",
+            ));
         };
         let prepare = move |this: &Self| this.replacement(&directory)?.prepare(&operation);
         let restore = Restore { snapshot, path, destination: self.block(prepare).await? };
@@ -273,7 +277,8 @@ pub(crate) fn restore_error(error: pontoon_restic::Error) -> io::Error {
     match error.reason {
         Reason::NoRoom { .. } => io::Error::new(io::ErrorKind::StorageFull, error),
         Reason::Damaged => io::Error::other(format!(
-            "{error}. `pontoon volume restore` takes an earlier backup with --backup TIME, or the intact files with --backup --skip-damaged"
+            "{error}. To restore an earlier backup, run `pontoon volume restore` with --backup \
+             TIME. To restore only the undamaged files, use --backup --skip-damaged"
         )),
         _ => io::Error::other(error),
     }
@@ -282,7 +287,8 @@ pub(crate) fn restore_error(error: pontoon_restic::Error) -> io::Error {
 fn filled_up(written: u64, total: Option<u64>) -> io::Error {
     let progress = format_progress(written, total);
     let message = format!(
-        "the disk has filled up after {progress}; the restored files are removed. Make room, or restore to another node"
+        "the disk has filled up after {progress}; the partially restored files were removed. Free \
+         up disk space, or restore to another node"
     );
     io::Error::new(io::ErrorKind::StorageFull, message)
 }

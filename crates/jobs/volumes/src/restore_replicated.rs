@@ -32,7 +32,10 @@ impl VolumeCoordinator {
 
             let name = self.shown(&volume.claim);
             let describe = |why| {
-                format!("the former data of {name} is only in its images in `.retired`: {why}")
+                format!(
+                    "could not take a snapshot of {name} before the restore, so its previous data \
+                     remains only in the disk images in `.retired`: {why}"
+                )
             };
             warning = why.map(describe).or(warning);
         }

@@ -256,7 +256,8 @@ impl Schedules {
                     None => (EventType::Normal, "VolumeCopied", message),
                     Some(other) => {
                         let message = format!(
-                            "{message}, but not that of {other}, which its pod also uses; give that claim the annotation {ANNOTATION}, too"
+                            "{message}, but did not copy {other}, which the same pod uses; to \
+                             copy both, add the annotation {ANNOTATION} to {other}"
                         );
                         (EventType::Warning, "VolumeCopied", message)
                     }

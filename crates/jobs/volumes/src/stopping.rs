@@ -82,7 +82,9 @@ impl VolumeCoordinator {
     pub async fn declare_node_off(&self, claim: &ClaimName) -> Result<(), RpcError> {
         let ClaimedVolume { node, .. } = self.find(claim).await?;
         if self.live_nodes().contains(&node) {
-            return Err(RpcError::conflict(format!("node {node} responds, so it is not off")));
+            return Err(RpcError::conflict(format!(
+                "node {node} still responds, so you can't use --node-is-off"
+            )));
         }
         // Until the cache knows it, too.
         while !is_out_of_service(&self.view.read(), &node) {

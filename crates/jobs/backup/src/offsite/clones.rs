@@ -150,7 +150,8 @@ impl BackupCoordinator {
     }
 
     async fn note_failed_snapshot(&self, set: &BackupSet, error: &JobError) {
-        let message = format!("Backing up without a snapshot of the driver: {}", error.message);
+        let message =
+            format!("Backing up without a snapshot from the storage driver: {}", error.message);
         let mark =
             json!({"metadata": {"annotations": {ANNOTATION_SNAPSHOT_FAILED: Timestamp::now()}}});
         for (volume, _) in &set.volumes {
@@ -180,7 +181,8 @@ impl Cloning<'_> {
         let has_held = self.coordinator.volumes.resume(&set.node, id).await?;
         cut?;
         if !has_held {
-            let message = "the pods went on before the snapshots were cut";
+            let message =
+                "the paused pods resumed before the storage driver had taken the snapshots";
             return Err(JobError::new(FailureKind::Pause, message));
         }
         Ok(began.elapsed())
@@ -251,7 +253,8 @@ impl Cloning<'_> {
             };
 
             if Instant::now() >= deadline {
-                let guess = "the driver is slow, or its snapshotter does not run";
+                let guess = "the storage driver may be slow, or the cluster does not run the \
+                     driver's snapshotter";
                 let (why, seconds) =
                     (late["error"]["message"].as_str().unwrap_or(guess), limit.as_secs());
                 return Err(failure(format!("the snapshot was not {state} in {seconds} s: {why}")));

@@ -28,7 +28,10 @@ use super::plan::{Job, Plan, is_damaged};
 use super::requests::{JobError, Outcome, client};
 use crate::restore_cluster::is_rehearsal;
 
-pub(super) const REHEARSAL_REFUSAL: &str = "this cluster is a rehearsal, and leaves the original's backups alone; give it a target of its own with `pontoon backup setup TARGET`. If it replaces the original, run `pontoon backup rehearsal promote`, and then `pontoon backup setup`";
+pub(super) const REHEARSAL_REFUSAL: &str = "this cluster is a rehearsal (a disaster recovery \
+     drill), so it doesn't change the original cluster's backups. To back up this cluster to a \
+     target of its own, run `pontoon backup setup TARGET`. To replace the original cluster, run \
+     `pontoon backup rehearsal promote`, and then `pontoon backup setup`";
 
 /// Whether a user means this volume by a name in a namespace, or by `NAMESPACE/NAME`. The name is
 /// that of its claim, or that in Docker. A bind has its path, in any namespace.
@@ -121,9 +124,10 @@ impl BackupCoordinator {
         if let Some(name) = names.iter().find(|name| !jobs.iter().any(|job| has(job, name))) {
             let known = unreachable.iter().find(|(it, _)| is_meant(&it.saved, namespace, name));
             return Err(RpcError::not_found(match known {
-                Some((_, why)) => format!("the volume {name} cannot be saved: {why}"),
+                Some((_, why)) => format!("the volume {name} cannot be backed up: {why}"),
                 None => format!(
-                    "volume {name:?} not found, or it has opted out; see `pontoon backup status`"
+                    "volume {name:?} not found, or it has opted out of backups; see `pontoon \
+                     backup status`"
                 ),
             }));
         }
@@ -270,7 +274,8 @@ impl BackupCoordinator {
         let occasion = self.begin(report).await?;
         if self.has_found_damage() {
             return Err(RpcError::conflict(
-                "the last check has found damage; `pontoon backup status` says what to do",
+                "the last check has found damage in the backups; run `pontoon backup status` to \
+                 see how to repair it",
             ));
         }
 

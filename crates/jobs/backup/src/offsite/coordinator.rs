@@ -43,7 +43,8 @@ impl BackupCoordinator {
             return Ok(());
         }
         Err(RpcError::conflict(
-            "backups are served once all managers have run a version that supports them for an hour",
+            "backups are served once all managers have run a version that supports them for an \
+             hour; upgrade any older managers, wait an hour, and try again",
         ))
     }
 
@@ -57,7 +58,7 @@ impl BackupCoordinator {
         let members = self.volumes.gossip_members.borrow();
         let why = match members.iter().find(|member| member.name == node && is_alive(member)) {
             Some(member) if tags::protocol(member) >= STORAGE_PROTOCOL => return Ok(()),
-            Some(_) => "has a version without backups; see `pontoon upgrade`",
+            Some(_) => "runs a version that doesn't support backups; see `pontoon upgrade`",
             None => "does not respond",
         };
         Err(JobError::new(FailureKind::Node, format!("node {node} {why}")))

@@ -213,11 +213,14 @@ impl BackupCoordinator {
         let is_old = findings.faults.is_empty() && before.had_found(&findings.damaged, found_by);
         if !has_other_damage && !is_newest_hit && findings.failure.is_none() {
             if is_old {
-                let warning = Some(format!("{missing}; prunes will now delete their data"));
+                let warning = Some(format!(
+                    "{missing}; the next prune will delete the data that those snapshots left \
+                     behind"
+                ));
                 return Ok(Checked { warning, ..findings.totals });
             }
-            let advice =
-                "put the files back, or run `pontoon backup check` again to accept the loss";
+            let advice = "put the missing files back on the backup target, or run \
+                          `pontoon backup check` again to accept the loss";
             return Err(JobError::new(FailureKind::Damaged, format!("{missing}; {advice}")));
         }
         if is_newest_hit || !is_old {
@@ -225,7 +228,8 @@ impl BackupCoordinator {
         }
 
         let warning = Some(format!(
-            "data is still missing from {losses}; see `pontoon backup ls`. `pontoon volume restore --skip-damaged` restores the rest"
+            "data is still missing from {losses}; see `pontoon backup ls`. To skip the damaged \
+             files and restore the rest, run `pontoon volume restore --skip-damaged`"
         ));
         findings.failure.map_or(Ok(Checked { warning, ..findings.totals }), Err)
     }
@@ -264,12 +268,16 @@ fn describe_vanished(id: &str) -> DamagedSnapshot {
 
 fn next_step(repairs: bool, is_newest_hit: bool) -> &'static str {
     match (repairs, is_newest_hit) {
-        (false, _) => "A rehearsal repairs nothing; run the check on the original cluster",
+        (false, _) => {
+            "A rehearsal cluster can't repair backups; run `pontoon backup check` on \
+             the original cluster"
+        }
         (true, true) => {
             "The next backup uploads the data again. If you do not want to wait, run `pontoon backup now` and `pontoon backup check`"
         }
         (true, false) => {
-            "All else is repaired. Look at the target's disks, then run `pontoon backup check` to end this problem"
+            "Everything else has been repaired. Check the backup target's disks for errors, then \
+             run `pontoon backup check` to clear this problem"
         }
     }
 }

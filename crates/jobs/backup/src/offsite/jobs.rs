@@ -105,7 +105,8 @@ impl BackupCoordinator {
             Ok(_) => {
                 let name = set.volumes[0].0.saved.title();
                 refusal.message += &format!(
-                    "; the next round tries the dump again, as does `pontoon backup now {name}`"
+                    "; the dump will be retried with the next scheduled backup, or you can run \
+                     `pontoon backup now {name}`"
                 );
             }
             // The volume has no backup of this round, so this cause decides about the retry.
@@ -123,7 +124,10 @@ impl BackupCoordinator {
         let volume = &set.volumes[0].0.saved;
         let whole = BackupVolumes::set_without_dump(&self.volumes.view.read(), volume);
         let whole = whole.filter(|whole| !whole.is_held).ok_or_else(|| {
-            JobError::new(FailureKind::Other, "a volume of its pod is being moved or restored")
+            JobError::new(
+                FailureKind::Other,
+                "a volume used by the same pod is being moved or restored",
+            )
         })?;
 
         let outcome = Box::pin(self.save_one_moment(&whole, occasion)).await?;
@@ -196,7 +200,10 @@ impl BackupCoordinator {
         rest.volumes.retain(|(volume, _)| volume.saved.bind_path().is_none());
         if (1..set.volumes.len()).contains(&rest.volumes.len()) {
             let result = self.save_files(&rest, false, occasion).await;
-            error.message += &format!(". Without the binds, the volumes are {}", fate(&result));
+            error.message += &format!(
+                ". In a second attempt without the bind mounts, the volumes are {}",
+                fate(&result)
+            );
         }
         error
     }
@@ -217,7 +224,7 @@ impl BackupCoordinator {
         let result = self.save_files(&output, true, occasion).await;
         let names = Vec::from_iter(output.volumes.iter().map(|(volume, _)| volume.saved.title()));
         error.message +=
-            &format!(". The hook's output in {} is {}", names.join(", "), fate(&result));
+            &format!(". What the backup hook wrote to {} is {}", names.join(", "), fate(&result));
         error
     }
 

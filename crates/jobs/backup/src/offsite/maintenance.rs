@@ -77,7 +77,8 @@ impl BackupCoordinator {
         inventory.remove_snapshots(&lost).await?;
         if !unconfirmed.is_empty() {
             let message = format!(
-                "{}, so nothing was pruned; put the files back, or run `pontoon backup check`",
+                "{}, so nothing was pruned; put the missing files back on the backup target, or \
+                 run `pontoon backup check`",
                 describe_missing(&unconfirmed)
             );
             return Err(JobError::new(FailureKind::Damaged, message));

@@ -35,7 +35,8 @@ fn write_paths(view: &View, out: &mut Output<'_>) {
         *counts.entry(&path.node).or_default() += 1;
     }
 
-    let help = "The writable paths without a claim that are not saved, and have not opted out.";
+    let help =
+        "Number of writable paths outside volume claims that are not backed up or opted out.";
     out.gauges("pontoon_backup_unsaved_paths", help, |family| {
         for (node, count) in &counts {
             family.add(&[("node", *node)], *count);
@@ -68,16 +69,20 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
     let is_enabled = survey.settings.as_ref().is_some_and(|settings| !settings.is_off);
     out.gauge("pontoon_backup_enabled", "Whether backups are scheduled.", u64::from(is_enabled));
     let exposures = survey.settings.as_ref().map_or(0, |settings| settings.exposure().len());
-    let help = "Whether a node could read or delete the backups of others.";
+    let help = "Whether a node could read or delete the backups of other nodes.";
     out.gauge("pontoon_backup_exposed", help, u64::from(exposures > 0));
-    let help = "The volumes that have neither copies nor backups, and have not opted out.";
+    let help = "Number of volumes that have no copies or backups, and have not opted out.";
     out.gauge("pontoon_backup_unprotected_volumes", help, survey.unprotected().count());
-    out.gauges("pontoon_backup_problems", "The problems of backups and copies.", |family| {
-        for cause in CAUSES {
-            let count = survey.problems().filter(|(_, found)| label(found) == cause).count();
-            family.add(&[("cause", cause)], count);
-        }
-    });
+    out.gauges(
+        "pontoon_backup_problems",
+        "Number of current problems with backups and volume copies.",
+        |family| {
+            for cause in CAUSES {
+                let count = survey.problems().filter(|(_, found)| label(found) == cause).count();
+                family.add(&[("cause", cause)], count);
+            }
+        },
+    );
 
     write_paths(view, out);
     write_restores(&survey, out);
@@ -108,11 +113,15 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
         "When a job last succeeded.",
         |record| record.succeeded.map(|time| time.as_second() as f64),
     );
-    write("pontoon_backup_size_bytes", "The size of what a job last saved or checked.", |record| {
+    write("pontoon_backup_size_bytes", "Bytes that a job last backed up or checked.", |record| {
         record.bytes.map(|bytes| bytes as f64)
     });
-    write("pontoon_backup_failed_attempts", "How often a job has failed since then.", |record| {
-        let attempts = record.failure.as_ref().map(|failure| f64::from(failure.attempts));
-        attempts.or(record.succeeded.map(|_| 0.0))
-    });
+    write(
+        "pontoon_backup_failed_attempts",
+        "Failed attempts since a job last succeeded.",
+        |record| {
+            let attempts = record.failure.as_ref().map(|failure| f64::from(failure.attempts));
+            attempts.or(record.succeeded.map(|_| 0.0))
+        },
+    );
 }

@@ -179,7 +179,8 @@ impl LocalBackups {
         let message = match self.block("look at the target", open).await? {
             Ok(_) => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => format!(
-                "{} is not the manager's directory here; mount one share at this path on all nodes, or use S3",
+                "{} is not shared between this node and the manager; mount one shared file system \
+                 at this path on all nodes, or back up to S3",
                 directory.display()
             ),
             Err(error) => format!("write to {}: {error}", directory.display()),

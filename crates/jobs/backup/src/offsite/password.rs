@@ -40,7 +40,9 @@ impl BackupCoordinator {
             added.map_err(JobError::from)?;
             // Read again, because a setup may have come in between.
             if read_repository(objects).await? != present {
-                return Err(RpcError::conflict("the target has changed meanwhile; try again"));
+                return Err(RpcError::conflict(
+                    "the backup target was changed while this command was running; try again",
+                ));
             }
             let changed = Repository { password, ..present.clone() };
             write_password(objects, &changed, &present.password).await?;
@@ -56,7 +58,8 @@ impl BackupCoordinator {
         let repository = read_repository(objects).await?;
         client(&repository, true, report).remove_password(&former).await.map_err(|error| {
             RpcError::conflict(format!(
-                "the new password works, but so may the former: {error}; run the command again"
+                "the new password works, but the old password may still work too: {error}; run \
+                 the command again"
             ))
         })?;
 

@@ -174,7 +174,8 @@ fn keep_confirmed(cache: &Cache, node: &str, mounts: &mut Vec<MountedPath>) {
 pub(super) fn refuse_target(mounts: &mut [MountedPath], target: &str) {
     for mount in mounts {
         if mount.resolved.take_if(|resolved| Path::new(target).starts_with(&*resolved)).is_some() {
-            mount.mistake = Some(format!("{} contains the target of the backups", mount.source));
+            mount.mistake =
+                Some(format!("{} contains the directory where backups are stored", mount.source));
         }
     }
 }

@@ -87,7 +87,7 @@ pub(super) fn select(mut mounts: Vec<MountedPath>) -> Vec<MountedPath> {
                 return false;
             }
             mount.resolved = None;
-            mount.mistake = Some("only a writable mount can be saved".to_owned());
+            mount.mistake = Some("only writable mounts can be backed up".to_owned());
         }
         mount.mistake = mount.mistake.take().or_else(|| mistake(mount));
 
@@ -129,14 +129,21 @@ fn mistake(mount: &MountedPath) -> Option<String> {
         (Wish::Save, PathKind::Bind | PathKind::Claim | PathKind::Volume) => return None,
         (Wish::Save, PathKind::Unknown) => {
             format!(
-                "nothing is mounted there; {ANNOTATION_BACKUP_PATHS} takes paths in the container"
+                "nothing is mounted there; {ANNOTATION_BACKUP_PATHS} must list mount paths as \
+                 seen inside the container"
             )
         }
         (Wish::Save, _) => {
-            format!("{ANNOTATION_BACKUP_PATHS} saves only binds; use a named volume or a claim")
+            format!(
+                "{ANNOTATION_BACKUP_PATHS} only applies to bind mounts; to back up this path, \
+                 mount a named volume or a PersistentVolumeClaim there"
+            )
         }
         (Wish::Exclude, PathKind::Claim) => {
-            format!("a volume opts out with its own label {ANNOTATION_BACKUP}=false")
+            format!(
+                "to exclude a volume from backups, set the label {ANNOTATION_BACKUP}=false on the \
+                 volume itself"
+            )
         }
         _ => return None,
     })
@@ -244,7 +251,8 @@ pub(super) fn advice(paths: &[WritablePath]) -> Option<String> {
         _ => format!("a named volume or a claim at {target}"),
     };
     Some(format!(
-        "To save {}, give {user} {saves}. `{ANNOTATION_BACKUP_EXCLUDE}={target}` opts it out.",
+        "To back up {}, give {user} {saves}. If it needs no backup, set \
+         `{ANNOTATION_BACKUP_EXCLUDE}={target}`.",
         example.path
     ))
 }
@@ -263,7 +271,7 @@ pub(super) fn warning(paths: &[WritablePath]) -> Option<String> {
         lines += &format!("\n  and {} more; see `pontoon backup status`", left.len() - NAMED_MAX);
     }
     let advice = advice(paths).map(|advice| format!("\n{advice}")).unwrap_or_default();
-    (!left.is_empty()).then(|| format!("these writable paths are not saved:{lines}{advice}"))
+    (!left.is_empty()).then(|| format!("these writable paths are not backed up:{lines}{advice}"))
 }
 
 #[cfg(test)]

@@ -66,7 +66,10 @@ impl BackupCoordinator {
         request: &NodeRequest,
     ) -> Result<Option<String>, JobError> {
         if let Err(error) = self.check_node(&node) {
-            return Ok(Some(format!("the target was not tried from all nodes: {}", error.message)));
+            return Ok(Some(format!(
+                "some nodes have not tried to reach the backup target: {}",
+                error.message
+            )));
         }
         if !has_data && !self.has_containers(&node).await? {
             return Ok(None);
@@ -82,7 +85,8 @@ impl BackupCoordinator {
         let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
         (device(directory)? == device(&self.data_dir)?).then(|| {
             format!(
-                "{} is on the same file system as the cluster's data, and would be lost with it",
+                "{} is on the same file system as the cluster's data, so a disk failure would \
+                 destroy both the data and its backups",
                 directory.display()
             )
         })

@@ -91,18 +91,22 @@ impl SetupRequest {
         let every_seconds = self.every_seconds.or(present.map(|it| it.every_seconds));
         let every_seconds = every_seconds.unwrap_or(DAY_SECONDS);
         if !(EVERY_SECONDS.0..=EVERY_SECONDS.1).contains(&every_seconds) {
-            return Err(RpcError::bad_request("the interval is not between 1m and 365d"));
+            return Err(RpcError::bad_request("the backup interval must be between 1m and 365d"));
         }
 
         let verify_seconds = self.verify_seconds.or(present.map(|old| old.verify_seconds));
         let verify_seconds = verify_seconds.unwrap_or(VERIFY_SECONDS);
         if verify_seconds != 0 && !(EVERY_SECONDS.0..=EVERY_SECONDS.1).contains(&verify_seconds) {
-            return Err(RpcError::bad_request("the interval of tests is not between 1m and 365d"));
+            return Err(RpcError::bad_request(
+                "the test restore interval must be between 1m and 365d",
+            ));
         }
 
         let mut keep = json!(present.map(|it| it.keep).unwrap_or_default());
         for (rule, count) in &self.keep {
-            let unknown = || RpcError::bad_request(format!("{rule} is no rule of the retention"));
+            let unknown = || {
+                RpcError::bad_request(format!("there is no rule named {rule} for backup retention"))
+            };
             *keep.get_mut(rule).ok_or_else(unknown)? = count.clone();
         }
         Ok(BackupSettings {
@@ -150,7 +154,7 @@ impl BackupCoordinator {
         request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
 
         repository.is_root = self.choose_layout(&request, &repository, &report).await?;
-        report("trying the target from the nodes".to_owned());
+        report("checking that the nodes can reach the backup target".to_owned());
         let mut warnings = self.try_from_nodes(&repository, request.force).await?;
 
         // Stored first, so that no failure leaves a repository whose password nobody has.
@@ -180,7 +184,7 @@ impl BackupCoordinator {
         warnings.extend(volumes.unreachable.first().map(|(volume, why)| {
             let count = volumes.unreachable.len();
             format!(
-                "{count} of the volumes cannot be saved now, such as {}: {why}",
+                "{count} of the volumes cannot be backed up right now, for example {}: {why}",
                 volume.saved.claim
             )
         }));
@@ -210,12 +214,14 @@ impl BackupCoordinator {
                 Err(RpcError::conflict(REHEARSAL_REFUSAL))
             }
             Ok(opened) if opened.is_root && request.single_repository => Err(RpcError::conflict(
-                "the target has a repository for each set of volumes; --single-repository needs an empty prefix",
+                "this backup target already stores volumes in separate repositories; to use \
+                 --single-repository, choose an empty prefix in the bucket",
             )),
             // A manager of an earlier version would hand the keys out.
             Ok(opened) if opened.is_root && !can_nest && repository.id.is_none() => {
                 Err(RpcError::conflict(
-                    "this target needs a later version on all nodes, and on the managers for an hour; see `pontoon upgrade`",
+                    "this backup target needs a newer Pontoon version; upgrade all nodes with \
+                     `pontoon upgrade`, and try again one hour after the managers are upgraded",
                 ))
             }
             Ok(opened) => Ok(opened.is_root),
@@ -246,7 +252,8 @@ fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Reposit
         }
         Reason::WrongPassword => ", or choose an empty place for a new repository",
         Reason::Denied if tried.credentials.is_none() => {
-            "; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, which `sudo` passes on only with -E"
+            "; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (if you use sudo, run `sudo -E` to \
+             keep these variables)"
         }
         _ => "",
     };

@@ -91,7 +91,8 @@ impl BackupCoordinator {
         let Some(first) = lost.first() else { return Ok(outcome) };
         let others = (lost.len() > 1).then(|| format!(" and {} more", lost.len() - 1));
         let message = format!(
-            "no node that responds has {first}{}; the other images are saved. Load it again, or remove it with `pontoon image rm`",
+            "cannot find {first}{} on any reachable node; the other images were backed up. Load \
+             each missing image again, or remove it with `pontoon image rm`",
             others.unwrap_or_default()
         );
         Err(JobError::new(FailureKind::Node, message))

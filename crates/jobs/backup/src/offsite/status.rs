@@ -162,7 +162,8 @@ fn gap(node: &str, reports: &Reports) -> Option<String> {
         Some(..PATHS_MAX) => None,
         Some(_) => Some(format!("Only {PATHS_MAX} paths of node {node} are listed.")),
         None => Some(format!(
-            "Node {node} does not answer, or has an older version, so its list may be incomplete."
+            "Node {node} does not answer, or has an older version, so the list of its paths may \
+             be incomplete."
         )),
     }
 }

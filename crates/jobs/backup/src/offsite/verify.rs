@@ -104,7 +104,8 @@ impl BackupCoordinator {
             |error: JobError| vec![untried(Verdict::Skipped(error.message)); set.volumes.len()];
         let limit = if occasion.is_awaited { Duration::MAX } else { SCHEDULED_TIMEOUT };
         let tested = tokio::time::timeout(limit, self.prove(set, occasion)).await.map_err(|_| {
-            let why = "it has taken six hours; `pontoon backup verify` has no such limit";
+            let why = "the test restore timed out after six hours; run `pontoon backup verify`, \
+                 which has no time limit";
             JobError::new(FailureKind::Other, why)
         });
         let tested = tested.flatten().unwrap_or_else(skipped);
@@ -181,7 +182,7 @@ impl BackupCoordinator {
         let why = if set.is_held {
             "its data is being moved or restored"
         } else if own.all(|member| tags::protocol(member) < STACK_SECRETS_PROTOCOL) {
-            "its node has a version without test restores; see `pontoon upgrade`"
+            "its node runs a version that doesn't support test restores; see `pontoon upgrade`"
         } else {
             return Ok(());
         };

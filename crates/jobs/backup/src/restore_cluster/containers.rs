@@ -157,7 +157,7 @@ impl Heir {
                     format!("warning: left out the stopped container {name}: {why}")
                 }
                 Err(Hindrance::Waits(why) | Hindrance::Fails(why)) => {
-                    answer.problems.push(format!("the container {name} is not back: {why}"));
+                    answer.problems.push(format!("the container {name} is not restored: {why}"));
                     continue;
                 }
             };
@@ -209,7 +209,7 @@ impl Heir {
             Ok(network)
         };
         let created = create_bridge(&self.engine, None, elsewhere).await;
-        created.map(drop).map_err(|it| format!("the network {} is not back: {it}", saved.name))
+        created.map(drop).map_err(|it| format!("the network {} is not restored: {it}", saved.name))
     }
 
     /// Returns what to tell the user.
@@ -224,7 +224,8 @@ impl Heir {
         let existing = self.engine.containers.get(id);
         if existing.is_none() && self.engine.containers.get(&name).is_some() {
             return Ok(format!(
-                "warning: left out the container {name}: node {node} has another of this name"
+                "warning: skipped the container {name}: node {node} already has a container with \
+                 that name"
             ));
         }
         self.check_mounts(&saved).await?;
@@ -234,7 +235,10 @@ impl Heir {
             None => {
                 let image = self.image_of(&saved).await.map_err(Hindrance::Fails)?;
                 if image.id.to_string() != saved.image_id {
-                    note += &format!("; {} is another image by now", saved.image);
+                    note += &format!(
+                        "; {} now refers to another image than it did at backup time",
+                        saved.image
+                    );
                 }
                 // Until it has started here, no restart policy applies.
                 let run = match must_start {
@@ -261,13 +265,19 @@ impl Heir {
             let source = &mount.source;
             let lacks = match mount.r#type.as_str() {
                 "bind" if self.request.awaited.contains(&normal_path(source)) => {
-                    return Err(Hindrance::Waits(format!("its directory {source} is not back")));
+                    return Err(Hindrance::Waits(format!(
+                        "its directory {source} has not been restored yet"
+                    )));
                 }
                 "bind" if !Path::new(source).exists() => {
-                    format!("it mounts {source}, which was not saved; copy that here")
+                    format!(
+                        "it mounts {source}, which was not backed up; copy that path to this node"
+                    )
                 }
                 "volume" if self.request.awaited.contains(source) => {
-                    return Err(Hindrance::Waits(format!("its volume {source} is not back")));
+                    return Err(Hindrance::Waits(format!(
+                        "its volume {source} has not been restored yet"
+                    )));
                 }
                 "volume" if self.request.present.contains_key(source) => {
                     self.wait_for_volume(&named, source).await?;

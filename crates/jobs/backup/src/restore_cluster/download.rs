@@ -186,8 +186,9 @@ impl Download {
         let internal = pontoon_join::first_internal_address(address, is_translated);
         if internal.is_some() && !state::has_encryption(&mut detached)? {
             return Err(RpcError::conflict(format!(
-                "a manager at {address} needs encryption, which is off in this backup; give an \
-                 IPv4 address of one of this server's devices with --advertise-addr"
+                "a manager at {address} needs encryption between nodes, but the backed-up cluster \
+                 had encryption turned off; set --advertise-addr to an IPv4 address on one of \
+                 this server's network interfaces"
             )));
         }
 
@@ -289,7 +290,8 @@ fn check_version(dir: &Path) -> Result<(), RpcError> {
         return Ok(());
     }
     Err(RpcError::conflict(format!(
-        "Pontoon {version} has made this backup, and this is {}; install that version or a later one",
+        "this backup was made by Pontoon {version}, but you are running {}; install Pontoon \
+         {version} or later",
         env!("CARGO_PKG_VERSION")
     )))
 }

@@ -160,7 +160,10 @@ impl Editor<'_> {
                 Fate::OnOtherStorage => {
                     add_line(
                         &mut notes,
-                        format!("{name} stays on its own storage, with the data there"),
+                        format!(
+                            "{name} keeps using its external storage and the data that is already \
+                             there"
+                        ),
                     );
                 }
                 Fate::Awaits { awaited, becomes_local } => {
@@ -218,7 +221,9 @@ impl Editor<'_> {
         let stored = self.read(&Range::key(NAMESPACES.key(None, NAMESPACE_SYSTEM)))?;
         let system = stored.first().and_then(|stored| decode_object(NAMESPACES, stored));
         let (object, mut value) = system.ok_or_else(|| {
-            RpcError::conflict(format!("the backup lacks {NAMESPACE_SYSTEM}; choose another"))
+            RpcError::conflict(format!(
+                "the backup lacks {NAMESPACE_SYSTEM}; choose another backup"
+            ))
         })?;
 
         let mut annotations = object.meta.annotations.clone();
@@ -256,7 +261,7 @@ impl Editor<'_> {
         keyring.set(keys);
         let stored = self.read(&Range::key(key.clone()))?.pop().ok_or_else(|| {
             RpcError::conflict(format!(
-                "the backup lacks the Secret {BACKUP_SETTINGS_NAME}; choose another"
+                "the backup lacks the Secret {BACKUP_SETTINGS_NAME}; choose another backup"
             ))
         })?;
         let plain =

@@ -112,8 +112,8 @@ pub(super) fn notes_on_later_volumes(
         let (claim, id) = (&volume.claim, short_id(&it.snapshot.id));
         let name = volume.docker_name.as_ref().unwrap_or(&claim.name);
         format!(
-            "{claim} is newer than the cluster's state, and is not restored; to get it, run \
-             `pontoon volume restore {name} -n {} --backup {id}`",
+            "{claim} was skipped because it is newer than the restored cluster state; to restore \
+             this volume, run `pontoon volume restore {name} -n {} --backup {id}`",
             claim.namespace
         )
     };

@@ -199,7 +199,7 @@ async fn load(twin: &Twin, recipe: &DumpRecipe, job: &Rebuild<'_>) -> Result<(),
     let session = twin.exec(recipe.load.clone(), true).await.map_err(|error| error.to_string())?;
     let path = dump_path(job.saved);
     let loading = hook_command::load(session, job.client, job.snapshot, &path);
-    timeout(LOAD_TIMEOUT, loading).await.map_err(|_| "that takes more than two days")?
+    timeout(LOAD_TIMEOUT, loading).await.map_err(|_| "timed out after two days")?
 }
 
 fn unusable(recipe: &DumpRecipe, setback: &str) -> io::Error {

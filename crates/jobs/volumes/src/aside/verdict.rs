@@ -105,7 +105,7 @@ impl Evidence {
         if self.has_query {
             None
         } else if !recipe.is_ready {
-            Some("the original is not ready either".to_owned())
+            Some("the original container is not ready either".to_owned())
         } else if self.attempt.has_finished && !is_database {
             Some("it does not keep running".to_owned())
         } else {
@@ -135,7 +135,9 @@ impl Evidence {
         let complete = setback.is_none();
         let remark = match (setback, self.excuse(recipe)) {
             (Some(_), _) if has_lacked_memory => {
-                return Verdict::Skipped(format!("the copy of {owner} ran out of memory"));
+                return Verdict::Skipped(format!(
+                    "the verification container for {owner} ran out of memory"
+                ));
             }
             (Some(setback), None) => {
                 return Verdict::Failed(format!("on the restored data, {owner} {setback}"));
@@ -145,13 +147,14 @@ impl Evidence {
                     "{owner} cannot be tried: {excuse}; it {setback}"
                 ));
             }
-            (Some(setback), Some(excuse)) => {
-                Some(format!("the copy of {owner} proves no more, because {excuse}; it {setback}"))
-            }
+            (Some(setback), Some(excuse)) => Some(format!(
+                "{owner} could not be tested further, because {excuse}; its verification \
+                     container {setback}"
+            )),
             (None, _) if is_database => unread.map(|why| format!("no table was read: {why}")),
-            (None, _) if depth == ProofDepth::Started => {
-                Some(format!("{owner} has neither a health check nor a query"))
-            }
+            (None, _) if depth == ProofDepth::Started => Some(format!(
+                "{owner} has no health check or test query to verify the restored data with"
+            )),
             (None, _) => None,
         };
         Verdict::Restored { depth, remark, complete }

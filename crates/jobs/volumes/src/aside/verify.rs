@@ -83,7 +83,7 @@ impl LocalVolumes {
                 return result;
             }
             if self.directories.free_bytes()? == 0 || !self.agent.has_inodes_for_twin() {
-                let why = "the disk has filled up; make room, and try again";
+                let why = "the disk has filled up; free up disk space, and try again";
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
         }
@@ -105,7 +105,7 @@ impl Verification<'_> {
         let (local, request) = (self.local, self.request);
         local.check_space(request.bytes)?;
         let (candidates, unproven) = match request.is_files_only {
-            true => (Vec::new(), "its options ask for no more"),
+            true => (Vec::new(), "the volume is configured to verify files only"),
             false => (
                 local.candidates(&request.volumes, self.directory).await?,
                 "no running container uses it",
@@ -124,7 +124,9 @@ impl Verification<'_> {
         let contents = contents_of(&trees).await?;
         let (remark, complete) = (Some(unproven.to_owned()), request.is_files_only);
         let of_files = |contents: &Contents| match contents.missing.as_ref().filter(|_| !complete) {
-            Some(path) => Verdict::Failed(format!("the backup lacks {path} of its database")),
+            Some(path) => {
+                Verdict::Failed(format!("the backup lacks {path} (a file that the database needs)"))
+            }
             None => {
                 Verdict::Restored { depth: ProofDepth::Files, remark: remark.clone(), complete }
             }
@@ -184,7 +186,7 @@ impl Verification<'_> {
             recipe.volumes().into_iter().flat_map(|index| all[index].marks.clone()).collect()
         };
 
-        (self.report)(format!("trying {owner} on the restored data"));
+        (self.report)(format!("testing {owner} on the restored data"));
         let attempt = self.attempt(candidate, trees.to_vec()).await?;
         let after = contents_of(trees).await?;
         let mut evidence = Evidence {
@@ -196,7 +198,9 @@ impl Verification<'_> {
         };
 
         if evidence.needs_control(recipe) {
-            (self.report)(format!("trying {owner} on empty volumes, to compare"));
+            (self.report)(format!(
+                "testing {owner} on empty volumes, to compare with the restored data"
+            ));
             let empty = self.create_trees(candidate.files.join("empty"))?;
             evidence.works_empty = Some(self.attempt(candidate, empty).await?.setback.is_none());
         }

@@ -89,7 +89,9 @@ impl Undelete<'_> {
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
         objects.create(NAMESPACES, None, namespace, &WriteOptions::default()).await?;
-        self.warnings.push(format!("created the namespace {name}, without its labels and objects"));
+        self.warnings.push(format!(
+            "created the namespace {name}; its previous labels and objects were not restored"
+        ));
         Ok(())
     }
 
@@ -109,8 +111,8 @@ impl Undelete<'_> {
         match cache.get::<StorageClass>(None, name) {
             Some(class) if class.provisioner != PROVISIONER_LOCAL => {
                 Err(RpcError::conflict(format!(
-                    "the claim has the class {name:?}, which is not on the nodes' disks; --as NAME \
-                 makes another volume"
+                    "the claim uses the StorageClass {name:?}, whose data is not on the nodes' \
+                     disks; use --as NAME to recover the data into a separate volume"
                 )))
             }
             class => Ok(class.is_some_and(|class| is_replicated_class(class))),

@@ -112,8 +112,9 @@ impl Undelete<'_> {
                 self.replace(&self.coordinator.find(&claim).await?).await
             }
             (Some(_), UndeleteTarget::OwnName) => Err(RpcError::conflict(format!(
-                "a new volume has the name {name}; --replace gives it the deleted data and keeps \
-                 its own for 7 days, and --as NAME makes another volume"
+                "a new volume has the name {name}. To recover the deleted data into a separate \
+                 volume, use --as NAME. To overwrite the new volume, use --replace (the \
+                 overwritten data is kept for 7 days)"
             ))),
             (Some(_), _) => {
                 Err(RpcError::conflict(format!("a volume {name} exists; choose another name")))
@@ -272,7 +273,8 @@ fn choose<'f>(all: &'f [Found], choice: &DeletedChoice) -> Result<Option<&'f Fou
     let mut images = all.iter().filter(|found| found.volume.id == newest.volume.id);
     match images.find(|found| found.volume.kind != DeletedKind::Mirror) {
         None if choice.name_and_node().1.is_none() => Err(RpcError::conflict(format!(
-            "only the mirror of {name} is available, which may lack writes; {name}@{node} chooses it"
+            "only the mirror of {name} is available, and it may be missing recent writes; to \
+             recover the mirror anyway, specify {name}@{node}"
         ))),
         writer => Ok(writer.or(Some(newest))),
     }

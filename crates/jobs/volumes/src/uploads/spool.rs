@@ -61,7 +61,8 @@ impl UploadSpool {
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if bytes.saturating_add(RESERVED_BYTES.min(bytes.saturating_mul(10))) > free {
             let (needed, free) = (format_size(bytes), format_size(free));
-            let why = format!("it has {needed}, and the manager's disk has only {free} free");
+            let why =
+                format!("the upload needs {needed}, but the manager's disk has only {free} free");
             return Err(io::Error::new(ErrorKind::StorageFull, why));
         }
         // Dry runs under many names must not fill the disk.

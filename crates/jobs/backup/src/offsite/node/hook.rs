@@ -39,7 +39,9 @@ impl Hook {
         let timeout = timeout(pod).map_err(invalid)?.unwrap_or(TIMEOUT);
         let container = container(pod, option(pod, ANNOTATION_BACKUP_HOOK_CONTAINER), volumes);
         let container = container.ok_or_else(|| {
-            invalid(format!("{ANNOTATION_BACKUP_HOOK_CONTAINER} names no container of the pod"))
+            invalid(format!(
+                "{ANNOTATION_BACKUP_HOOK_CONTAINER} doesn't match any container in the pod"
+            ))
         })?;
 
         let argv = argv_with("-c", &command);

@@ -140,7 +140,9 @@ impl LocalBackups {
             let check = move |this: &Self| -> io::Result<()> {
                 for Located { claim, files, path } in &volumes {
                     if !this.volumes.paths_of(claim, files)?.contains(path) {
-                        return Err(io::Error::other(format!("the pod with {claim} has stopped")));
+                        return Err(io::Error::other(format!(
+                            "the pod that mounts {claim} has stopped"
+                        )));
                     }
                 }
                 Ok(())
@@ -157,7 +159,8 @@ impl LocalBackups {
 fn check_filled(claim: &ClaimName, path: &Path) -> io::Result<()> {
     if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
         return Err(io::Error::other(format!(
-            "{} is empty, but had data at its last backup; mount its disk, or save it empty with `pontoon backup now {claim}`",
+            "{} is empty, but had data at its last backup; check that its disk is mounted. If it \
+             is meant to be empty, run `pontoon backup now {claim}`",
             path.display()
         )));
     }
@@ -171,7 +174,7 @@ fn check_clone(clone: &Path, originals: &[PathBuf]) -> io::Result<()> {
             .is_ok_and(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found"))
     };
     if is_blank(clone) && !originals.iter().any(|original| is_blank(original)) {
-        return Err(io::Error::other("the snapshot is empty, but its volume is not"));
+        return Err(io::Error::other("the snapshot is empty, although the volume contains files"));
     }
     Ok(())
 }
@@ -191,9 +194,10 @@ fn with_advice(mut error: JobError, pause: Duration) -> JobError {
     if error.kind == FailureKind::Pause {
         let seconds = pause.as_secs();
         error.message += &format!(
-            "; the limit is {seconds} s, and `{ANNOTATION_BACKUP}: pause=DURATION` on the volume \
-             raises it, up to 10m. With {ANNOTATION_BACKUP_DUMP}, a database needs no pause. The \
-             next attempt is in the next round, or with `pontoon backup now`"
+            "; the limit is {seconds} s. To allow a longer pause (up to 10m), set \
+             `{ANNOTATION_BACKUP}: pause=DURATION` on the volume. To back up a database without \
+             pausing it, set {ANNOTATION_BACKUP_DUMP}. Then wait for the next scheduled backup, \
+             or run `pontoon backup now`"
         );
     }
     error

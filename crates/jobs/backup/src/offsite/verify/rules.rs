@@ -105,7 +105,7 @@ pub(super) fn choose<'a>(
 fn why_unsaved(history: &[&TaggedSnapshot], volume: &BackupVolume) -> String {
     let mut all = history.iter().flat_map(|found| &found.tags.volumes);
     let why = match all.any(|saved| saved.claim == volume.saved.claim) {
-        true => "its backups are from before it was deleted, and only later ones are tested",
+        true => "the volume was recreated, and backups from before it was deleted are not tested",
         false => "it has no backup yet",
     };
     format!("{why}; run `pontoon backup now {}`", volume.saved.title())
@@ -125,14 +125,17 @@ pub(super) fn weigh(
     match verdict {
         Verdict::Restored { remark, complete: false, .. } if has_failed => {
             Verdict::Skipped(format!(
-                "the files came back, but the last failure stands: {}",
+                "the files were restored, but the test was incomplete, so the previous failure is \
+                 not cleared: {}",
                 remark.unwrap_or_default()
             ))
         }
         // Only a test shows that a dump can be loaded. Files are also read by checks, and a healthy
         // node may never have room for their test.
         Verdict::Skipped(why) if before.skipped.is_some() && unproven >= Some(UNPROVEN_MAX) => {
-            Verdict::Failed(format!("its dump has not been loaded for two weeks: {why}"))
+            Verdict::Failed(format!(
+                "its database dump has not passed a test restore for two weeks: {why}"
+            ))
         }
         verdict => verdict,
     }

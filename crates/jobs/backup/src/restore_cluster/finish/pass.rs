@@ -113,14 +113,20 @@ impl Pass<'_> {
                     self.note(format!("{volume} has no backup, but its node still has its data"));
                 }
                 Awaited::Decision if !self.plan.allow_empty => problems.add(format!(
-                    "{volume} has no backup, so nothing that uses it starts; restore it from an archive with `pontoon volume restore`, or add --allow-empty"
+                    "{volume} has no backup, so the services that use it can't start; restore the \
+                     volume from an archive with `pontoon volume restore`, or add --allow-empty \
+                     to start without its data"
                 )),
                 Awaited::Decision if !volume.is_kept_by_node() => {
                     self.volumes.stop_awaiting(&volume).await?;
-                    self.note(format!("{volume} has no backup, and gets what its directory has"));
+                    self.note(format!(
+                        "{volume} has no backup, so it will use the files that are already in its \
+                         directory"
+                    ));
                 }
                 Awaited::Never => problems.add(format!(
-                    "{volume} has no backup, and a rehearsal keeps away from its storage"
+                    "{volume} has no backup, and a rehearsal cluster is not allowed to use the \
+                     original volume's storage"
                 )),
                 _ => drop(left.insert(name, volume)),
             }
@@ -326,10 +332,14 @@ fn names(set: &[AwaitedVolume]) -> String {
 
 fn explain(obstacle: Obstacle) -> &'static str {
     match obstacle {
-        Obstacle::Away => "the node that is to get it is not ready; see `pontoon node ls`",
+        Obstacle::Away => "the destination node is not ready; see `pontoon node ls`",
         Obstacle::NameTaken => {
-            "Docker has another volume with the same name here; join another server"
+            "Docker already has a different volume with this name here; add another server to the \
+             cluster"
         }
-        Obstacle::NoRoom => "no suitable node has room; join another server, or free space",
+        Obstacle::NoRoom => {
+            "no suitable node has enough disk space; free up space, or add \
+             another server to the cluster"
+        }
     }
 }

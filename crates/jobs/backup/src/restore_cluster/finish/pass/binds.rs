@@ -41,7 +41,9 @@ impl Pass<'_> {
             let name = format!("{}@{}", record.bind.path, record.node);
             let command = format!("pontoon volume restore {name}");
             let Some(node) = heirs.get(&record.node) else {
-                problems.add(format!("{name} has no node; run `{command} --node NODE`"));
+                problems.add(format!(
+                    "{name} has no node to be restored to; choose one with `{command} --node NODE`"
+                ));
                 continue;
             };
 
@@ -60,17 +62,18 @@ impl Pass<'_> {
                     self.note(format!("{name} is not restored, and stays as it is on node {node}"));
                 }
                 (Ok(AwaitedBind::Undecided), Some((snapshot, _))) => problems.add(format!(
-                    "{name} is not restored, because node {node} has files there; add \
-                     --allow-empty to use those, or move them aside with `{command} --backup \
-                     {snapshot:.8} --node {node} --overwrite`"
+                    "{name} is not restored, because node {node} has files there. To keep the \
+                     existing files, add --allow-empty. To move them aside and restore the \
+                     backup, run `{command} --backup {snapshot:.8} --node {node} --overwrite`"
                 )),
                 (Ok(AwaitedBind::ConfiguresHost), Some((snapshot, _))) => problems.add(format!(
-                    "{name} is not restored, because its files can configure the server; if you \
-                     trust them, run `{command} --backup {snapshot:.8} --node {node}`"
+                    "{name} is not restored, because its files could change the server's \
+                     configuration; if you trust this backup, run `{command} --backup \
+                     {snapshot:.8} --node {node}`"
                 )),
                 (Ok(_), None) => problems.add(format!(
-                    "{name} has no backup, so nothing that uses it starts; add --allow-empty to \
-                     use what node {node} has there"
+                    "{name} has no backup, so the services that use it can't start; add \
+                     --allow-empty to start them with whatever files node {node} has at that path"
                 )),
                 (Err(error), _) => {
                     problems.add_failure(format!("cannot restore {name}: {}", error.message));
