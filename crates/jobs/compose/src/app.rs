@@ -270,7 +270,9 @@ fn add_lone_networks(
         let (name, field) = (lone_network(name), ComposeField::new(mode.path.as_str(), &node));
         let network = read_network(scope, &name, &field, &mut Vec::new())?;
         if networks.insert(name.clone(), network).is_some() {
-            return Err(mode.error(format!("needs the name {name} for a network; rename yours")));
+            return Err(mode.error(format!(
+                "reserves the network name {name}, which your file also uses; rename your network"
+            )));
         }
     }
     Ok(())
@@ -298,7 +300,9 @@ fn active_services<'n>(
         }
     }
     if active.is_empty() {
-        return Err(services.error("has no service without a profile; turn one on by --profile"));
+        return Err(services.error(
+            "every service belongs to a disabled profile; enable a profile with --profile",
+        ));
     }
     Ok(active)
 }
@@ -330,7 +334,8 @@ fn in_order(mut services: Vec<StackService>) -> ComposeResult<Vec<StackService>>
         if let Some(missing) = missing.filter(|missing| missing.is_required) {
             let (place, needed) = (&missing.place, &missing.service);
             return Err(ComposeError::new(format!(
-                "{place}: depends on {needed}, which is not declared or has a profile that is off"
+                "{place}: depends on {needed}, which is not declared or belongs to a disabled \
+                 profile"
             )));
         }
         service.dependencies.retain(|needed| names.contains(&needed.service));

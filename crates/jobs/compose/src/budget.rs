@@ -35,8 +35,8 @@ impl Budget {
             return Ok(());
         }
         Err(format!(
-            "the project grows beyond {mib} MiB with `extends`, `include`, variables and the \
-             files that it names; split it, or put large texts into configs"
+            "the project grows beyond {mib} MiB once `extends`, `include`, variables and \
+             referenced files are expanded; split the project, or move large values into configs"
         ))
     }
 }

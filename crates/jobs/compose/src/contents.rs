@@ -14,7 +14,8 @@ use crate::fields::ComposeField;
 use crate::names::content_name;
 use crate::objects::{DeclaredObject, ProjectScope, read_common};
 
-const EMPTY: &str = "is empty, and Swarm has no empty secrets or configs; write a line end into it";
+const EMPTY: &str =
+    "is empty, but Swarm doesn't allow empty secrets or configs; add at least a newline";
 
 /// A secret or a config.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,8 +62,8 @@ fn hide_config(
     notices: &mut Vec<String>,
 ) {
     if !config.is_hidden(scope) {
-        let why = "users with the `view` role can read the variables in a config with a `name`; \
-                   use a secret instead";
+        let why = "users with the `view` role can read the variables in this config, because it \
+             has a `name` field; use a secret instead";
         return notices.push(field.message(why));
     }
 
@@ -86,7 +87,10 @@ fn read(
         return Ok(object);
     }
     if object.name == registry_logins::SECRET {
-        return Err(field.error("has the name of the namespace's logins; choose another"));
+        return Err(field.error(
+            "uses a name that is reserved for the namespace's registry credentials; choose \
+             another name",
+        ));
     }
     let unsupported = "is not supported: the cluster stores secrets and configs itself";
     let driver_problem = fields.take_filled("driver").map(|driver| driver.error(unsupported));

@@ -71,13 +71,13 @@ impl<'n> ComposeField<'n> {
     /// A number that is not negative.
     pub(crate) fn count(&self) -> ComposeResult<u64> {
         let count = |text: &str| u64::try_from(units::integer(text)?).ok();
-        self.converted("a whole number from 0 on", count)
+        self.converted("a whole number (0 or greater)", count)
     }
 
     /// A number of at most 32 bits that is not negative, such as the mode of a file.
     pub(crate) fn small(&self) -> ComposeResult<u32> {
         let small = |text: &str| u32::try_from(units::integer(text)?).ok();
-        self.converted("a whole number from 0 on", small)
+        self.converted("a whole number (0 or greater)", small)
     }
 
     /// A duration in nanoseconds that is not negative.
@@ -127,7 +127,8 @@ impl<'n> ComposeField<'n> {
         let (words, rest) =
             words(text).ok_or_else(|| self.error("has a quote that is not closed"))?;
         if !rest.is_empty() {
-            let why = "is left out, as by Compose: no shell runs the line; use `sh -c '…'`";
+            let why = "is left out because no shell runs the line (as in Docker Compose); \
+                       to use shell syntax, wrap the command in `sh -c '…'`";
             notices.push(self.message(format!("{:?} {why}", rest.trim_end())));
         }
         Ok(words)

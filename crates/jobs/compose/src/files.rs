@@ -14,7 +14,8 @@ use crate::listing::{DetailedListing, FileListing};
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
 
-pub(crate) const IS_ALONE: &str = "a pasted file has no other files, and no variables of a shell";
+pub(crate) const IS_ALONE: &str = "a pasted file has no other files to read from, and can't use \
+     your shell's environment variables";
 /// The largest file. A config has a megabyte at most.
 const FILE_BYTES_MAX: usize = 4 << 20;
 /// The path that means the standard input.
@@ -260,7 +261,7 @@ impl<'l> FileLoader<'l> {
         if self.kept.is_some() && !text.starts_with('/') && !is_in_home {
             return Err(format!(
                 "the nodes do not have {text}; copy it into the image, use a volume for data, or \
-                 bind an absolute path of the nodes"
+                 mount an absolute path that exists on the nodes"
             ));
         }
         Ok(())

@@ -93,7 +93,8 @@ pub fn import<'i>(
         match left {
             0 => Ok(()),
             _ => Err(ComposeError::new(format!(
-                "the import is not complete ({left} left out): solve the problems above, then repeat it"
+                "the import is not complete ({left} left out): fix the problems above, then run \
+                 the import again"
             ))),
         }
     })
@@ -218,7 +219,8 @@ impl SwarmSource {
             |name: &String| self.secrets.iter().any(|secret| object_name(secret) == name);
         match options.secrets.keys().find(|name| !is_known(name)) {
             Some(name) => Err(ComposeError::new(format!(
-                "--secret {name}: the Swarm does not have it; `docker secret ls` there lists them"
+                "--secret {name}: the Swarm has no secret with this name; run `docker secret ls` \
+                 on the Swarm to list its secrets"
             ))),
             None => Ok(()),
         }
@@ -335,7 +337,8 @@ fn secret_request(secret: &Value, content: Option<&Vec<u8>>) -> Result<Value, St
     let name = object_name(secret);
     let Some(content) = content else {
         return Err(format!(
-            "a Swarm does not reveal secrets: repeat with --secret {name}=FILE (containers have it in /run/secrets)"
+            "secret values can't be exported from a Swarm; copy the value from /run/secrets in a \
+             container that uses it, and run the import again with --secret {name}=FILE"
         ));
     };
     let mut request = secret["Spec"].clone();
@@ -356,19 +359,26 @@ fn notices(spec: &Value) -> Vec<String> {
     let constraints = texts(&task["Placement"]["Constraints"], None);
     for constraint in constraints {
         if constraint.starts_with("node.id") {
-            notices.push(format!("the constraint {constraint} names a node of the Swarm"));
+            notices.push(format!(
+                "the constraint {constraint} uses a node ID from the old Swarm; update it for \
+                 this cluster"
+            ));
         } else if constraint.starts_with("node.labels") {
-            notices.push(format!("label the nodes here for the constraint {constraint}"));
+            notices.push(format!(
+                "the constraint {constraint} uses node labels; add the same labels to this \
+                 cluster's nodes"
+            ));
         }
     }
     let mounts = &task["ContainerSpec"]["Mounts"];
     let volumes = mounts.as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
     for volume in volumes.filter_map(|mount| mount["Source"].as_str()) {
-        notices.push(format!("the volume {volume} is empty here: copy its data"));
+        notices.push(format!("the volume {volume} is empty here: copy its data from the Swarm"));
     }
     if texts(mounts, Some("Source")).iter().any(|source| source == DOCKER_SOCKET) {
         notices.push(format!(
-            "{DOCKER_SOCKET} still points to the Swarm while Docker runs on the node"
+            "{DOCKER_SOCKET} connects to the old Swarm, not to this cluster, as long as Docker \
+             runs on the node"
         ));
     }
     notices

@@ -45,7 +45,10 @@ fn with_included(mut file: YamlNode, loader: &mut FileLoader<'_>) -> ComposeResu
         let project = IncludedProject::parse(&item, loader)?;
         loader.included += project.files.len();
         if loader.included > FILES_MAX {
-            let why = format!("more than {FILES_MAX} files are included, perhaps in a circle");
+            let why = format!(
+                "more than {FILES_MAX} files are included, possibly because they include each \
+                 other in a circle"
+            );
             return Err(item.error(why));
         }
         file = merge(project.load(&item, loader)?, file, &mut Vec::new());

@@ -163,8 +163,8 @@ pub fn snapshot(
 
     if kept.bytes() > VERSION_BYTES_MAX {
         return Err(ComposeError::new(format!(
-            "the Compose files, with their variables, secrets, configs, bound files and directories, \
-             have more than {} KiB; copy large files into the image",
+            "the Compose files and everything they reference (variables, secrets, configs and \
+             bind mounts) have more than {} KiB in total; copy large files into the image instead",
             VERSION_BYTES_MAX >> 10
         )));
     }

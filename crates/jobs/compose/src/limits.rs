@@ -30,7 +30,7 @@ impl Limit {
     ) -> ComposeResult<()> {
         let Self { most, what } = self;
         match count > most && (loader.kept.is_some() || loader.is_pasted) {
-            true => Err(field.error(format!("the cluster takes at most {most} {what}"))),
+            true => Err(field.error(format!("the cluster allows at most {most} {what}"))),
             false => Ok(()),
         }
     }

@@ -45,7 +45,9 @@ pub(crate) fn read_network(
 
     let mut options = fields.value("driver_opts", ComposeField::labels)?;
     if options.extract_if(.., |option, _| option.starts_with(BRIDGE_OPTIONS)).count() > 0 {
-        notices.push(field.message("has options for a bridge, which have no effect"));
+        notices.push(
+            field.message("has bridge driver options, which have no effect on an overlay network"),
+        );
     }
     let driver = fields.read("driver", |driver| read_driver(driver, scope, notices))?;
     network.driver = driver.or_else(|| Some(DRIVER_OVERLAY.to_owned()));

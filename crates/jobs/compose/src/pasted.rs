@@ -24,7 +24,7 @@ const VARIABLES_BYTES_MAX: usize = 64 << 10;
 const BUDGET_MIB: usize = 8;
 /// The fields that name a file or a variable, and what to do instead. `*` is any name.
 const REFUSED: [(&str, &str); 8] = [
-    ("include", "paste the services of those files, too"),
+    ("include", "paste the services from the included files into this file"),
     ("services.*.extends.file", "paste that service, too"),
     ("services.*.env_file", "write the variables below `environment`"),
     ("services.*.label_file", "write the labels below `labels`"),
@@ -89,8 +89,8 @@ fn read_variables(text: &str, budget: &Budget) -> ComposeResult<ComposeVariables
     match file.unset.first() {
         None => Ok(ComposeVariables::new(file.variables)),
         Some(name) => Err(ComposeError::new(format!(
-            "the variables use ${name}, which is not set; put a value with a dollar sign in \
-             single quotes"
+            "the variables use ${name}, which is not set; for a literal dollar sign, put the \
+             value in single quotes"
         ))),
     }
 }

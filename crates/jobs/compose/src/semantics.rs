@@ -73,7 +73,8 @@ fn read_hooks(
         }
         fields.skip_value("privileged", "false");
         fields.refuse_others(
-            "is not supported; a hook has `command`, `user`, `working_dir` and `environment`",
+            "is not supported; a hook only accepts `command`, `user`, `working_dir` and \
+             `environment`",
         )?;
         if hook.command.is_empty() {
             return Err(item.error("needs the field `command`"));

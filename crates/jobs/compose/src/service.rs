@@ -40,14 +40,17 @@ pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 pub(crate) const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
 const NO_TUNING: &str = "use `deploy.resources`";
-const OWN_NAMESPACE: &str = "each task has namespaces of its own";
+const OWN_NAMESPACE: &str = "each replica always gets Linux namespaces of its own";
 
 /// Fields without which a service could not do its work, each with what to use instead.
 const REFUSED: [(&str, &str); 6] = [
     ("credential_spec", "only Windows has it"),
-    ("models", "run the model as a service, and name its address in `environment`"),
-    ("pre_start", "run it as a service, and wait for that in `depends_on`"),
-    ("provider", "create what it provides yourself, and name its address in `environment`"),
+    ("models", "run the model as a service, and set its address in `environment`"),
+    (
+        "pre_start",
+        "run the command as a separate service, and wait for that service with `depends_on`",
+    ),
+    ("provider", "create the provider's resource yourself, and set its address in `environment`"),
     ("use_api_socket", "mount /run/pontoon/docker.sock in `volumes`"),
     ("volumes_from", "mount the same named volumes"),
 ];
@@ -69,7 +72,7 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("cpuset", NO_TUNING),
     ("develop", ""),
     ("device_cgroup_rules", "name the devices in `devices`"),
-    ("domainname", "write the whole name in `hostname`"),
+    ("domainname", "put the fully qualified name in `hostname`"),
     ("external_links", "put both services into one network"),
     ("ipc", OWN_NAMESPACE),
     ("isolation", "only Windows has it"),
@@ -79,8 +82,8 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("pid", OWN_NAMESPACE),
     ("post_start", "run the command in the image's entrypoint"),
     ("pre_stop", "handle the stop signal"),
-    ("pull_policy", "nodes pull the images that they lack"),
-    ("pull_refresh_after", "nodes pull the images that they lack"),
+    ("pull_policy", "a node pulls an image when it doesn't have it yet"),
+    ("pull_refresh_after", "a node pulls an image when it doesn't have it yet"),
     ("runtime", "the cluster has one runtime; ask for a GPU with `gpus`"),
     ("storage_opt", "use a volume"),
     ("userns_mode", OWN_NAMESPACE),
@@ -212,7 +215,8 @@ fn read_image(field: &ComposeField<'_>) -> ComposeResult<String> {
     if image.parse::<ImageReference>().is_ok() {
         return Ok(image);
     }
-    let why = "is not NAME[:TAG] with a name in lower case; check the variables in it";
+    let why = "is not NAME[:TAG] with a name in lowercase; if the image name uses variables, \
+         check their values";
     Err(field.error(format!("{image:?} {why}")))
 }
 

@@ -26,13 +26,18 @@ pub(crate) fn separate(
             error(format!("{name} must be an active service with a network of its own"))
         })?;
         if let Some(field) = field_of_host(sidecar) {
-            return Err(error(format!("it runs in the tasks of {name}; move {field} there")));
+            return Err(error(format!(
+                "it runs in the tasks of {name} as a sidecar; move {field} to the service {name}"
+            )));
         }
         found.dependencies.append(&mut sidecar.dependencies);
 
         let grace = sidecar.spec.container.config.stop_grace_period.take();
         if grace.is_some() || sidecar.spec.restart_condition() != "any" {
-            notices.push(format!("{place}: it has the restart policy and grace period of {name}"));
+            notices.push(format!(
+                "{place}: as a sidecar, this service uses the restart policy and grace period of \
+                 {name}"
+            ));
         }
     }
 

@@ -59,7 +59,9 @@ impl NetworkDemand {
         let (has, needs) = (capacity(range.prefix_len()), self.addresses());
         (has < needs).then(|| {
             format!(
-                "{range} has {has} addresses, and the services and their tasks need {needs}; name a larger subnet or none, and create it anew by `down` and `up`"
+                "{range} has {has} addresses, and the services and their tasks need {needs}. Set \
+                 a larger subnet or remove the setting, then recreate the network with `down` and \
+                 `up`"
             )
         })
     }

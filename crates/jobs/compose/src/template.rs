@@ -80,7 +80,7 @@ impl Template {
         }
         if text.len() > TEXT_BYTES_MAX {
             return Err(ComposeError::new(format!(
-                "a template has at most {TEXT_BYTES_MAX} bytes"
+                "a template can be at most {TEXT_BYTES_MAX} bytes"
             )));
         }
 

@@ -95,7 +95,7 @@ impl<'v> Expander<'v> {
 
     fn expand_at(&mut self, text: &str, depth: usize) -> Result<String, String> {
         if depth > DEPTH_MAX {
-            return Err("too many variables inside of others".to_owned());
+            return Err("too many levels of nested variables".to_owned());
         }
         let mut expanded = String::new();
         let mut rest = text;
@@ -117,7 +117,7 @@ impl<'v> Expander<'v> {
                 rest = after;
             }
             if expanded.len() > BYTES_MAX {
-                return Err("the text is too long with the values of its variables".to_owned());
+                return Err("the text is too long after its variables are expanded".to_owned());
             }
         }
         expanded.push_str(rest);

@@ -336,7 +336,7 @@ impl SourceText<'_> {
             Some("!override") => Ok(Merging::Override),
             Some("!reset") => Ok(Merging::Reset),
             Some(tag) if !USUAL_TAGS.contains(&tag) => {
-                let why = "the tag is unknown; Compose has !override and !reset";
+                let why = "the YAML tag is unknown; Compose supports !override and !reset";
                 Err(ComposeError::new(format!("{place}: {tag}: {why}")))
             }
             _ => Ok(Merging::Usual),

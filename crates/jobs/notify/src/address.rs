@@ -66,7 +66,8 @@ fn refusal(cache: &Cache, address: IpAddr, is_of_namespace: bool) -> Option<&'st
         || ranges.into_iter().chain(ipv6).any(|range| range.contains(&address))
         || of_nodes.any(|own| own.address.parse() == Ok(address));
     (is_of_namespace && is_inside).then_some(
-        "is an address of the cluster; a namespace's channel reaches its own Services as NAME.NAMESPACE.svc",
+        "is an address inside the cluster; to send alerts to a Service in the channel's \
+         namespace, use NAME.NAMESPACE.svc",
     )
 }
 

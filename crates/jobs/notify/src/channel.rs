@@ -161,9 +161,9 @@ impl Channel {
         } else if !self.ca.is_empty() && !has_roots {
             "`ca.crt` must contain PEM certificates"
         } else if !self.user.is_empty() && self.token.is_empty() {
-            "`user` needs its password as `token`"
+            "`user` needs a password; set the password in `token`"
         } else if is_mail && self.user.is_empty() != self.token.is_empty() {
-            "`token` is the password of `user`, which is missing"
+            "`user` is missing; set it to the account whose password is in `token`"
         } else if scheme == "smtp+plain" && !self.token.is_empty() {
             "a password is not sent without TLS; use smtp:// or smtps://"
         } else if HeaderValue::from_str(&self.token).is_err() {

@@ -108,7 +108,7 @@ impl Courier {
 
             // A leader that is cut off does not know yet that another has taken over.
             if records.outbox(&self.uid).await?.revision != stored.revision {
-                return Err(RpcError::conflict("another manager has sent a message"));
+                return Err(RpcError::conflict("another manager has taken over sending alerts"));
             }
             let message = match &live {
                 Some(stack) => self.announce(stack).await,

@@ -115,7 +115,8 @@ fn describe(error: &Error) -> String {
     let text = error.to_string();
     // Another service may send any banner, which a namespace's user must not read.
     if error.is_response() {
-        "it does not speak SMTP; port 465 needs smtps://".to_owned()
+        "the server did not respond with SMTP; if you use port 465, start the URL with smtps://"
+            .to_owned()
     } else if text.contains("STARTTLS is not supported") {
         "it doesn't support TLS; use smtp+plain:// to send without encryption".to_owned()
     } else if text.contains("UnknownIssuer") {

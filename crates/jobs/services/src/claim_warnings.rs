@@ -57,6 +57,9 @@ fn unreplicated(cache: &Cache, mount: &TaskMount, claim: &PersistentVolumeClaim)
     let volume = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
 
     let name = &mount.source;
-    (is_replicated_class(class) && !is_replicated(volume))
-        .then(|| format!("it is on one node until you run `pontoon volume replicate {name}`"))
+    (is_replicated_class(class) && !is_replicated(volume)).then(|| {
+        format!(
+            "the volume is stored on only one node until you run `pontoon volume replicate {name}`"
+        )
+    })
 }

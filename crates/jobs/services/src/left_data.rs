@@ -105,8 +105,9 @@ pub fn describe_new_driver(volume: &Mounted) -> String {
     let (name, path) = (volume.name(), volume.path());
     format!(
         "would start without its data at {path}, because changing the driver makes {name} a new \
-         volume; keep the current driver, or export the data with `pontoon volume export {name} \
-         --file FILE`, accept this change, and run `pontoon volume restore {name} FILE`"
+         volume. To keep the data, keep the current driver. To migrate the data instead, export \
+         it with `pontoon volume export {name} --file FILE`, accept this change, and run `pontoon \
+         volume restore {name} FILE`"
     )
 }
 
@@ -254,7 +255,10 @@ impl Change<'_> {
 
         let loss = |volume: String| {
             let advice = advice_to_move(&volume, self.old, self.new, self.cache);
-            let text = format!("has constraints that keep it from its volume {volume}; {advice}");
+            let text = format!(
+                "has placement constraints that exclude the node with its volume {volume}; \
+                 {advice}"
+            );
             (volume, text)
         };
         let excluded = match self.new.mode.replicated_job {

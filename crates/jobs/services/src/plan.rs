@@ -136,7 +136,10 @@ pub(crate) fn update(
     let mut new = Box::new(spec::render(&new, &target, &references)?);
     let warning = keep_replicas(&old.workload, &mut new.workload).map(|replicas| {
         let name = pontoon_docker_types::names::shown_name(found.workload.meta());
-        format!("{name} keeps its {replicas} replicas: the label {LABEL_AUTOSCALE} sets them")
+        format!(
+            "{name} keeps its {replicas} replicas: the label {LABEL_AUTOSCALE} controls the \
+             replica count"
+        )
     });
     check_room(&new, cache)?;
     if new.kind != old.kind {

@@ -377,7 +377,7 @@ impl Run<'_> {
         let services = site::running(&desired, controls, &host.view.read());
         site::check(host, &services, report).await?;
         if controls.maintenance && controls.adjustment.is_none() {
-            let text = "maintenance mode is on, so the new version wasn't checked with a request";
+            let text = "maintenance mode is on, so no test request was sent to the new version";
             report(StackEvent::Notice(text.to_owned()));
         }
         hosts::settle_pins(host, &desired).await?;

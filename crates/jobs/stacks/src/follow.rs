@@ -326,7 +326,10 @@ pub async fn build_commit(
         Source { stack, tree, options, earlier, commit: &commit.id }.build(builder).await?;
 
     if version.app.is_none() && earlier.app.as_ref().is_some_and(|app| *app != Default::default()) {
-        builder.note("warning: the commit has a Compose file, which replaces the options of `pontoon deploy`");
+        builder.note(
+            "warning: the commit has a Compose file, so that file is used instead of the options \
+             you passed to `pontoon deploy`",
+        );
     }
     let origin = ProjectOrigin {
         project: project_name(&git.url, Path::new(&git.directory)),

@@ -159,8 +159,8 @@ async fn read_configs(
             Some(config) => drop(configs.insert(name, config)),
             None if !names.contains(&name) => {}
             None => report(StackEvent::Notice(format!(
-                "cannot read the image {name}: pulling it may fail, and any VOLUME that has no \
-                 volume yet will start empty"
+                "cannot read the image {name}, so pulling it may fail. If the image declares a \
+                 VOLUME path that has no volume yet, that path will start empty"
             ))),
         }
     }

@@ -51,7 +51,8 @@ pub(crate) fn check_needs(needs: &Grants) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "previews are isolated, and cannot use {refused}; remove that from the Compose files"
+        "previews are isolated, and cannot use {refused}; remove those settings from the Compose \
+         files"
     ))
 }
 

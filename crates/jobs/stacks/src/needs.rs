@@ -65,7 +65,9 @@ impl ImageNames {
 #[must_use]
 pub fn advice(stack: &StackName, missing: &Grants) -> String {
     let command = format!("pontoon stack grant {} {}", stack.argument(), grant::arguments(missing));
-    format!("it needs grants that the stack doesn't have; to allow them, run `{command}`")
+    format!(
+        "the deploy needs permissions that the stack doesn't have; to grant them, run `{command}`"
+    )
 }
 
 /// The workloads with the label of a stack.

@@ -12,7 +12,10 @@ use crate::source::{embedded_values, is_public, repository, retag};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PromotionError {
-    #[error("nothing was built; to run another image, change the Compose file and deploy it")]
+    #[error(
+        "there is no built image to promote; to run another image, change the Compose file and \
+         deploy it"
+    )]
     NoBuilds,
     #[error("only one of the two stacks builds the service {0}; use `pontoon deploy` instead")]
     DifferentServices(String),

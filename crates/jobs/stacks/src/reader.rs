@@ -46,7 +46,10 @@ pub enum NeedsSwarm {
     )]
     Upgrade,
     /// They may be writing to the paths that would be copied to volumes.
-    #[error("it adopts running Swarm services; to get Compose semantics, remove those first")]
+    #[error(
+        "this deploy adopts running Swarm services, which can't switch to Compose semantics; \
+         remove those services first"
+    )]
     RunningServices,
 }
 

@@ -63,8 +63,8 @@ impl SourceTree {
             client.fetch_missing().await?;
         }
         Err(format!(
-            "the project needs more than {ATTEMPTS_MAX} files and variables one after the other; \
-             split it"
+            "loading the project took more than {ATTEMPTS_MAX} rounds of fetching files and \
+             variables; split it into smaller projects"
         ))
     }
 

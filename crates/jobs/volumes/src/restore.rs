@@ -258,7 +258,7 @@ impl VolumeCoordinator {
             why_pods_avoid(&cache, target, &claim.namespace, &claim.name)
                 .map(|why| format!("the pods cannot start on node {target} yet: {why}")),
             (!left.is_empty()).then(|| {
-                format!("the pods also use {}, whose data is of another point in time", left.join(", "))
+                format!("the pods also use {}, with data of another point in time", left.join(", "))
             }),
             is_tainted.then(|| {
                 format!(

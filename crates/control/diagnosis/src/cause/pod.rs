@@ -188,7 +188,7 @@ impl ContainerCause {
                 }
                 ExitKind::NotStarted => not_started(message),
                 ExitKind::Unhealthy if *times > 1 => {
-                    format!("{subject} was stopped as unhealthy, {times} times")
+                    format!("{subject} was stopped {times} times because it was unhealthy")
                 }
                 ExitKind::Unhealthy => format!("{subject} was stopped as unhealthy"),
                 ExitKind::Plain if *times > 1 => {

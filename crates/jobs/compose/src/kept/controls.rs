@@ -18,7 +18,7 @@ pub enum AdjustmentError {
     UnknownService { name: String, services: String },
     #[error("the stack has several services ({0}); choose one with SERVICE=COUNT")]
     SeveralServices(String),
-    #[error("{name} is a sidecar of {host}; use {host} instead")]
+    #[error("{name} is a sidecar of {host}; run this command on {host} instead")]
     Sidecar { name: String, host: String },
     #[error("{service} can't be scaled, because {reason}")]
     NotScalable { service: String, reason: &'static str },
@@ -56,7 +56,9 @@ fn check_scale(service: &StackService, replicas: u32) -> Result<u64, &'static st
     }
     let has_data = scaled.mounts().any(|mount| !mount.read_only && !mount.source.is_empty());
     if has_data && service.spec.fits_one_node() && !scaled.fits_one_node() {
-        return Err("its replicas would run on several nodes, and its data is on only one");
+        return Err(
+            "its replicas would run on several nodes, and its data is stored on only one node",
+        );
     }
     Ok(declared)
 }

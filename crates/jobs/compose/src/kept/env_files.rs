@@ -36,7 +36,8 @@ pub fn read_env_file(content: &[u8]) -> Result<BTreeMap<String, String>, Compose
     // Compose would silently shorten a password such as pa$sword. The name may be a part of it.
     if !file.unset.is_empty() {
         return Err(ComposeError::new(
-            "a value has a $ that refers to no variable in the file; put that value in single quotes",
+            "a value contains a $, but the variable after it is not defined in this file; for a \
+             literal $, put the value in single quotes",
         ));
     }
     Ok(file.variables)
@@ -91,8 +92,8 @@ impl KeptProject {
                 SAMPLE_ENDINGS.map(|end| PathBuf::from(format!("{}{end}", path.display())));
             let sample = samples.iter().find(|sample| loader.exists(sample)).ok_or_else(|| {
                 entry.error(format!(
-                    "{shown} is missing; add it, or add {shown}.example with a line `NAME=` for \
-                     each variable of the stack that belongs there"
+                    "{shown} is missing; add the file. To fill it from the stack's environment \
+                     variables instead, add {shown}.example with a `NAME=` line for each variable"
                 ))
             })?;
 

@@ -71,11 +71,11 @@ pub(crate) fn reserve_addresses(
                 continue;
             };
             let why = if service.spec.mode.tasks_at_once().is_none_or(|tasks| tasks > 1) {
-                "can belong to only one replica"
+                "can't be shared by several replicas; run one replica, or remove the fixed address"
             } else if fixed.contains(address) {
                 "belongs to another service"
             } else if network.request.is_some() && !subnet.is_some_and(|it| it.contains(address)) {
-                "needs a network whose `ipam` has a subnet with that address"
+                "must be inside a subnet listed in the network's `ipam` settings"
             } else {
                 fixed.push(*address);
                 // Its name resolves to this address, unless published ports need a virtual one.

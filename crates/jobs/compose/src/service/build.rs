@@ -8,7 +8,7 @@ use super::reach::read_hosts;
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
 
-const OWN_CACHE: &str = "a build uses only the cache of its node";
+const OWN_CACHE: &str = "a build only uses the cache on the node where it runs";
 const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("cache_from", OWN_CACHE),
     ("cache_to", OWN_CACHE),
@@ -112,7 +112,8 @@ fn directory(
 ) -> ComposeResult<PathBuf> {
     if path.contains("://") || path.starts_with("git@") {
         return Err(field.error(
-            "a context from a URL is not supported; clone the repository, and name its directory",
+            "a URL is not supported as a build context; clone the repository, and set `context` \
+             to its directory",
         ));
     }
     Ok(context.scope.loader.host_path(field.node.place.directory(), path).into())
@@ -163,7 +164,9 @@ fn read_secrets(
         let data = declared.request.as_ref().map(|secret| secret.data.clone());
         secrets.insert(
             id.unwrap_or(name),
-            data.ok_or_else(|| item.error("is external; a build needs a file or a variable"))?,
+            data.ok_or_else(|| {
+                item.error("is external, but a build secret must come from a file or a variable")
+            })?,
         );
     }
     Ok(secrets)

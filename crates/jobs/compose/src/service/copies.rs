@@ -189,7 +189,9 @@ impl<'n> ProjectBind<'n> {
         let (mut copy, mut bytes) = (CopiedDirectory::new(), 0);
         for (path, mode) in listing {
             loader.budget.spend(FILE_OVERHEAD_BYTES)?;
-            let name = path.to_str().ok_or_else(|| self.not_copied("a name in it is not UTF-8"))?;
+            let name = path
+                .to_str()
+                .ok_or_else(|| self.not_copied("it contains a name that is not UTF-8"))?;
             let content = loader.bytes(&self.path.join(name));
             let content = content.map_err(|error| self.not_copied(&error.to_string()))?;
 
@@ -229,8 +231,8 @@ impl<'n> ProjectBind<'n> {
         };
         if listing.keys().all(is_placeholder) {
             return Err(format!(
-                "{source} is missing or empty; for data, use a volume, as in `NAME:{target}`, or \
-                 deploy with --compose-semantics"
+                "{source} is missing or empty; to store data there, use a named volume such as \
+                 `NAME:{target}`, or deploy with --compose-semantics"
             ));
         }
 
@@ -244,8 +246,9 @@ impl<'n> ProjectBind<'n> {
 
     fn meant_for_writing(&self, evidence: &str) -> String {
         format!(
-            "the tasks would get a read-only copy of {}, but {evidence}; use a named volume for \
-             data, or add `:ro` if it is only read; --compose-semantics makes it a volume",
+            "the tasks would get a read-only copy of {}, but {evidence}. If the service writes \
+             there, use a named volume or deploy with --compose-semantics. If the service only \
+             reads the files, add `:ro`",
             self.source
         )
     }

@@ -89,7 +89,10 @@ fn read_generic(
 ) -> ComposeResult<Option<GenericResource>> {
     let mut fields = item.reader()?;
     let discrete = fields.take("discrete_resource_spec");
-    fields.finish(&[("named_resource_spec", "ask for a number of devices")], notices)?;
+    fields.finish(
+        &[("named_resource_spec", "request a number of devices with `discrete_resource_spec`")],
+        notices,
+    )?;
     let Some(discrete) = discrete else { return Ok(None) };
 
     let mut fields = discrete.reader()?;

@@ -142,8 +142,10 @@ fn read_long(
             let mut mount = volume(item, &source, &target, context)?;
             mount.volume_options.no_copy = options.value("nocopy", ComposeField::flag)?;
             mount.volume_options.subpath = options.value("subpath", ComposeField::text)?;
-            options
-                .finish(&[("labels", "write them in the section `volumes`")], context.notices)?;
+            options.finish(
+                &[("labels", "set the labels in the top-level `volumes` section")],
+                context.notices,
+            )?;
             mount
         }
         TMPFS => {
@@ -154,13 +156,13 @@ fn read_long(
             mount
         }
         _ => {
-            let advice = "mount a volume, a bind or a tmpfs";
+            let advice = "use `volume`, `bind` or `tmpfs`";
             return Err(item.error(format!("the type {kind:?} is not supported: {advice}")));
         }
     };
     mount.read_only = fields.value("read_only", ComposeField::flag)?;
 
-    let other = "it is for mounts of another type";
+    let other = "this option only applies to mounts of another type";
     let unused =
         [("consistency", ""), (BIND, other), ("image", other), (TMPFS, other), (VOLUME, other)];
     fields.finish(&unused, context.notices)?;
@@ -182,7 +184,10 @@ fn read_bind_options(mut fields: FieldReader<'_>) -> ComposeResult<BindSettings>
     if let Some(field) = fields.take("recursive")
         && ["disabled", "writable"].contains(&field.text()?.as_str())
     {
-        return Err(field.error("is not supported: submounts are included, with the same access"));
+        return Err(field.error(
+            "is not supported: nested mounts are always included, with the same access mode as \
+             the parent mount",
+        ));
     }
     fields.finish(&[("selinux", "")], &mut Vec::new())?;
     Ok(BindSettings { propagation, create_mountpoint })
@@ -222,7 +227,8 @@ fn bind_source(
         context.notices.push(item.message(own_path(&path)));
     } else if path == DOCKER_SOCKET {
         context.notices.push(item.message(
-            "nodes have this socket if they run with --docker-symlink; /run/pontoon/docker.sock is always there",
+            "this socket only exists on nodes started with --docker-symlink; mount \
+             /run/pontoon/docker.sock, which exists on every node",
         ));
     }
     Ok(path)

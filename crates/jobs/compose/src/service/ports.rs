@@ -125,7 +125,8 @@ fn is_published(
             Ok(false)
         }
         _ => Err(item.error(format!(
-            "the port would be open on all addresses of the nodes; remove {address} to allow that"
+            "the port would be open on all addresses of the nodes, not just the one you \
+             specified; if that is okay, remove {address}"
         ))),
     }
 }

@@ -93,7 +93,9 @@ pub(super) fn read_pre_deploy(
     }
     let entrypoint = Some(program).filter(|words| !words.is_empty());
     let user = fields.read("user", ComposeField::text)?.filter(|user| !user.is_empty());
-    fields.refuse_others("is not supported; a step has `command`, `entrypoint` and `user`")?;
+    fields.refuse_others(
+        "is not supported; a pre-deploy command only accepts `command`, `entrypoint` and `user`",
+    )?;
     Ok(Some(PreDeploy { entrypoint, arguments, user }))
 }
 
@@ -119,7 +121,7 @@ fn read_command(
         // That of the image does.
         (Some(_), _) if program.is_empty() => return Ok((vec![String::new()], Vec::new())),
         (None, Some(field)) if arguments.is_empty() => {
-            let why = "is empty, which has no effect: the image's command stays";
+            let why = "is empty, which has no effect: the image's command stays in use";
             context.notices.push(field.message(why));
         }
         _ => {}

@@ -22,12 +22,12 @@ pub(crate) const NO_NETWORK: &str = "none";
 const HOST_NETWORK: &str = "host";
 const SHARED_NETWORK: &str =
     "the container may be on another node; use `service:NAME`, or a network";
-const ADDRESSES: &str = "the cluster chooses addresses; use names";
+const ADDRESSES: &str = "the cluster assigns addresses automatically; connect to services by name";
 
 /// Fields of a service's networks that have no effect here.
 const NETWORK_WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("gw_priority", ""),
-    ("interface_name", "interfaces are eth1, eth2 and so on"),
+    ("interface_name", "interfaces are always named eth1, eth2 and so on"),
     ("ipv4_address", ADDRESSES),
     ("ipv6_address", ADDRESSES),
     ("link_local_ips", ADDRESSES),
@@ -47,7 +47,8 @@ pub(super) fn read(
         let has_ports = !ports.is_empty() || draft.spec.bound_ports().next().is_some();
         if draft.spec.uses_host_network() && has_ports {
             draft.spec.container.compose.iter_mut().for_each(|compose| compose.bound_ports.clear());
-            let why = "has no effect: containers open the ports of their node themselves";
+            let why = "has no effect: with host networking, containers listen directly on the \
+                 node's ports";
             context.notices.push(field.message(why));
         } else {
             draft.spec.endpoint.ports = ports;
@@ -163,9 +164,7 @@ fn read_attachments(
         let mut fields = field.reader()?;
         let aliases = fields.value("aliases", ComposeField::texts)?;
         if let Some(options) = fields.take("driver_opts").filter(|options| !is_empty(options)) {
-            return Err(
-                options.error("is not supported: networks have no options for each service")
-            );
+            return Err(options.error("is not supported: network options can't be set per service"));
         }
         if let Some(compose) = &mut draft.spec.container.compose {
             semantics::read_address(&mut fields, name, context, compose)?;

@@ -86,7 +86,8 @@ fn read_privileges(field: &ComposeField<'_>) -> ComposeResult<ContainerPrivilege
             ("seccomp" | "apparmor", "default" | "builtin" | "docker-default") | ("label", _) => {}
             _ => {
                 let known = "no-new-privileges, seccomp=unconfined and apparmor=unconfined";
-                return Err(item.error(format!("{text} is not supported; there are {known}")));
+                return Err(item
+                    .error(format!("{text} is not supported; the supported options are {known}")));
             }
         }
     }

@@ -37,7 +37,8 @@ pub(super) fn read(
                 draft.place.add(ServicePart::Route(host), &item);
             }
             ExtensionPort::Published(_) if is_in_host => {
-                let why = "has no effect: containers open the ports of their node themselves";
+                let why = "has no effect: with host networking, containers listen directly on the \
+                     node's ports";
                 context.notices.push(item.message(why));
             }
             ExtensionPort::Published(port) if !seen.insert(port.clone()) => {}
@@ -78,13 +79,14 @@ fn parse(text: &str) -> Result<ExtensionPort, String> {
             let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
             if !name.is_empty() && !address.is_ok_and(|address| address.is_unspecified()) {
                 return Err(format!(
-                    "the port would be open on all addresses of the nodes; remove {name} to allow that"
+                    "the port would be open on all addresses of the nodes, not just the one you \
+                     specified; if that is okay, remove {name}"
                 ));
             }
             let port = ports::published_port((published.unwrap_or(0), target), protocol, mode, "");
             Ok(ExtensionPort::Published(port))
         }
-        _ => Err(format!("the protocol {protocol:?} is not possible here; {FORMS}")),
+        _ => Err(format!("the protocol {protocol:?} is not supported here; {FORMS}")),
     }
 }
 

@@ -38,7 +38,10 @@ pub(super) fn parse<T>(
 /// Names a no-break space, which text from web pages has, and which editors do not show.
 fn hint(text: &str) -> Option<String> {
     let line = text.lines().position(|line| line.contains('\u{a0}'))? + 1;
-    Some(format!("; line {line} has a no-break space, which is no white space in YAML"))
+    Some(format!(
+        "; line {line} has a no-break space, which YAML doesn't treat as whitespace; replace it \
+         with a regular space"
+    ))
 }
 
 /// `None` if the error is of another kind.

@@ -79,7 +79,11 @@ impl Publication<'_> {
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
         let protocol = self.keeper.objects().store().protocol();
         if protocol < STACK_SECRETS_PROTOCOL && version.has_new_features() {
-            return Err("it needs all managers to have run this version for an hour".to_owned());
+            return Err(
+                "this commit uses features that are only available after all managers have run \
+                 this Pontoon version for an hour"
+                    .to_owned(),
+            );
         }
         drop_descriptions(&mut version, protocol);
         Ok(version)

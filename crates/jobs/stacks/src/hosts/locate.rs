@@ -261,7 +261,8 @@ impl Locator<'_> {
             });
             if nodes.is_empty() {
                 return Err(format!(
-                    "none of its nodes has the address {address}; change it in `ports`"
+                    "none of the nodes that can run the service has the address {address}; change \
+                     the address in `ports`"
                 ));
             }
         }
@@ -282,8 +283,8 @@ impl Locator<'_> {
                 missing.iter().find(|path| is_known(path) && earlier.nodes.contains(node))
             {
                 return Err(format!(
-                    "{path} is gone from node {node}; mount its disk, or create the directory to \
-                     start empty"
+                    "{path} is gone from node {node}; check that its disk is mounted. To start \
+                     without the data, create an empty directory at that path"
                 ));
             }
             found.created.extend(missing.into_iter().map(|path| (path.clone(), node.clone())));
@@ -322,8 +323,8 @@ impl Locator<'_> {
         }
         if !with_data.is_empty() {
             return Err(format!(
-                "{path} has files on {}, but its other data is on {}; bring them together, or \
-                 choose a node in `deploy.placement`",
+                "{path} has files on {}, but the service's other data is on {}; move all the data \
+                 to one node, or choose a node in `deploy.placement`",
                 list(&with_data),
                 list(&*nodes)
             ));
@@ -331,8 +332,8 @@ impl Locator<'_> {
         let silent = nodes.iter().find(|node| !self.facts.contains_key(*node));
         match silent.filter(|_| !has_writer && !exists) {
             Some(node) => Err(format!(
-                "node {node} doesn't respond, and may have {path}; wait for it, or create the \
-                 directory on another node"
+                "node {node} doesn't respond, and the data in {path} may be on it; wait for the \
+                 node to come back, or create the directory on another node"
             )),
             None => Ok(()),
         }

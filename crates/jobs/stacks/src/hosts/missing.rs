@@ -24,8 +24,8 @@ pub(super) fn devices(desired: &DesiredStack, facts: &Facts, cache: &Cache) -> V
             let nodes = nodes_meeting(cache, constraints(&service.spec));
             if nodes.iter().all(|node| lacks(node, &device)) {
                 warnings.push(format!(
-                    "{}: none of its nodes has {device}, so it won't start; connect the device, \
-                     or remove it from `devices`",
+                    "{}: the service won't start, because none of the nodes it can run on has \
+                     {device}; connect the device, or remove it from `devices`",
                     service.place
                 ));
             }

@@ -83,7 +83,8 @@ pub(crate) fn left_behind(desired: &DesiredStack, cache: &Cache) -> Vec<Harm> {
             return None;
         };
         let message = format!(
-            "{} {why}, but its data in {path} is on {}; copy the files first",
+            "{} {why}, but its data in {path} is on {}; first copy the files to each node that \
+             will run the service",
             service.name,
             list(&pin.nodes)
         );

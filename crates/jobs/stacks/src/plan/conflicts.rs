@@ -126,8 +126,8 @@ fn too_many_replicas(spec: &AppService, cache: &Cache) -> Option<Harm> {
     let replicas = spec.mode.tasks_at_once()?;
     let nodes = nodes_meeting(cache, constraints(spec)).len().max(1);
     let message = format!(
-        "the {replicas} replicas of {} need a node each for {port}; remove the address, or use \
-         fewer replicas",
+        "the {replicas} replicas of {} can't all listen on {port}, because only one replica per \
+         node can; remove the IP address from `ports`, or use fewer replicas",
         spec.name
     );
     (replicas > nodes as u64).then(|| Harm::new(format!("port={port}"), message))
@@ -319,7 +319,8 @@ impl Neighbours<'_> {
                 "use a hostname instead, with `x-ports: [\"HOST:{}/https\"]` or --host",
                 port.target_port
             ),
-            _ => "remove it: the proxy already serves HTTPS for the hostnames in `x-ports`"
+            _ => "stop publishing this port: the proxy already serves HTTPS for the hostnames in \
+                 `x-ports`"
                 .to_owned(),
         };
         let message = format!(

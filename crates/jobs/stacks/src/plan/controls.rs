@@ -44,7 +44,8 @@ pub(super) fn second_writers(transition: &Transition<'_>, before: &Specs<'_>) ->
         let running = before.get(name.as_str())?;
         let mount = running.mounts().find(|mount| !mount.read_only && !mount.source.is_empty())?;
         let message = format!(
-            "{count} replicas of {name} would write to {}; a database can corrupt its files that way",
+            "{count} replicas of {name} would write to {}; a database can corrupt its files when \
+             replicas share them",
             mount.source
         );
         (count > 1 && running.mode.tasks_at_once()? <= 1)

@@ -88,13 +88,14 @@ pub(super) fn takeover(transition: &Transition<'_>, domains: &[PlannedChange]) -
 
     let message = if let Some((old, new)) = origins(transition) {
         format!(
-            "{new} would replace {old} in the stack {stack}, get its variables and volumes, and \
-             take down {site}; to run both, choose another --name"
+            "{new} would replace {old} in the stack {stack} and take down {site}. The new app \
+             would also inherit the stack's environment variables and volumes. To run both apps, \
+             choose another --name"
         )
     } else if old.app.is_some() && new.app.is_none() {
         format!(
-            "the Compose file would replace the options of {stack}, and take down {site}; add that \
-             site to its `x-ports`, or use --dockerfile"
+            "the Compose file would replace the options that {stack} was deployed with, and take \
+             down {site}; add that site to `x-ports` in the Compose file, or use --dockerfile"
         )
     } else if old.origin.is_none() && new.origin.is_some() {
         format!(

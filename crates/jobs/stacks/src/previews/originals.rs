@@ -48,7 +48,8 @@ pub(super) fn find(
                 format!("{} is external, or not on a node's disk", original.name())
             }
             (None, Some(other)) => format!(
-                "it may be {} under another name and path; keep one of the two",
+                "it may be {} under another name and path; keep either the volume name or the \
+                 mount path the same as in the parent stack",
                 other.name()
             ),
             _ => continue,

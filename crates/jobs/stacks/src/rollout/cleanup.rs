@@ -174,7 +174,8 @@ pub(crate) async fn forget_revisions(
     report: &StackReporter<'_>,
 ) -> bool {
     for name in idle_services(desired, &account.access.view.read()) {
-        let why = "its profile is disabled, so it keeps its variables in plain text";
+        let why =
+            "its profile is disabled, so its existing environment variables stay in plain text";
         report(StackEvent::Notice(format!("the service {name} is not deployed: {why}")));
     }
 

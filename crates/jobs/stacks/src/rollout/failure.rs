@@ -36,7 +36,7 @@ pub(super) async fn describe(
         (false, None) => format!("is not healthy after {seconds} s"),
     };
     if !has_failed(&task.status) && !service.sidecars.is_empty() {
-        what += " (or a service in its network fails; see `pontoon ps`)";
+        what += " (or a sidecar that shares its network is failing; see `pontoon ps`)";
     }
 
     let lines = last_lines(host, task, LINES_OF_FAILURE).await;

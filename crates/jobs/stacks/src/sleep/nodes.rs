@@ -71,7 +71,9 @@ pub(super) async fn idle_time(host: &StackHost, stack: &StackName) -> Result<Dur
 async fn idle_on(host: &StackHost, node: &str, path: &str) -> Result<Option<Duration>, String> {
     let answer = host.volumes.dialer.get::<Option<Duration>>(node, path, ANSWER_TIMEOUT).await;
     let idle = answer.map_err(|error| match error.status {
-        UNKNOWN_PATH => format!("the node {node} is too old to wake it; see `pontoon upgrade`"),
+        UNKNOWN_PATH => {
+            format!("the node {node} is too old to wake the stack; see `pontoon upgrade`")
+        }
         _ => format!("the node {node} is not reporting its traffic; see `pontoon status`"),
     })?;
 

@@ -153,7 +153,10 @@ impl RunningService<'_> {
         // Nodes learn from a Service's slices that its volumes are still in use.
         if !kept.is_empty() && self.found.endpoint.is_none() && self.active_pods().next().is_some()
         {
-            return Some("has no network, so its volumes would count as unused".to_owned());
+            return Some(
+                "has no network, so nodes would treat its volumes as unused while the stack sleeps"
+                    .to_owned(),
+            );
         }
 
         let mut wanted = self.desired.into_iter().flat_map(|desired| Mounted::all(&desired.spec));
@@ -184,7 +187,8 @@ impl RunningService<'_> {
             |uid: String| self.cache.related::<Pod>(&Relation::MemberOf(uid)).any(is_foreign);
 
         let networks = self.spec.networks.iter();
-        let why = "shares a network with containers outside the stack, which could not wake it";
+        let why = "shares a network with containers outside the stack, and their connections \
+             can't wake the stack";
         networks
             .filter_map(|network| id::to_uid(&network.target))
             .any(is_shared)

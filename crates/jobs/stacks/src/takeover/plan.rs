@@ -134,8 +134,9 @@ pub(crate) fn describe(
             ));
         } else {
             conflicts.push(format!(
-                "the cluster has a volume {volume}, and the containers have other data in {}; \
-                 remove the volume to copy their data, or stop them to use the volume",
+                "the cluster already has a volume {volume}, but the containers have different \
+                 data in {}. To use the containers' data, remove the cluster's volume. To use the \
+                 cluster's volume, stop the containers",
                 path.source
             ));
         }

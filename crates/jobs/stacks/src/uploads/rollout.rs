@@ -69,7 +69,7 @@ fn describe(path: &ProjectPath, record: &ProjectVolume) -> String {
     }
     if !record.overwritten.is_empty() {
         text += &format!(
-            ", replacing all that the service has in {}",
+            ", replacing all of the service's files in {}",
             in_project(path, &record.overwritten)
         );
     }
@@ -107,7 +107,8 @@ pub(crate) fn plan(
             let is_like_config =
                 running.is_none() && path.is_written && (1..100 << 10).contains(&record.bytes);
             let hint = if is_like_config {
-                "; if it is only read, `:ro` allows failover and updates without downtime"
+                "; if the service only reads these files, add `:ro` to allow failover and updates \
+                 without downtime"
             } else {
                 ""
             };
@@ -117,8 +118,9 @@ pub(crate) fn plan(
             new.preview.iter().any(|it| !it.is_of_branch && it.password.is_empty());
         if is_open_preview && running.is_none() && path.is_written && record.bytes > 0 {
             let message = format!(
-                "this preview has no password, and would get your files in {name}, which may be \
-                 production data; if they are only configuration, mount them with `:ro`"
+                "this preview has no password, and would get your files in {name}, which could \
+                 expose production data. If the files are only configuration, mount them with \
+                 `:ro`"
             );
             harms.push(Harm::new(format!("preview-data={}", path.mount.source), message));
         }

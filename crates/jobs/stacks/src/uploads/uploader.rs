@@ -27,9 +27,10 @@ const SMALL_BYTES: u64 = 1 << 20;
 fn check_spread(project: Option<&Manifest>) -> Result<(), String> {
     let is_file = |project: &Manifest| project.0.get("").is_some_and(|root| !root.is_directory());
     if project.is_some_and(|project| project.has_data() || is_file(project)) {
-        let why = "a service that mounts it runs on several nodes, so it must be small, not \
-                   empty, and read-only for all services; copy the files into the image, or use \
-                   one node";
+        let why = "this path can't become a volume, because a service that mounts it runs on \
+             several nodes. To be copied to each node, the path must be small, not empty, and \
+             read-only for all services. Copy the files into the image, or run the service on one \
+             node";
         return Err(why.to_owned());
     }
     Ok(())
@@ -41,7 +42,7 @@ fn why_not_copied(path: &ProjectPath, project: Option<&Manifest>) -> String {
         Some(project) if project.bytes() == 0 => "is empty, so it becomes a volume",
         Some(_) => "is large or has symlinks, so it becomes a volume",
     };
-    format!("warning: {} {why}, which keeps its services on one node", path.shown())
+    format!("warning: {} {why}; services that mount it can only run on one node", path.shown())
 }
 
 pub(super) struct Uploader<'u> {
@@ -102,8 +103,8 @@ impl Uploader<'_> {
         if let Some(first) = &comparison.first_kept {
             let first = Path::new(&self.path.shown()).join(first).display().to_string();
             note(&format!(
-                "the volume keeps the files that the project no longer has ({}); to delete one, \
-                 add `--overwrite {first}`",
+                "files that you removed from the project are still in the volume ({}); to delete \
+                 one, add `--overwrite {first}`",
                 comparison.kept_files
             ));
         }
@@ -173,8 +174,8 @@ impl Uploader<'_> {
                 }
                 Err(error) if error.kind() == ErrorKind::Other => {
                     return Err(format!(
-                        "{error}; fix that, move the path away to start empty, or use an absolute \
-                     path on the server"
+                        "{error}; fix this error, or mount an absolute path on the server \
+                         instead. To start with an empty volume, move the path out of the project"
                     ));
                 }
                 Err(error) => return Err(error.to_string()),

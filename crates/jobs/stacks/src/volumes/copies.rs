@@ -203,7 +203,8 @@ pub(crate) fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec
 fn describe(set: &MigrationSet) -> String {
     let Some(size) = set.bytes.map(format_size) else {
         return format!(
-            "on node {}; size not measured, so it depends on the pause limit and free disk space",
+            "on node {}; size not measured, so the snapshot may exceed the pause limit or the \
+             free disk space",
             set.node
         );
     };

@@ -105,7 +105,8 @@ fn out_of_reach(
         let is_left = !allowed.is_empty() && (away == nodes || away.iter().any(has_task));
         let (name, user, place) = (volume.name(), &service.name, on_nodes(&away));
         let text = format!(
-            "the constraints of {user} would start it away from the volume {name} {place}; {}",
+            "the placement constraints of {user} would start it on a node without its volume \
+             {name}, which is {place}; {}",
             advice_to_move(&name, old, spec, cache)
         );
         (is_left && !settled.contains_key(&volume.id())).then_some((name, text))
@@ -246,7 +247,7 @@ impl Comparison<'_> {
                 };
                 let text = format!(
                     "{user} {change} at {path}; anything that was written to ./{key} stays in the \
-                     volume {}, and comes back with the previous mounts",
+                     volume {}. To use that data again, restore the previous mounts",
                     place.trim()
                 );
                 return Some((name, text));
@@ -331,8 +332,8 @@ impl Comparison<'_> {
 
         let places = places.iter().map(|(name, nodes)| format!("{name} {}", on_nodes(nodes)));
         let text = format!(
-            "{} would need one node with all of these volumes: {}; first bring them together with \
-             `pontoon volume move`",
+            "{} can only run on a node that has all of these volumes: {}; first move them to the \
+             same node with `pontoon volume move`",
             list(services.iter().map(|service| &service.name)),
             list(&Vec::from_iter(places))
         );

@@ -34,8 +34,8 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
             let message = if nodes.len() > 1 && (1..before).contains(&tasks(spec)) {
                 format!(
                     "the volume {name} has different files {place}, and with fewer replicas \
-                     {user} may lose some of them; first merge the files with `pontoon volume \
-                     export {name}@NODE`"
+                     {user} may lose some of those files; first export each node's files with \
+                     `pontoon volume export {name}@NODE`, and merge them"
                 )
             } else if nodes.len() == 1
                 && was_together

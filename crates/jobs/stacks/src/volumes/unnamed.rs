@@ -78,9 +78,9 @@ impl Naming<'_> {
             {
                 if !self.can_keep(&spec, &kept) {
                     notices.push(format!(
-                        "each replica of {name} starts with a new {path}: outside the namespace \
-                         {NAMESPACE_DEFAULT}, anonymous volumes are only kept for single-replica \
-                         services"
+                        "each replica of {name} starts with a new volume at {path}: outside the \
+                         namespace {NAMESPACE_DEFAULT}, anonymous volumes are only kept for \
+                         single-replica services"
                     ));
                     continue;
                 }
@@ -194,8 +194,8 @@ fn announce(name: &str, path: &str) -> String {
 
 pub(super) fn opt_out(paths: &str) -> String {
     format!(
-        "if you don't need this data, set the label {LABEL_EPHEMERAL_VOLUMES}={paths}, which \
-         deletes the data with each replica"
+        "if you don't need this data, set the label {LABEL_EPHEMERAL_VOLUMES}={paths}. A \
+         replica's data is then deleted when the replica is removed"
     )
 }
 
