@@ -276,7 +276,7 @@ mod tests {
             notes_on_late_backups(&all, &state, &found).concat()
         };
 
-        assert!(notes(100).contains("the containers of a is of 1970-01-01T00:01:50Z"));
+        assert!(notes(100).contains("the containers of a was taken at 1970-01-01T00:01:50Z"));
         assert_eq!(notes(200), "");
     }
 

@@ -305,7 +305,7 @@ mod tests {
         };
         let old = write("ci", None, &[], set).unwrap();
         let refusal = write("root", Some(&old), &["host-path=/"], files("b")).unwrap_err();
-        assert!(refusal.ends_with("variables, which ci set"), "{refusal}");
+        assert!(refusal.contains("ci set this stack's options"), "{refusal}");
         let following = write("root", Some(&old), &[], follow).unwrap();
         assert_eq!(first_commit(&following), Some("domain,port"));
 

@@ -121,7 +121,7 @@ fn a_silent_tunnel_counts_only_with_both_ends_and_a_deaf_one() {
 #[test]
 fn each_fault_has_its_words() {
     for (fault, state, words) in [
-        (PathFault::CutInsideTunnel, State::Failing, "inside them. Check that"),
+        (PathFault::CutInsideTunnel, State::Failing, "unpacking them. Check that"),
         (PathFault::OverlayCut, State::Failing, "Pods have direct routes"),
         (PathFault::TooNarrow, State::Failing, "Check the MTU"),
         (PathFault::Relayed("c".into()), State::Warning, "through c, which can read"),

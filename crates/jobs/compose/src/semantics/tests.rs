@@ -91,7 +91,7 @@ fn what_cannot_work_is_refused_at_its_place() {
     for (fields, expected) in [
         (
             "networks: {default: {ipv4_address: 10.9.0.2}}",
-            "web.networks: the address 10.9.0.2 needs",
+            "web.networks: the address 10.9.0.2 must be inside",
         ),
         ("pid: 'container:a'", "web.pid: container:a is not supported"),
         ("post_start: [{command: a, privileged: true}]", "post_start[0].privileged: is not"),

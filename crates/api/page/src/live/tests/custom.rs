@@ -96,7 +96,7 @@ fn conditions_give_the_state_and_the_cause() {
     }
     let meta = json!({"deletionTimestamp": ago(9), "finalizers": ["example.com/keep"]});
     cluster.put_custom("Widget", "shop/w", json!({"metadata": meta}));
-    assert!(cluster.show(widgets(), &["cause"])[0].ends_with("finalizers example.com/keep"));
+    assert!(cluster.show(widgets(), &["cause"])[0].ends_with("(finalizers): example.com/keep"));
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");
 
     let error = pontoon(world, "volume move chat_Db a").expect_error();
-    assert!(error.contains("the container chat-db-1 has it"), "{error}");
+    assert!(error.contains("the container chat-db-1 uses the volume"), "{error}");
 
     // The claim returns, with its options.
     let claim = text(&volume["claim"]);
