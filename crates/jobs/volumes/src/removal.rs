@@ -81,7 +81,7 @@ fn plan(cache: &Cache, name: &ClaimName, is_forced: bool) -> Result<Removal, Rpc
 
     if let Some(user) = user_names(cache, claim).first() {
         return Err(RpcError::conflict(format!(
-            "{shown} is in use by {user}; remove the volume from that service first"
+            "{shown} is in use by {user}; remove that service or its mount, and wait for it to stop"
         )));
     }
     if !is_forced {

@@ -157,7 +157,7 @@ pub struct AppOptions {
     /// Serve the app on this domain, with HTTPS (repeatable)
     #[arg(long, value_name = "HOST", value_parser = host_name)]
     pub host: Vec<String>,
-    /// Port your app listens on [default: the image's exposed port]
+    /// Port your app listens on [default: EXPOSE in the Dockerfile]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// Port to publish on all nodes. Use 0 to stop publishing a port. By default, an app without a

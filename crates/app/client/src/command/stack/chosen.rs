@@ -33,7 +33,10 @@ impl ChosenStack {
         let client = StackClient { cluster: &cluster, namespace: &namespace, name: &name };
         let stack = client.find().await?.with_context(|| match choice.stack {
             Some(_) => client.not_found(),
-            None => format!("there is no stack {name:?} in the namespace {namespace}; {ADVICE}"),
+            None => format!(
+                "there is no stack {name:?} in the namespace {namespace}; choose one from \
+                 `pontoon stack ls -A` with --stack NAME and -n NAMESPACE"
+            ),
         })?;
         Ok(Self { cluster, namespace, name, stack, output: global.output })
     }

@@ -65,6 +65,11 @@ fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
         }
         table
     })?;
+    if chosen.stack.status.latest != chosen.stack.status.current {
+        output::note(
+            "warning: the last deploy hasn't succeeded, so your app may have other values",
+        );
+    }
     if !version.files.is_empty() {
         output::note("Variables that are only in your Compose or env files aren't listed.");
     }

@@ -7,6 +7,7 @@ use pontoon_http::percent::encode;
 use pontoon_model::grant;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
+use pontoon_model::stack_plan::PlannedKind;
 use serde_json::json;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal as Interrupts, SignalKind, signal};
@@ -276,6 +277,18 @@ async fn is_stopped(client: StackClient<'_>) -> bool {
     current.await.ok().flatten().is_some_and(|current| current.spec.version.stopped)
 }
 
+fn changes_variables(deployment: &StackDeployment) -> bool {
+    let mut changes = deployment.status.plan.iter().flat_map(|plan| &plan.changes);
+    changes.any(|change| change.kind == PlannedKind::Variable)
+}
+
+/// Whether `pontoon scale` has left the stack without any replica.
+fn is_scaled_to_zero(deployment: &StackDeployment) -> bool {
+    let mut services = deployment.status.services.iter().flatten();
+    !deployment.spec.version.controls.scale.is_empty()
+        && services.all(|service| service.replicas == Some(0))
+}
+
 async fn report(
     client: StackClient<'_>,
     deployment: StackDeployment,
@@ -294,6 +307,7 @@ async fn report(
             _ if deployment.spec.version.controls.maintenance => {
                 "is in maintenance mode".to_owned()
             }
+            [] if is_scaled_to_zero(&deployment) => "is scaled to zero".to_owned(),
             [] => "runs".to_owned(),
             urls => format!("runs at {}", urls.join(" and ")),
         };
@@ -312,7 +326,15 @@ async fn report(
         DeploymentPhase::RolledBack if is_stopped(client).await => {
             "The stack is still stopped.".to_owned()
         }
+        DeploymentPhase::RolledBack if changes_variables(&deployment) => format!(
+            "The previous version is running. The changed variables are kept for your next deploy; \
+             correct them with `pontoon env`, or discard them with `pontoon rollback {} --exact`.",
+            client.id().argument()
+        ),
         DeploymentPhase::RolledBack => "The previous version is running.".to_owned(),
+        _ if deployment.is_adjustment() => {
+            format!("To find the cause, run `pontoon logs {}`.", client.id().argument())
+        }
         _ => format!(
             "The services were left as they are. To remove them, run `pontoon stack rm {}`.",
             client.id().argument()

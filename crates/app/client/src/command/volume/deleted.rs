@@ -55,7 +55,7 @@ pub(super) async fn remove(
     let result: Whole<RemovedVolume> =
         claim.work("remove", &[("force", is_forced.then(|| "true".to_owned()))]).await?;
     let message = format!(
-        "deleted {}; `pontoon volume ls --deleted` lists the volumes that you can undelete",
+        "deleted {}; `pontoon volume ls --deleted -A` lists the volumes that you can undelete",
         claim.name
     );
     output::print_result(output, result.document(), &message)
