@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
-use pontoon_model::stack::{DomainTarget, Stack};
+use pontoon_model::stack::{DomainTarget, Stack, StackSpec};
 use pontoon_model::stack_order::ServiceOutline;
 use serde::Serialize;
 use serde_json::json;
@@ -86,6 +86,33 @@ async fn list(chosen: &ChosenStack) -> anyhow::Result<()> {
     })
 }
 
+/// Removes a domain that came from `--host`, if the app has another one. Returns whether it did.
+fn remove_host_option(spec: &mut StackSpec, host: &str) -> bool {
+    let version = &mut spec.version;
+    let Some(app) = &mut version.app else { return false };
+    let mut hosts = app.hosts.clone();
+    hosts.retain(|other| other != host);
+    if hosts.len() == app.hosts.len() {
+        return false;
+    }
+
+    // Without a host, the app would be published on a port, so an added domain takes its place.
+    if hosts.is_empty() {
+        let exposed = version.builds.values().flat_map(|build| build.ports.iter().copied());
+        let port = app.port.or(exposed.filter(|port| *port != 443).min());
+        let mut domains = version.domains.iter();
+        let next = domains.find(|(other, target)| *other != host && Some(target.port) == port);
+        let Some(next) = next.map(|(other, _)| other.clone()) else { return false };
+        version.domains.remove(&next);
+        hosts.push(next);
+    }
+    if let Some(of_commits) = spec.git.as_mut().and_then(|git| git.app.as_mut()) {
+        of_commits.hosts.clone_from(&hosts);
+    }
+    app.hosts = hosts;
+    true
+}
+
 /// Adds a domain, or removes it if there is no target.
 pub(super) async fn set(
     deployer: Deployer<'_>,
@@ -93,10 +120,14 @@ pub(super) async fn set(
     target: Option<&DomainTarget>,
 ) -> anyhow::Result<()> {
     let set = |stack: &mut Stack| {
+        if target.is_none() && remove_host_option(&mut stack.spec, host) {
+            stack.spec.version.domains.remove(host);
+            return Ok(());
+        }
         let version = &mut stack.spec.version;
         let before = version.domains.remove(host);
         let advice = match version.app {
-            Some(_) => "if you set the domain with --host, deploy again with another --host",
+            Some(_) => "to remove the app's only domain, add another one first",
             None => "if it is in the Compose file, remove it there",
         };
         ensure!(

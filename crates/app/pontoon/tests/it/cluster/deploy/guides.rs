@@ -39,8 +39,11 @@ pub(super) fn their_commands_print_what_they_show(cluster: &Cluster) {
     }
 
     // Production has the code of staging, even without that stack, and its own variables.
+    cluster.dev(&directory, "domain add new.test").expect_ok();
+    let shown = cluster.dev(&directory, "domain rm greeter.test").expect_ok().out;
+    assert!(shown.contains("runs at https://new.test ("), "{shown}");
     cluster.dev(&directory, "restart").expect_ok();
-    let page = cluster.get("a", "https://greeter.test/", &[]);
+    let page = cluster.get("a", "https://new.test/", &[]);
     assert!(page.contains("Ahoy, everyone") && page.contains("Brought to you by"), "{page}");
 }
 
