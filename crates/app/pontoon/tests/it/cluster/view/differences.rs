@@ -41,6 +41,11 @@ pub(super) fn assert_only_known(recorded: &[Case], ours: &[View], known: &str, p
         };
         for name in theirs.differing(ours).filter(is_compared) {
             let [theirs, ours] = [theirs, ours].map(|view| view.get(name).unwrap_or(MISSING));
+            // The size of the host's own /dev/shm depends on its memory.
+            let is_of_host = name == "mount /dev/shm" && input.contains("--ipc host");
+            if is_of_host && without_size(theirs) == without_size(ours) {
+                continue;
+            }
             match entries.iter().position(|entry| covers(entry, input, name, ours)) {
                 Some(index) => drop(used.insert(index)),
                 None => {
@@ -72,6 +77,10 @@ pub(super) fn assert_only_known(recorded: &[Case], ours: &[View], known: &str, p
 /// Whether a fact can be compared only between computers with the same version of cgroups.
 fn depends_on_cgroups(name: &str) -> bool {
     name.starts_with("cgroup-v") || ["cgroup version", "namespace cgroup"].contains(&name)
+}
+
+fn without_size(mount: &str) -> Vec<&str> {
+    mount.split(' ').filter(|word| !word.starts_with("size=")).collect()
 }
 
 fn covers(entry: &Value, input: &str, name: &str, ours: &str) -> bool {
