@@ -105,7 +105,7 @@ pub(super) fn deploy_stores_the_clients_login(Cluster { kubectl, .. }: &Cluster)
     assert!(!logins(kubectl, "mine").contains(REGISTRY_ADDRESS));
 
     let shown = deploy(kubectl, "-n mine", &web).expect_ok().err;
-    let says_so = |line: &str| line.contains("login") && line.contains(REGISTRY_ADDRESS);
+    let says_so = |line: &str| line.contains("credentials") && line.contains(REGISTRY_ADDRESS);
     assert!(shown.lines().any(says_so), "{shown}");
     let listed = logins(kubectl, "mine");
     assert!(listed.contains(REGISTRY_ADDRESS) && !listed.contains("unused.test"), "{listed}");
