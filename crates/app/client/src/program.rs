@@ -62,7 +62,7 @@ const STACK_BYTES: usize = 8 << 20;
     max_term_width = 100,
     mut_arg("data_dir", |option| option.hide(true)),
     mut_arg("run_dir", |option| option.hide(true)),
-    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nOther commands, such as `node` and `user`, run on a server. If you run them here, they print the SSH command to use."
+    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nAdmin commands such as `node` and `user` only work on a server. Run one here to see how to run it over SSH."
 )]
 pub struct ClientProgram {
     #[command(flatten)]

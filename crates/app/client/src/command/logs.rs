@@ -145,8 +145,8 @@ impl ApplicationLogs<'_> {
     fn note_limit(&self) {
         let name = &self.application.name;
         output::note(&format!(
-            "{name} has too many containers, so only {STREAMS_MAX} logs are shown; choose a pod, \
-             or a container with --container"
+            "{name} has too many containers; showing logs from only {STREAMS_MAX} of them. To \
+             narrow the list, specify a pod or use --container"
         ));
     }
 

@@ -37,8 +37,9 @@ pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result
     let (name, (local, port)) = (options.name.clone(), options.ports);
     let address = SocketAddr::new(options.address, local);
     let listener = TcpListener::bind(address).await;
-    let listener = listener
-        .with_context(|| format!("listen on {address}; use 0:{port} to pick a free port"))?;
+    let listener = listener.with_context(|| {
+        format!("could not listen on {address}; use 0:{port} to pick a free port")
+    })?;
 
     let client = DaemonClient::choose(global, &options.cluster).await?;
     let target = Target::find(&client, &options.namespace, &name).await?;

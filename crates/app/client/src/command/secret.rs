@@ -27,7 +27,7 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     let action = || format!("read the token in {}", path.display());
     read.with_context(action)?;
     if content.len() as u64 > TOKEN_MAX {
-        bail!("{} has more than {TOKEN_MAX} bytes, so it is not a token", path.display());
+        bail!("{} is too large for a token (over {TOKEN_MAX} bytes)", path.display());
     }
     Ok(text::decode(&content).with_context(action)?.trim().to_owned())
 }

@@ -213,8 +213,8 @@ async fn deploy_change(
         let mut domains = stack.spec.version.domains.keys();
         match domains.find(|host| text.contains(&format!("the site {host}"))) {
             Some(host) => anyhow!(
-                "{text}\nThe stack keeps the domain, so later deployments may also fail. To \
-                 remove it, run `pontoon domain rm --stack {} {host}`.",
+                "{text}\nLater deploys may also fail until you remove the domain with `pontoon \
+                 domain rm --stack {} {host}`.",
                 client.id().argument()
             ),
             None => error,
@@ -259,9 +259,8 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
             .find(|deployment| deployment.spec.number == number)
             .with_context(|| format!("deployment {number} not found; {advice}"))?,
         None if !options.exact && has_only_lasting_changes(&history) => bail!(
-            "the last deployment only changed domains or options, which a rollback doesn't undo \
-             by default; add --exact to undo those changes. To roll back to an earlier version \
-             instead, add --to NUMBER"
+            "the last deployment only changed domains or options; add --exact to undo those \
+             changes, or --to NUMBER to choose an earlier version"
         ),
         None => rollback_target(&history, options.exact).with_context(|| {
             format!("{name} has no other successful version to roll back to; {advice}")
@@ -276,7 +275,11 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     let migration = options.restore_data.map(|chosen| data::choose(&history, number, chosen));
     let migration = migration.transpose()?;
 
-    let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
+    let until = if stack.spec.git.is_some() {
+        "; the next commit to the branch will replace this version"
+    } else {
+        ""
+    };
     output::note(&format!("rolling back to deployment {number}{until}"));
     note_reverted(&stack.spec.version, &target.spec.version);
 
@@ -296,9 +299,8 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
     for (name, value) in &present.environment {
         if target.environment.get(name) != Some(value) && !present.variables.contains_key(name) {
             output::note(&format!(
-                "warning: {name} is also rolled back, because its value came from a shell \
-                 environment at deploy time. To keep a value across rollbacks, set it with \
-                 `pontoon env set`"
+                "warning: {name} is also rolled back, because it was set from a shell variable. \
+                 Use `pontoon env set` for values that you want to keep after a rollback"
             ));
         }
     }
@@ -310,8 +312,8 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
     ] {
         if present != target {
             output::note(&format!(
-                "warning: {option} is also rolled back. Later deploys will use the rolled-back \
-                 value unless you pass {option} again"
+                "warning: {option} is also rolled back to its earlier value. To change it, pass \
+                 {option} on your next deploy"
             ));
         }
     }
@@ -333,7 +335,7 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
     {
         if began.elapsed() > REMOVAL_TIMEOUT {
             bail!(
-                "{name} is not removed yet, and the cluster keeps trying: {}",
+                "timed out waiting for {name} to be removed (the cluster will keep trying): {}",
                 stack.status.cause
             );
         }

@@ -68,7 +68,8 @@ fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
 
 fn access_text(namespaces: &BTreeSet<String>) -> String {
     match Vec::from_iter(namespaces.iter().map(String::as_str)).as_slice() {
-        [] => "no namespace; ask an administrator for a role (`pontoon user add`)".to_owned(),
+        [] => "no namespace; ask an administrator to give you a role with `pontoon user add`"
+            .to_owned(),
         [only] => format!("namespace {only}"),
         names => format!("namespaces {}", names.join(", ")),
     }

@@ -110,7 +110,7 @@ def a_difference_is_found_and_repaired(cluster: Cluster, _: Client) -> None:
     place = f"of={cluster.image()} bs=1M seek={DATA_OFFSET + 300} count=1"
     cluster.roles()[1].sh(f"dd if=/dev/urandom {place} oflag=direct conv=notrunc")
     found = cluster.manager.refusal(f"pontoon volume verify {CLAIM}")
-    check("differ in 1 MiB" in found, found)
+    check("differ by 1 MiB" in found, found)
 
     cluster.manager.sh(f"pontoon volume verify {CLAIM} --repair")
 

@@ -46,12 +46,12 @@ pub(super) async fn run(host: &SshHost, user: &NewUser) -> anyhow::Result<Answer
             bail!("Pontoon is not installed on {destination}; run `pontoon install` there first")
         }
         Some(NEEDS_ROOT) => bail!(
-            "{destination} could not run pontoon with sudo. If sudo needs a password, run this \
-             command in an interactive terminal. Otherwise, log in as root or use an invitation \
-             link"
+            "could not run pontoon with sudo on {destination}. If sudo needs a password, try again \
+             in an interactive terminal. If you can't use sudo, log in as root or use an \
+             invitation link"
         ),
         Some(REFUSED) => {
-            bail!("Pontoon on {destination} did not add the user, for the reason above")
+            bail!("could not add the user on {destination}; see the error above")
         }
         Some(SSH_FAILED) | None => bail!("ssh could not log in to {destination}"),
         Some(_) => parse(&printed).with_context(|| {

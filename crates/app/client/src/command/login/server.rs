@@ -35,7 +35,7 @@ pub(super) async fn add_user(
     note_rights(&user.name, &listed, &added);
 
     let document = serde_saphyr::from_str::<Value>(&added.kubeconfig).ok();
-    let document = document.context("the server's answer has no kubeconfig")?;
+    let document = document.context("the server did not return a valid kubeconfig")?;
     let clusters = document["clusters"].as_array().into_iter().flatten();
     let other_servers = clusters.map(|entry| text(&entry["cluster"]["server"])).collect();
     let issued = Kubeconfig::from_document(document).context(None)?;
@@ -62,7 +62,8 @@ pub(super) async fn add_user(
 
 /// Splits `[ssh://][USER@]HOST[:PORT]` into ssh's destination and the port.
 fn parse_target(target: &str) -> anyhow::Result<(String, Option<u16>)> {
-    let usage = || format!("{target:?} is neither [USER@]HOST[:PORT] nor an invitation link");
+    let usage =
+        || format!("invalid server {target:?}; expected [USER@]HOST[:PORT] or an invitation link");
     let bare = target.strip_prefix("ssh://").unwrap_or(target);
     let (destination, port) = match bare.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => {
@@ -128,7 +129,7 @@ fn note_rights(name: &str, listed: &ListedUser, added: &AddedUser) {
 
     for group in &added.other_groups {
         output::note(&format!(
-            "warning: this login doesn't include the group {group} or that group's roles"
+            "warning: this login isn't in the group {group}, so you won't have that group's roles"
         ));
     }
 }

@@ -69,9 +69,6 @@ pub(super) fn choose(
     };
 
     of_stack(namesakes, stack).with_context(|| {
-        format!(
-            "this directory's stack {stack} has no service {name}; for a service in another \
-             stack, use {names}"
-        )
+        format!("the current project ({stack}) has no service {name}; did you mean {names}?")
     })
 }

@@ -112,8 +112,7 @@ async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<Harm>
     let domains = spec.version.domains.keys().filter(|host| !running.domains.contains_key(*host));
     let names = Vec::from_iter(variables.map(|(name, _)| name).chain(domains).cloned()).join(", ");
     let message = format!(
-        "deployment {} didn't succeed, so this command discards that deployment's changes to \
-         {names}",
+        "deployment {} didn't succeed; this command discards the pending changes to {names}",
         status.latest
     );
     Ok((!names.is_empty()).then(|| Harm::new("discard".to_owned(), message)))

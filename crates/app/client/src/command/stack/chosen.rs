@@ -34,8 +34,8 @@ impl ChosenStack {
         let stack = client.find().await?.with_context(|| match choice.stack {
             Some(_) => client.not_found(),
             None => format!(
-                "there is no stack {name:?} in the namespace {namespace}; choose one from \
-                 `pontoon stack ls -A` with --stack NAME and -n NAMESPACE"
+                "there is no stack {name:?} in the namespace {namespace}; run `pontoon stack ls \
+                 -A` to find your stack, then pass --stack NAME -n NAMESPACE"
             ),
         })?;
         Ok(Self { cluster, namespace, name, stack, output: global.output })

@@ -64,9 +64,9 @@ pub(super) fn implied_target(
         && first_migration(history, origin).is_some()
     {
         bail!(
-            "the last rollback was to deployment {origin}, so it's unclear which data to \
-             restore; add --to {origin} to restore that deployment's data, or use a lower number \
-             to roll back further"
+            "can't tell which data to restore, because you already rolled back to deployment \
+             {origin}. Add --to {origin} for that deployment's data, or a lower number for older \
+             data"
         );
     }
     Ok(None)
@@ -82,8 +82,8 @@ fn is_matching(history: &[StackDeployment], target: u32, migration: u32) -> bool
 pub(super) fn note_mismatch(history: &[StackDeployment], target: u32, migration: u32) {
     if !is_matching(history, target, migration) {
         output::note(&format!(
-            "warning: the data from before deployment {migration} may not work with deployment \
-             {target}; omit --to to roll back to the version that matches the data"
+            "warning: data from before deployment {migration} may not work with deployment \
+             {target}. Leave out --to, and Pontoon will pick the matching version"
         ));
     }
 }
@@ -156,12 +156,13 @@ pub(super) fn offer(client: StackClient<'_>, history: &[StackDeployment], target
     let (stack, number) = (client.id().argument(), migration.spec.number);
 
     output::note(&format!(
-        "this rollback doesn't undo data changes made by the pre-deploy commands of deployment {number}"
+        "deployment {number} ran pre-deploy commands; this rollback won't undo any changes they \
+         made to your data"
     ));
     if !copies(migration).is_empty() {
         output::note(&format!(
-            "`pontoon rollback {stack} --to {target} --restore-data` also restores {}, if the \
-             snapshot hasn't expired",
+            "run `pontoon rollback {stack} --to {target} --restore-data` to also restore {}. This \
+             only works until the snapshot expires",
             describe(migration)
         ));
     }

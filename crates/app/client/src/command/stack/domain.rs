@@ -128,7 +128,7 @@ pub(super) async fn set(
         let before = version.domains.remove(host);
         let advice = match version.app {
             Some(_) => "to remove the app's only domain, add another one first",
-            None => "if it is in the Compose file, remove it there",
+            None => "if the domain comes from your Compose file, remove it from that file",
         };
         ensure!(
             before.is_some() || target.is_some(),

@@ -67,7 +67,7 @@ fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
     })?;
     if chosen.stack.status.latest != chosen.stack.status.current {
         output::note(
-            "warning: the last deploy hasn't succeeded, so your app may have other values",
+            "warning: the last deploy hasn't succeeded, so your app may not be using these values",
         );
     }
     if !version.files.is_empty() {
@@ -116,8 +116,8 @@ pub(super) async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::R
             let was_set = version.variables.remove(name).is_some();
             ensure!(
                 was_set || !version.environment.contains_key(name),
-                "{name} came from a shell environment during an earlier deploy. To clear all \
-                 variables that were set that way, run `pontoon deploy --reset shell`"
+                "can't unset {name}, because an earlier deploy read it from the shell. To clear \
+                 all saved shell variables, run `pontoon deploy --reset shell`"
             );
             ensure!(
                 was_set,

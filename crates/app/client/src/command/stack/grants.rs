@@ -39,7 +39,7 @@ pub(super) async fn give(
     }
     if !missing.is_empty() {
         output::note(&format!(
-            "a commit can't be deployed until you also grant {}",
+            "the pending commit needs more permissions; to deploy it, also grant {}",
             grant::arguments(&missing)
         ));
     }
@@ -56,7 +56,7 @@ pub(super) async fn revoke(
             let stack = client.id().argument();
             ensure!(
                 spec.granted().contains(grant),
-                "{} does not have {grant}; see `pontoon stack show {stack}`",
+                "{} does not have the permission {grant}; see `pontoon stack show {stack}`",
                 client.name
             );
             spec.grants.get_or_insert_default().retain(|text| *text != grant.to_string());

@@ -51,21 +51,21 @@ pub(in crate::command) async fn open(
     let preview = stack.preview().filter(|found| found.parent == parent.name && found.name == name);
     let preview = preview.with_context(|| format!("{own} is taken; choose another --preview"))?;
     let argument = parent.argument();
-    output::note(&format!("the preview is the stack {own}"));
+    output::note(&format!("this preview's stack is named {own}"));
     output::note(&format!(
         "previews don't load .env by default; set environment variables with `pontoon preview \
          enable --stack {argument} --env NAME=VALUE`"
     ));
     if preview.copy_volumes {
         output::note(&format!(
-            "the preview starts with a copy of your volumes; to see the site's password, run \
-             `pontoon preview list --stack {argument}`"
+            "the preview starts with a copy of your volumes and is password-protected; run \
+             `pontoon preview list --stack {argument}` to see the password"
         ));
     } else if settings.copy_volumes {
         let remove = format!("pontoon stack rm {}", client.id().argument());
         output::note(&format!(
-            "warning: this preview was created before you set --copy-volumes; to copy the \
-             volumes, run `{remove}` and deploy again"
+            "warning: --copy-volumes only applies to new previews; remove this preview with \
+             `{remove}`, then deploy it again"
         ));
     }
     Ok(own)
@@ -109,10 +109,7 @@ async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> an
         StackName::of(stack).name == name
             || stack.preview().is_some_and(|preview| preview.name == name)
     });
-    ensure!(
-        found.len() < 2,
-        "several previews are named {name}; use the name of the preview's stack"
-    );
+    ensure!(found.len() < 2, "several previews are named {name}; use the full stack name instead");
     let stack = found.first().with_context(|| {
         format!("{} has no preview {name:?}; see `pontoon preview list`", parent.name)
     })?;

@@ -31,7 +31,8 @@ pub(in crate::command) async fn run(
     let version = Whole::<StackVersion>::new(version)?;
     if let Some(git) = &target.stack.spec.git {
         output::note(&format!(
-            "warning: {} deploys from {}, so the next commit replaces these images",
+            "warning: {} deploys from {}, so the next commit will replace the images you're \
+             promoting",
             target.name, git.url
         ));
     }

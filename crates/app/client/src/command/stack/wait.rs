@@ -125,7 +125,10 @@ impl<'w> Waiter<'w> {
                 result => {
                     let name = self.client.id().argument();
                     return result.with_context(|| {
-                        format!("follow the deployment; see `pontoon stack history {name}`")
+                        format!(
+                            "could not check the deployment's progress; see `pontoon stack history \
+                             {name}`"
+                        )
                     });
                 }
             }
@@ -186,7 +189,7 @@ impl<'w> Waiter<'w> {
             if !git.fetch_error.is_empty() {
                 let command = if stack.spec.version.has_source() { "unfollow" } else { "rm" };
                 bail!(
-                    "{}\nThe cluster will keep retrying. To stop it, run `pontoon stack {command} \
+                    "{}\nThe cluster will keep retrying. To cancel, run `pontoon stack {command} \
                      {}`.",
                     git.fetch_error,
                     self.client.id().argument()
@@ -327,8 +330,9 @@ async fn report(
             "The stack is still stopped.".to_owned()
         }
         DeploymentPhase::RolledBack if changes_variables(&deployment) => format!(
-            "The previous version is running. The changed variables are kept for your next deploy; \
-             correct them with `pontoon env`, or discard them with `pontoon rollback {} --exact`.",
+            "The previous version is running, but your next deploy will still use the new \
+             environment variables. Fix them with `pontoon env`, or discard them with `pontoon \
+             rollback {} --exact`.",
             client.id().argument()
         ),
         DeploymentPhase::RolledBack => "The previous version is running.".to_owned(),

@@ -37,9 +37,8 @@ pub(super) async fn verify(
     let ReplicaComparison { differing_bytes: bytes } = result.known;
     ensure!(
         bytes == 0,
-        "the copies of {claim} differ in {}. Check the disks on both nodes first. To keep the \
-         copy that your app is using, run this command with --repair. To keep the mirror copy \
-         instead, run `pontoon volume move`",
+        "the copies of {claim} differ by {}. Check the disks on both nodes, then choose which copy \
+         to keep: add --repair for the active copy, or run `pontoon volume move` for the mirror",
         format_size(bytes)
     );
     output::print_result(output, result.document(), &format!("the copies of {claim} are equal"))
