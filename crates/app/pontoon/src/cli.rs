@@ -157,7 +157,7 @@ pub(crate) enum CliCommand {
     Upgrade(Upgrade),
     /// Gracefully stop this node's pods before a shutdown
     #[command(
-        after_help = "Examples:\n  pontoon stop-pods && poweroff\n\nThe service that `pontoon install` sets up does this automatically at shutdown. The pods start again when the daemon starts."
+        after_help = "Examples:\n  pontoon stop-pods && poweroff\n\nIf you used `pontoon install`, this command runs automatically at shutdown. The pods start again when the daemon starts."
     )]
     StopPods,
     /// Print or rotate the token for adding a server to the cluster
@@ -171,7 +171,7 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
     )]
     Node(NodeCommand),
-    /// List the nodes known through gossip (node-to-node checks)
+    /// List the nodes discovered by the gossip protocol
     #[command(
         after_help = "Examples:\n  pontoon members\n  pontoon members --format consul     in the format of `consul members`"
     )]
@@ -207,7 +207,7 @@ pub(crate) enum CliCommand {
     /// Get HTTPS certificates from Let's Encrypt (on a manager)
     #[command(
         subcommand,
-        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nCertificates are issued for Ingresses. You can also use another ACME server."
+        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nPontoon requests certificates for the domains in your Ingresses. You can use another ACME certificate authority instead of Let's Encrypt."
     )]
     Acme(AcmeCommand),
     /// Show this node's audit log
@@ -318,7 +318,7 @@ pub(crate) enum CliCommand {
 /// Options of `members`.
 #[derive(Args)]
 pub(crate) struct MembersOptions {
-    /// Print in the format of another program
+    /// Match another tool's output format, such as `consul members`
     #[arg(long, value_enum, value_name = "PROGRAM", conflicts_with = "output")]
     pub format: Option<MembersFormat>,
 }
@@ -333,8 +333,8 @@ pub(crate) enum MembersFormat {
 /// Options of `kubeconfig`.
 #[derive(Args)]
 pub(crate) struct Kubeconfig {
-    /// Server that kubectl connects to by default. Pass a manager's name, or an API address such as
-    /// your load balancer's
+    /// Default server for kubectl, as a manager name or an address. You can use a load balancer
+    /// address
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
     /// Write the kubeconfig to a file that only you can read, overwriting any existing file
@@ -363,7 +363,8 @@ pub(crate) struct JoinTokenOptions {
     /// Create a new token and revoke the old one
     #[arg(long)]
     pub rotate: bool,
-    /// Lifetime of this and later tokens, such as 30m, 24h or 7d; 0 disables expiry [default: 24h]
+    /// How long new tokens are valid, such as 30m, 24h or 7d. Use 0 for no expiry. The value is
+    /// saved for future rotations [default: 24h]
     #[arg(long, value_name = "TIME", value_parser = values::time_to_live, requires = "rotate")]
     pub ttl: Option<u32>,
 }

@@ -13,7 +13,7 @@ pub(crate) struct AuditLogOptions {
     /// Which requests to log
     #[arg(long, env = "PONTOON_AUDIT_LEVEL", hide_env_values = true, value_enum, default_value_t = AuditLevelName::Writes, value_name = "LEVEL")]
     pub audit_level: AuditLevelName,
-    /// How to log writes to your own etcd and Consul keys
+    /// How the audit log records writes to your apps' etcd and Consul keys
     #[arg(long, env = "PONTOON_AUDIT_KEYS", hide_env_values = true, value_enum, default_value_t = AuditKeys::Count, value_name = "HOW")]
     pub audit_keys: AuditKeys,
     /// Audit log file, or - to write to standard error with the daemon's log [default: audit.log in
@@ -57,10 +57,10 @@ pub(crate) struct AuditQuery {
     /// Only show requests made as this user, including impersonated requests
     #[arg(long, value_name = "USER")]
     pub user: Option<String>,
-    /// Only requests with this verb, such as delete
+    /// Only show requests with this verb, such as delete
     #[arg(long, value_name = "VERB")]
     pub verb: Option<String>,
-    /// Only requests within this time, such as 30m, 24h or 7d
+    /// How far back to show requests, such as 30m, 24h or 7d
     #[arg(long, value_name = "TIME", value_parser = time_to_live)]
     pub since: Option<u32>,
     /// Keep printing new requests

@@ -6,7 +6,7 @@ use clap::Subcommand;
 /// key that signs the tokens of service accounts.
 #[derive(Subcommand)]
 pub(crate) enum Ca {
-    /// Show the cluster's CA and which nodes still need the old CA during a rotation
+    /// Show the cluster CA. During a rotation, also list the nodes that still need the old CA
     #[command(after_help = "Examples:\n  pontoon ca status")]
     Status,
     /// Rotate the CA without downtime. The old CA is trusted until you run --finish
@@ -21,8 +21,8 @@ pub(crate) enum Ca {
         /// old CA will have to rejoin the cluster
         #[arg(long, requires = "finish")]
         force: bool,
-        /// Rotate the signing key for service account tokens instead of the CA. Existing tokens
-        /// keep working until they expire or you run this again with --finish
+        /// Rotate only the key that signs service account tokens. Existing tokens stay valid until
+        /// they expire. To revoke them sooner, run the command again with --finish
         #[arg(long)]
         token_key: bool,
     },

@@ -11,7 +11,7 @@ pub(crate) enum Cert {
     /// Revoke certificates and close their connections
     #[command(
         group = ArgGroup::new("revoked").args(["serial", "all"]).required(true),
-        after_help = "Examples:\n  pontoon cert revoke 3f0c       a serial number prefix from `pontoon cert ls`\n  pontoon cert revoke --all      after a backup or a kubeconfig was leaked\n\nManagers replace their certificates automatically. Run `pontoon kubeconfig` for a new admin kubeconfig, or `pontoon user add` for a new user certificate."
+        after_help = "Examples:\n  pontoon cert revoke 3f0c       a serial number prefix from `pontoon cert ls`\n  pontoon cert revoke --all      after a backup or a kubeconfig was leaked\n\nTo replace a revoked certificate, run `pontoon kubeconfig` for the admin or `pontoon user add` for a user. Managers get new certificates automatically."
     )]
     Revoke {
         /// Serial numbers of the certificates to revoke. The first few digits are enough

@@ -41,7 +41,7 @@ pub(crate) enum KvCommand {
     Get {
         /// The key
         key: String,
-        /// Print the entry with its metadata
+        /// Print the key's metadata along with the value
         #[arg(long)]
         detailed: bool,
         /// Print all keys that begin with KEY, as KEY:VALUE
@@ -92,7 +92,7 @@ pub(crate) enum KvCommand {
         #[arg(long, default_value = "/")]
         separator: String,
     },
-    /// Print a value and its changes until interrupted
+    /// Print a key's value and watch for changes until you press Ctrl-C
     #[command(
         after_help = "Examples:\n  pontoon kv watch app/color\n  pontoon kv watch --once app/color     exits after the next change"
     )]
@@ -132,8 +132,8 @@ pub(crate) enum Acl {
         /// Policy for requests that no rule matches
         #[arg(long, value_enum, default_value_t, value_name = "WORD")]
         default_policy: DefaultPolicyName,
-        /// File with a UUID to use as the first management token, or - for standard input. If you
-        /// omit this, create the token with `consul acl bootstrap`
+        /// File with the initial management token (a UUID), or - for standard input. You can also
+        /// create the token later with `consul acl bootstrap`
         #[arg(long, value_name = "FILE")]
         initial_management: Option<PathBuf>,
     },
@@ -165,7 +165,7 @@ pub(crate) struct LockOptions {
     pub holders: u32,
     /// Key prefix for the lock. The lock is stored at PREFIX/.lock, as with `consul lock`
     pub prefix: String,
-    /// Command to run while the lock is held; it is not run by a shell
+    /// Command to run while holding the lock. Runs directly, without a shell
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     pub command: Vec<String>,
 }

@@ -27,13 +27,12 @@ pub(crate) struct DaemonOptions {
     /// Name for this node, which must be a DNS label [default: the hostname]
     #[arg(long, env = "PONTOON_NODE_NAME", hide_env_values = true, value_name = "NAME", value_parser = node_name)]
     pub node_name: Option<String>,
-    /// Address to advertise to other nodes. You can change it after joining [default: the previous
-    /// address, or the default route's address]
+    /// Address that other nodes use to reach this node. You can change it after joining [default:
+    /// the last address used, or the default route's address]
     #[arg(long, env = "PONTOON_ADVERTISE_ADDR", hide_env_values = true, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Listen for cluster traffic only on this address, and tell other nodes to use it. This
-    /// applies to ports 2377, 4789, 6443, 6444, 7946 and 10250. Sites and published ports still
-    /// listen on all addresses [default: all addresses]
+    /// Address to listen on and advertise for cluster traffic (ports 2377, 4789, 6443, 6444, 7946
+    /// and 10250). This doesn't restrict your sites or published ports [default: all addresses]
     #[arg(long, env = "PONTOON_LISTEN_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = listen_address)]
     pub listen_addr: Option<Ipv4Addr>,
     /// Public address for load balancers and Ingresses. If this server is behind NAT, you can use
@@ -45,19 +44,19 @@ pub(crate) struct DaemonOptions {
     /// WireGuard UDP port, used when traffic between nodes is encrypted
     #[arg(long, env = "PONTOON_TUNNEL_PORT", hide_env_values = true, default_value_t = pontoon_model::tunnel::DEFAULT_PORT, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub tunnel_port: u16,
-    /// Highest protocol version to use with other managers. Set an older version to allow a
-    /// downgrade
+    /// Maximum protocol version to use between managers. Pin the old version during an upgrade so
+    /// that you can still downgrade
     #[arg(long, env = "PONTOON_PROTOCOL", hide_env_values = true, default_value_t = PROTOCOL, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..=i64::from(PROTOCOL)))]
     pub protocol: u32,
-    /// Maximum round-trip time between nodes, in milliseconds. Higher values slow down failover.
-    /// Set it on all nodes
+    /// Longest round-trip time you expect between nodes, in milliseconds. Set this option on every
+    /// node. Higher values slow down failover
     #[arg(long, env = "PONTOON_MAX_ROUND_TRIP", hide_env_values = true, default_value_t = DEFAULT_ROUND_TRIP_MS, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=i64::from(HIGHEST_ROUND_TRIP_MS)))]
     pub max_round_trip: u32,
-    /// Parent of all cgroups that this daemon creates
+    /// Parent cgroup for all cgroups that the daemon creates
     #[arg(long, default_value = "pontoon", value_name = "PATH", value_parser = cgroup_path)]
     pub cgroup_parent: String,
-    /// Host directory to mount as /var/lib/kubelet in storage (CSI) drivers and device plugins
-    /// [default: /var/lib/kubelet, or `kubelet` inside a custom --data-dir]
+    /// Host directory that CSI drivers and device plugins see as /var/lib/kubelet [default:
+    /// /var/lib/kubelet, or DIR/kubelet if you set a custom --data-dir DIR]
     #[arg(long, env = "PONTOON_KUBELET_DIR", hide_env_values = true, value_name = "DIR")]
     pub kubelet_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -65,7 +64,7 @@ pub(crate) struct DaemonOptions {
     /// Label for this node, KEY=VALUE (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = node_label)]
     pub label: Vec<(String, String)>,
-    /// Metadata of this node in Consul's catalog, KEY=VALUE (repeatable)
+    /// Add KEY=VALUE metadata to this node in the Consul catalog (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = node_meta)]
     pub node_meta: Vec<(String, String)>,
     /// Maximum number of pods on this node
@@ -85,28 +84,30 @@ pub(crate) struct DaemonOptions {
     /// Run containers without an AppArmor profile
     #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
     pub no_apparmor: bool,
-    /// Connect `docker run` containers to the cluster's pod network instead of this node's default
-    /// bridge. New bridge networks are also stored in the cluster
+    /// Use cluster networking for Docker. Containers from `docker run` join the pod network instead
+    /// of the default bridge, and new bridge networks are stored in the cluster
     #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
     pub docker_pod_network: bool,
     /// Use only IPv4 for host ports published by Docker containers and Swarm tasks
     #[arg(long, env = "PONTOON_NO_IPV6_PORTS", hide_env_values = true)]
     pub no_ipv6_ports: bool,
-    /// Link /var/run/docker.sock to this node's Docker API, unless Docker has a socket there
+    /// Make /var/run/docker.sock a symlink to Pontoon's Docker socket. If Docker is using that
+    /// path, it's left alone
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,
     /// Name or ID of the group that can use the Docker socket, or `none`. Members of this group
     /// effectively have root access. Defaults to `docker` if that group exists
     #[arg(long, value_name = "GROUP", env = "PONTOON_DOCKER_GROUP", hide_env_values = true)]
     pub docker_group: Option<String>,
-    /// Don't move running pods when a node joins or comes back. Set it on all managers
+    /// Don't rebalance running pods when a node joins or reconnects. Set this option on every
+    /// manager
     #[arg(long, env = "PONTOON_NO_REBALANCE", hide_env_values = true)]
     pub no_rebalance: bool,
-    /// Ignore Pod Security labels on namespaces. Set it on all managers
+    /// Ignore Pod Security labels on namespaces. Set this option on every manager
     #[arg(long, env = "PONTOON_NO_POD_SECURITY", hide_env_values = true)]
     pub no_pod_security: bool,
-    /// Ignore proxy environment variables for the ACME server, OIDC issuer and alert channels. Set
-    /// it on all managers
+    /// Connect directly to the ACME server, OIDC issuer and alert channels, even if a proxy is set
+    /// in the environment. Set this option on every manager
     #[arg(long, env = "PONTOON_BYPASS_PROXY", hide_env_values = true)]
     pub bypass_proxy: bool,
     #[command(flatten)]
@@ -118,7 +119,8 @@ pub(crate) struct DaemonOptions {
     pub eviction: EvictionFlags,
     #[command(flatten)]
     pub build: BuildFlags,
-    /// Log format [default: journal under systemd, text with `up` and on a terminal, otherwise json]
+    /// Log format. Defaults to `journal` under systemd, `text` in a terminal or with `pontoon up`,
+    /// and `json` everywhere else
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
     #[command(flatten)]
@@ -144,7 +146,8 @@ pub(crate) struct DaemonOptions {
     /// address as the Consul API
     #[arg(long, env = "PONTOON_CONSUL_DNS_PORT", hide_env_values = true, default_value_t = CONSUL_DNS_PORT, value_name = "PORT")]
     pub consul_dns_port: u16,
-    /// Directory with Consul service and check definitions (*.json, *.hcl); checks may run scripts
+    /// Load Consul services and health checks from the .json and .hcl files in this directory.
+    /// These checks are allowed to run scripts
     #[arg(long, env = "PONTOON_CONSUL_CONFIG_DIR", hide_env_values = true, value_name = "DIR")]
     pub consul_config_dir: Option<PathBuf>,
 }
@@ -155,7 +158,7 @@ pub(crate) struct EvictionFlags {
     /// Seconds to wait before accepting new pods after running low on memory or disk space
     #[arg(long, env = "PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", hide_env_values = true, default_value_t = 300, value_name = "SECONDS", value_parser = seconds)]
     pub eviction_pressure_transition_period: u32,
-    /// Don't evict pods when memory is low, and let the kernel handle it
+    /// Don't evict pods when memory is low. Rely on the kernel's OOM killer instead
     #[arg(long, env = "PONTOON_NO_MEMORY_EVICTION", hide_env_values = true)]
     pub no_memory_eviction: bool,
     /// Don't evict pods when inodes are low
@@ -166,13 +169,13 @@ pub(crate) struct EvictionFlags {
 /// The ports of a node. The manager, gossip and node API ports can differ between nodes.
 #[derive(Args, Clone)]
 pub(crate) struct PortOptions {
-    /// TCP port for joining nodes and for Raft
+    /// TCP port for join requests and Raft traffic between managers
     #[arg(long, env = "PONTOON_MANAGER_PORT", hide_env_values = true, default_value_t = MANAGER_PORT, value_name = "PORT", value_parser = port())]
     pub manager_port: u16,
-    /// TCP and UDP port for gossip
+    /// TCP and UDP port that nodes use to check each other's health (gossip)
     #[arg(long, env = "PONTOON_GOSSIP_PORT", hide_env_values = true, default_value_t = GOSSIP_PORT, value_name = "PORT", value_parser = port())]
     pub gossip_port: u16,
-    /// TCP port of the node API: logs, exec, images
+    /// TCP port for the node API, which handles log, exec and image requests
     #[arg(long, env = "PONTOON_NODE_API_PORT", hide_env_values = true, default_value_t = NODE_PORT, value_name = "PORT", value_parser = port())]
     pub node_api_port: u16,
     /// Kubernetes API TCP port, which must match on all managers [default: the cluster's port, or
@@ -197,7 +200,7 @@ pub(crate) enum LogFormat {
     Text,
     /// JSON lines
     Json,
-    /// Readable lines with priorities for systemd's journal
+    /// Plain text with log levels that the systemd journal understands
     Journal,
 }
 
@@ -221,7 +224,8 @@ pub(crate) struct Registries {
     /// [default: Docker Hub]
     #[arg(long, value_name = "HOST")]
     pub default_registry: Option<String>,
-    /// PEM file with certificates of registries or their CAs (repeatable)
+    /// PEM file with certificates to trust when connecting to registries. Accepts CA or server
+    /// certificates (repeatable)
     #[arg(long, value_name = "FILE")]
     pub registry_ca: Vec<PathBuf>,
 }
@@ -232,7 +236,7 @@ pub(crate) struct InitOptions {
     /// Address to advertise to other nodes [default: the default route's address]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Range of pod addresses; each node gets a /24 of it
+    /// IP range for pods. Each node gets a /24 subnet
     #[arg(long, default_value = CLUSTER_CIDR, value_name = "CIDR", value_parser = cluster_range)]
     pub cluster_cidr: String,
     /// Range of service addresses
@@ -242,7 +246,7 @@ pub(crate) struct InitOptions {
     /// lost
     #[arg(long, requires = "yes", conflicts_with_all = ["advertise_addr", "cluster_cidr", "service_cidr"])]
     pub force_new_cluster: bool,
-    /// Confirm that the other managers are removed and must never be started again
+    /// Confirm that you want to remove the other managers. You must never start them again
     #[arg(long, requires = "force_new_cluster")]
     pub yes: bool,
 }
@@ -263,9 +267,9 @@ pub(crate) struct JoinOptions {
     /// Address to advertise to other nodes [default: the address used to reach the manager]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// Join even if this node is already in a cluster, for example to rejoin a former manager after
-    /// a restore. The node leaves its old cluster only after it is accepted, and keeps its volumes
-    /// and a copy of its old state
+    /// Join even if this node is already in a cluster. Use this to rejoin a former manager after a
+    /// restore. The node stays in the old cluster until the join is accepted. Volumes and a copy of
+    /// the old state are kept
     #[arg(long, requires = "secret")]
     pub force: bool,
     #[command(flatten)]
@@ -284,7 +288,7 @@ pub(crate) struct TrialOptions {
 /// Options of `doctor`.
 #[derive(Args, Clone)]
 pub(crate) struct DoctorOptions {
-    /// Address of a manager. Tests whether this server can reach that cluster, without joining it
+    /// Test the connection to the manager at this address, without joining the cluster
     #[arg(long, value_name = "[TOKEN@]HOST[:PORT]", value_parser = join_target)]
     pub join: Option<(Option<String>, String)>,
     /// File with the token for --join, or - for standard input
@@ -318,10 +322,10 @@ pub(crate) struct UpOptions {
     pub token_file: Option<PathBuf>,
     #[command(flatten)]
     pub trial: TrialOptions,
-    /// Range of pod addresses in a new cluster; each node gets a /24 of it [default: 10.244.0.0/16]
+    /// IP range for pods in a new cluster. Each node gets a /24 subnet [default: 10.244.0.0/16]
     #[arg(long, value_name = "CIDR", value_parser = cluster_range)]
     pub cluster_cidr: Option<String>,
-    /// Range of service addresses in a new cluster [default: 10.96.0.0/16]
+    /// IP range for services in a new cluster [default: 10.96.0.0/16]
     #[arg(long, value_name = "CIDR", value_parser = service_range)]
     pub service_cidr: Option<String>,
 }

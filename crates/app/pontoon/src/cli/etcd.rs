@@ -12,7 +12,8 @@ pub(crate) struct EtcdPort {
     /// loopback address, such as 127.0.0.1
     #[arg(long, env = "PONTOON_ETCD_INSECURE", hide_env_values = true, requires = "etcd_listen")]
     pub etcd_insecure: bool,
-    /// Serve etcd's API without TLS to all local users, which gives them root access to all nodes
+    /// Let any user on this server use the etcd API without TLS. This gives those users root access
+    /// to every node
     #[arg(
         long,
         env = "PONTOON_ETCD_INSECURE_ANY_USER",
@@ -20,8 +21,8 @@ pub(crate) struct EtcdPort {
         requires = "etcd_insecure"
     )]
     pub etcd_insecure_any_user: bool,
-    /// Speed up etcd reads by not confirming each read with a majority of managers. If the leader's
-    /// machine is suspended and resumes, reads may return stale data for up to half a second
+    /// Speed up etcd reads by skipping the quorum check. Reads may be stale for up to half a second
+    /// after a suspended leader resumes
     #[arg(
         long,
         env = "PONTOON_ETCD_LEASE_READS",

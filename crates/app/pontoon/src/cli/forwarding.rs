@@ -6,12 +6,13 @@ use pontoon_config::{Ipv4Net, parse_network};
 /// Connections that the packet filter allows in addition.
 #[derive(Args, Clone, Default)]
 pub(crate) struct ForwardingOptions {
-    /// Let an external network connect to pods, services and this host's other networks. This is
-    /// useful for a VPN or a Docker network. Use 0.0.0.0/0 to allow all (repeatable)
+    /// Allow connections from this external network, such as a VPN or Docker network. Clients can
+    /// then reach pods, services and any other network on this host. Use 0.0.0.0/0 to allow all
+    /// (repeatable)
     #[arg(long, env = "PONTOON_FORWARD_FROM", hide_env_values = true, value_delimiter = ',', value_name = "CIDR", value_parser = parse_network)]
     pub forward_from: Vec<Ipv4Net>,
-    /// Allow pods to reach the cloud metadata service, such as 169.254.169.254, and allow probes to
-    /// use link-local addresses. This may expose the server's credentials
+    /// Let pods reach the cloud metadata service (such as 169.254.169.254), which may expose this
+    /// server's credentials. Also lets health checks use link-local addresses
     #[arg(long, env = "PONTOON_ALLOW_METADATA", hide_env_values = true)]
     pub allow_metadata: bool,
     /// Allow pods to send from any IP or MAC address, for keepalived or VPN routers. Pods can then

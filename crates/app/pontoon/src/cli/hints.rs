@@ -39,7 +39,11 @@ const HINTS: &[(&str, &str, &str)] = &[
     ),
     ("compose", "build", BUILD),
     ("compose", "--build", BUILD),
-    ("compose", "pull", "`pontoon compose up` uses the latest image from the registry"),
+    (
+        "compose",
+        "pull",
+        "you don't need to pull first; `pontoon compose up` uses the latest image from the registry",
+    ),
     ("compose", "exec", "`pontoon exec -it PROJECT_SERVICE -- sh` runs a command"),
     (
         "compose",

@@ -12,7 +12,7 @@ pub(crate) enum ImageCommand {
     /// List this node's images
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon image ls")]
     Ls,
-    /// Load images from a docker-archive or oci-archive. On a manager, this applies to all nodes
+    /// Load images from a Docker or OCI archive. Run this on a manager to load them on all nodes
     #[command(after_help = "Examples:\n  docker save web:1 | pontoon image load -")]
     Load {
         /// The archive, or `-` for standard input
@@ -30,7 +30,7 @@ pub(crate) enum ImageCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Tag an image. On a manager, this applies to all nodes
+    /// Tag an image. Run this on a manager to tag it on all nodes
     #[command(after_help = "Examples:\n  pontoon image tag web:1 web:stable")]
     Tag {
         /// Image name
@@ -41,7 +41,7 @@ pub(crate) enum ImageCommand {
         #[arg(value_parser = image)]
         target: String,
     },
-    /// Create an image from a root filesystem. On a manager, this applies to all nodes
+    /// Create an image from a root filesystem. Run this on a manager to add the image to all nodes
     #[command(
         after_help = "Examples:\n  pontoon image import rootfs.tar box:1 --entrypoint /bin/sh\n  pontoon image import rootfs.tar web:1 --user 1000 --cmd /bin/httpd --cmd -f"
     )]

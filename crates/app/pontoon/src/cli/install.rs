@@ -37,7 +37,7 @@ pub(crate) struct Uninstall {
     /// Continue even if the cluster doesn't respond or won't let this node leave
     #[arg(long)]
     pub force: bool,
-    /// Only remove the files that `install --root` wrote below this directory
+    /// Undo `install --root DIR`. Only removes the files that were installed in DIR
     #[arg(long, value_name = "DIR", conflicts_with_all = ["purge", "force"])]
     pub root: Option<PathBuf>,
 }

@@ -12,7 +12,7 @@ use super::values::number;
 pub(crate) enum MachineCommand {
     /// Create local machines in Linux namespaces, or set up a server over SSH
     #[command(
-        after_help = "Examples:\n  pontoon machine create a b c\n  pontoon machine create --cpus 2 --memory 2048 --disk 20000 swarm-node-1\n  pontoon machine create --ssh-host 192.0.2.7 --ssh-user admin d\n\nEach local machine runs `pontoon daemon` in namespaces of its own, with its own data directory. On a server, `pontoon install` sets up the daemon. New machines aren't in a cluster yet. Create a cluster with `pontoon init` or `docker swarm init`."
+        after_help = "Examples:\n  pontoon machine create a b c\n  pontoon machine create --cpus 2 --memory 2048 --disk 20000 swarm-node-1\n  pontoon machine create --ssh-host 192.0.2.7 --ssh-user admin d\n\nNew machines aren't in a cluster yet, so run `pontoon init` or `docker swarm init` next. Each local machine is a `pontoon daemon` with separate Linux namespaces and a separate data directory. Remote servers are set up with `pontoon install`."
     )]
     Create(NewMachine),
     /// List the machines
@@ -126,12 +126,12 @@ pub(crate) enum HelloCommand {
         #[arg(long)]
         file: Option<PathBuf>,
     },
-    /// Send a request to the Kubernetes API from a pod, with its service account's token
+    /// Call the Kubernetes API from inside a pod, using the pod's service account
     #[command(
         after_help = "Examples:\n  pontoon hello api /version\n  pontoon hello api /api/v1/namespaces/default/pods"
     )]
     Api {
-        /// Path of the request, with its query
+        /// Request path, including any query string
         path: String,
         /// Timeout of the request
         #[arg(long, default_value_t = 10_000, value_name = "MS", value_parser = number::<u64>)]
@@ -146,12 +146,12 @@ pub(crate) enum HelloCommand {
     Store {
         /// Data directory. Only one store can use it at a time
         dir: PathBuf,
-        /// Lock file that prevents two stores from running at once, even in different directories.
-        /// The second store adds its pod name to FILE.refused and exits
+        /// Lock file that stops a second store from starting, even with a different data directory.
+        /// If FILE is locked, the store appends its pod name to FILE.refused and exits
         #[arg(long, value_name = "FILE")]
         witness: Option<PathBuf>,
     },
-    /// Move values from a store's `tasks` list to its `done` list, until none are left
+    /// Run a demo worker that moves every value from the store's `tasks` list to the `done` list
     #[command(after_help = "Examples:\n  pontoon hello work http://queue")]
     Work {
         /// URL of the store, http://HOST[:PORT]

@@ -10,7 +10,7 @@ use super::values;
 /// Options of `ui`.
 #[derive(Args)]
 pub(crate) struct UiOptions {
-    /// Sign in as this user, with the user's roles [default: the administrator]
+    /// User to sign in as. You get that user's roles [default: the administrator]
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// Group the user belongs to (repeatable)
@@ -19,15 +19,14 @@ pub(crate) struct UiOptions {
     /// Sign in with the view role, plus read access to nodes and volumes
     #[arg(long, conflicts_with = "user")]
     pub read_only: bool,
-    /// How long you stay signed in, up to 365d. By default, sessions last up to 30d and end after
-    /// 12h of inactivity
+    /// Session length, up to 365d [default: 30d, with a 12h idle timeout]
     #[arg(long = "for", value_name = "TIME", value_parser = values::time_to_live)]
     pub lifetime: Option<u32>,
     /// How long the link is valid, up to 7d. Useful for invitations [default: 5m]
     #[arg(long, value_name = "TIME", value_parser = values::time_to_live)]
     pub valid: Option<u32>,
-    /// Manager name or address that the sign-in link points to, such as the address of an SSH
-    /// tunnel [default: the published domain, or this manager]
+    /// Manager name or address to use in the sign-in link. Useful with an SSH tunnel [default: the
+    /// published domain, or this manager]
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
     /// Publish the dashboard on this domain through the Ingress, and use the domain in new links

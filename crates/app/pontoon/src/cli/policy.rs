@@ -22,10 +22,10 @@ pub(crate) struct PolicyQuestion {
     /// Destination of the connection: a pod, service, app or IPv4 address. Use `dns` for the
     /// cluster's DNS server
     pub server: String,
-    /// Port that the destination pod listens on, which may differ from its Service's port
+    /// Destination port. Use the port that the pod listens on, not the Service port
     #[arg(long, short, value_name = "PORT[/tcp|/udp|/sctp]", value_parser = port)]
     pub port: (u16, PortProtocol),
-    /// Namespace for pod names that don't include a namespace
+    /// Namespace to use when you give a pod name without NAMESPACE/
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
 }

@@ -5,7 +5,7 @@ use clap::Subcommand;
 /// Commands on the keys that encrypt Secrets at rest.
 #[derive(Subcommand)]
 pub(crate) enum SecretsKeyCommand {
-    /// Show the keys and how many Secrets each of them encrypts
+    /// List the encryption keys and the number of Secrets that use each key
     #[command(after_help = "Examples:\n  pontoon secrets-key status")]
     Status,
     /// Encrypt all Secrets with a new key. This turns encryption on if it is off
@@ -23,7 +23,8 @@ pub(crate) enum SecretsKeyCommand {
     Rm {
         /// ID of the key to remove. The first few digits are enough
         key: String,
-        /// If the key is lost on all managers, delete the Secrets that were encrypted with it
+        /// Also delete the Secrets encrypted with this key. Use this when no manager has the key
+        /// anymore
         #[arg(long)]
         delete_secrets: bool,
     },

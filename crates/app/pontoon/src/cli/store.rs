@@ -54,11 +54,11 @@ pub(crate) enum SnapshotCommand {
         /// was taken]
         #[arg(long, value_name = "ADDR")]
         advertise_addr: Option<IpAddr>,
-        /// A manager's secrets.keys file, for encrypted Secrets [default: secrets.keys in the data
-        /// directory]
+        /// Key file for decrypting Secrets. Use secrets.keys from a manager [default: secrets.keys
+        /// in the data directory]
         #[arg(long, value_name = "FILE")]
         secrets_keys: Option<PathBuf>,
-        /// Delete the Secrets whose key is lost
+        /// Delete any Secrets that can't be decrypted because the key is lost
         #[arg(long)]
         delete_secrets: bool,
         /// Restore even if the data directory already contains cluster state. Volumes, images and a

@@ -20,7 +20,8 @@ pub(crate) enum UserCommand {
     /// List the users with their roles
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon user ls")]
     Ls,
-    /// Remove a user: revoke the certificates, close their connections and delete the role bindings
+    /// Remove a user. This revokes the user's certificates and roles, and closes any open
+    /// connections
     #[command(after_help = "Examples:\n  pontoon user rm eve")]
     Rm {
         /// Username
@@ -42,7 +43,7 @@ pub(crate) struct NewUserOptions {
     /// Group to add the user to. Groups can have their own roles
     #[arg(long)]
     pub group: Option<String>,
-    /// Manager name or address that the kubeconfig connects to, such as a load balancer's address
+    /// Manager name or address to put in the kubeconfig. You can use a load balancer address
     #[arg(long, value_name = "NAME|ADDR[:PORT]")]
     pub server: Option<String>,
     /// Write the kubeconfig to a file that only you can read, overwriting any existing file

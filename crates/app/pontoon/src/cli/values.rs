@@ -15,8 +15,8 @@ pub(super) fn listen_address(text: &str) -> Result<Ipv4Addr, String> {
     match text.parse::<Ipv4Addr>() {
         Ok(address) if address.is_unspecified() => Ok(address),
         Ok(address) if address.is_loopback() => Err(format!(
-            "pods and other nodes cannot reach the API at {address}; to keep the API private, \
-             use this server's private address or close the ports in your firewall"
+            "pods and other nodes cannot reach the API at {address}. To keep the API private, use \
+             this server's private IP address or a firewall instead"
         )),
         _ => public_address(text),
     }
@@ -33,7 +33,8 @@ pub(super) fn max_pods(text: &str) -> Result<u32, String> {
     let count = text.parse().ok().filter(|count| (1..=HIGHEST_MAX_PODS).contains(count));
     count.ok_or_else(|| {
         format!(
-            "{text:?} is not a number from 1 to {HIGHEST_MAX_PODS}: a node has 253 addresses for pods"
+            "{text:?} is not a number from 1 to {HIGHEST_MAX_PODS} (each node has only 253 pod IP \
+             addresses)"
         )
     })
 }
@@ -116,8 +117,8 @@ pub(super) fn unix_socket(text: &str) -> Result<PathBuf, String> {
         return Ok(path.into());
     }
     Err(format!(
-        "{text:?} is not of the form unix:///PATH; to reach a remote server, run `ssh -L \
-         /tmp/swarm.sock:/var/run/docker.sock HOST` and then use unix:///tmp/swarm.sock"
+        "{text:?} is not of the form unix:///PATH. For a remote server, forward the socket with \
+         `ssh -L /tmp/swarm.sock:/var/run/docker.sock HOST`, then use unix:///tmp/swarm.sock"
     ))
 }
 
@@ -170,8 +171,8 @@ pub(super) fn node_label(text: &str) -> Result<(String, String), String> {
     }
     if !pontoon_cluster::node_labels::is_allowed(&key) {
         return Err(format!(
-            "a node cannot give itself the label {key}; join the cluster first, then run \
-             `kubectl label node NAME {text}`"
+            "the label {key} can only be set after the node joins, with `kubectl label node NAME \
+             {text}`"
         ));
     }
     Ok((key, value))
