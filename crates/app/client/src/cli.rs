@@ -133,7 +133,7 @@ pub enum ClientCommand {
     Env(StackAction<EnvCommand>),
     /// Show or change the number of replicas
     #[command(
-        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n\nDeploys and rollbacks keep the replica count that you set here. Changing the count in the Compose file or with --replicas overrides it."
+        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n\nDeploys and rollbacks keep the replica count that you set here, until you change the count in the Compose file or with --replicas."
     )]
     Scale(ScaleOptions),
     /// Restart services, without a build or a migration

@@ -216,8 +216,9 @@ impl DaemonClient {
 
         ensure!(
             is_node || sources.names_daemon,
-            "no cluster found: run `pontoon login USER@SERVER`, name a file with --kubeconfig or \
-             $KUBECONFIG, or run this on a manager whose daemon is up"
+            "no cluster found: run `pontoon login USER@SERVER` to connect to one. To use a \
+             kubeconfig file instead, set --kubeconfig or $KUBECONFIG. If this server is a \
+             manager, check that the daemon is running"
         );
         local.connect().await?;
         Ok(local)
@@ -248,7 +249,7 @@ impl DaemonClient {
         computer::connect_socket(&self.socket).await.map_err(|error| {
             let advice = match error.kind() {
                 std::io::ErrorKind::PermissionDenied => {
-                    "only root may use it, so run this as root or with sudo"
+                    "only root can connect to the daemon; run this command with sudo"
                 }
                 _ => {
                     "is it running? Start it with `systemctl start pontoon`, or with `pontoon \

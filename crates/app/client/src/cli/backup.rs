@@ -32,8 +32,8 @@ pub enum BackupCommand {
     /// Back up everything now, or only the volumes you name
     #[command(after_help = "Examples:\n  pontoon backup now\n  pontoon backup now chat_db")]
     Now {
-        /// Docker volumes or PersistentVolumeClaims to back up. If a pod uses one of them, the
-        /// pod's other volumes are backed up too [default: everything]
+        /// Docker volumes or PersistentVolumeClaims to back up. Volumes mounted by the same pod are
+        /// always backed up together [default: everything]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
         /// Namespace of the volumes
@@ -42,7 +42,7 @@ pub enum BackupCommand {
     },
     /// Restore a whole cluster on this server, including images, volumes and containers
     #[command(
-        after_help = "Examples:\n  export RESTIC_PASSWORD=… AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup restore s3:https://s3.example.com/backups\n  pontoon backup restore /mnt/backups --wait-for-nodes 3\n  pontoon backup restore /mnt/backups --time 2026-01-31T14:30 --rehearsal\n\nIf the command is interrupted, or exits with 1 because something wasn't restored, run it again. To restore a single volume, see `pontoon volume restore`."
+        after_help = "Examples:\n  export RESTIC_PASSWORD=… AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup restore s3:https://s3.example.com/backups\n  pontoon backup restore /mnt/backups --wait-for-nodes 3\n  pontoon backup restore /mnt/backups --time 2026-01-31T14:30 --rehearsal\n\nIf the restore is interrupted or incomplete (exit code 1), run the command again. To restore a single volume, see `pontoon volume restore`."
     )]
     Restore(Box<BackupRestore>),
     /// Manage a disaster recovery drill (a cluster restored with --rehearsal)
@@ -53,7 +53,7 @@ pub enum BackupCommand {
     Rehearsal(RehearsalCommand),
     /// Restore a database from a dump, replacing its current data
     #[command(
-        after_help = "Examples:\n  pontoon backup load shop_db\n  pontoon backup load shop_db --backup 2026-01-31 --as shop_db_january\n\nThe dump is loaded into a temporary volume, so your app keeps running until the restored data is ready to swap in. The old data is kept on its node as a snapshot for 7 days."
+        after_help = "Examples:\n  pontoon backup load shop_db\n  pontoon backup load shop_db --backup 2026-01-31 --as shop_db_january\n\nYour app keeps running while the dump loads into a temporary volume. The restored data then replaces the old data, which is kept on its node as a snapshot for 7 days."
     )]
     Load(BackupLoad),
     /// List the backups at the target
@@ -153,8 +153,8 @@ pub struct BackupLoad {
     /// Docker volume or PersistentVolumeClaim that holds the database. Use NAME@NODE if the name
     /// exists on several nodes
     pub volume: String,
-    /// Dump to restore. Pass an ID from `pontoon backup ls`, or a date or time (UTC) to use the
-    /// latest dump made by then
+    /// Dump to restore, as an ID from `pontoon backup ls`, a date or a time (UTC). A date or time
+    /// selects the latest dump up to that point
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub backup: Moment,
     /// Load into a new volume with this name, without changing the database
@@ -168,10 +168,11 @@ pub struct BackupLoad {
 /// Chooses one backup of a volume.
 #[derive(Args)]
 pub struct SavedVolumeOptions {
-    /// Docker volume or PersistentVolumeClaim whose backup to read. Deleted volumes work too
+    /// Docker volume or PersistentVolumeClaim that was backed up. You can also name a deleted
+    /// volume
     pub volume: String,
-    /// Backup to read. Pass a backup ID, or a date or time (UTC) to use the latest backup made by
-    /// then
+    /// Backup to read, as an ID, date or time (UTC). A date or time selects the latest backup up to
+    /// that point
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub time: Moment,
     /// Namespace of the volume
@@ -200,9 +201,9 @@ pub struct BackupSetup {
     /// Use the target even if some nodes can't reach it. Backups on those nodes will fail
     #[arg(long)]
     pub force: bool,
-    /// Store all backups in one restic repository. Every node that has data to back up then gets
-    /// the backup password and the bucket's access keys. By default, a new bucket or prefix uses a
-    /// separate repository for each set of volumes
+    /// Use one restic repository for all backups, instead of one per set of volumes (the default
+    /// for a new bucket or prefix). This shares the backup password and bucket keys with every node
+    /// that has data to back up
     #[arg(long)]
     pub single_repository: bool,
     #[command(flatten)]

@@ -15,7 +15,7 @@ pub struct ClusterChoice {
     /// there is none, it uses $KUBECONFIG, your `pontoon login` credentials, or ~/.kube/config
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Cluster to connect to, as a context name from `pontoon login` or the kubeconfig [default:
+    /// Cluster to connect to. Use a context name from `pontoon login` or your kubeconfig [default:
     /// x-context in your Compose file, or the current context]
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
@@ -43,8 +43,8 @@ pub struct LoginOptions {
     /// Your username in the cluster [default: YOU@THIS-COMPUTER]
     #[arg(long, value_name = "NAME", value_parser = plain_name, help_heading = "With SSH")]
     pub user: Option<String>,
-    /// ClusterRole to give the user. A new user gets cluster-admin by default. If you pass --user
-    /// or the user already exists, no role is added by default
+    /// ClusterRole to give the user [default: cluster-admin for a new user created without --user,
+    /// otherwise no role is added]
     #[arg(long, value_parser = plain_name, help_heading = "With SSH")]
     pub role: Option<String>,
     /// Limit the role to this namespace [default: the whole cluster]

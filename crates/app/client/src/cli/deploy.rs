@@ -32,10 +32,10 @@ pub struct PlanOptions {
     /// Show the plan without deploying
     #[arg(long)]
     pub dry_run: bool,
-    /// Accept destructive changes to this stack, such as no longer mounting a volume that has data
+    /// Allow destructive changes to this stack, such as detaching a volume that contains data
     #[arg(long, short)]
     pub yes: bool,
-    /// Show the full build and deploy logs, as when the output is piped
+    /// Show the full build and deploy logs. This is the default when the output is piped
     #[arg(long)]
     pub verbose: bool,
 }
@@ -94,7 +94,7 @@ pub struct DeployOptions {
     /// Set a build argument for all builds. Saved for later deploys (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
     pub build_arg: Vec<(String, String)>,
-    /// Clear a saved option. Use `shell` to clear the variables that earlier deploys took from your
+    /// Clear a saved option. Use `--reset shell` to clear environment variables saved from your
     /// shell (repeatable)
     #[arg(long, value_name = "OPTION", value_delimiter = ',')]
     pub reset: Vec<KeptOption>,
@@ -102,15 +102,15 @@ pub struct DeployOptions {
     /// add subdomains of example.com (repeatable)
     #[arg(long, value_name = "KIND=VALUE")]
     pub grant: Vec<Grant>,
-    /// Let the cluster read this file or directory outside of the project (repeatable)
+    /// Give the cluster read access to a file or directory outside your project (repeatable)
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template"])]
     pub allow_path: Vec<PathBuf>,
     /// Don't copy your `docker login` credentials to the cluster. By default, the credentials for
     /// your images are saved in the namespace
     #[arg(long)]
     pub no_registry_auth: bool,
-    /// Replace the server's copy of this mounted file or directory with your local version, even if
-    /// a service has changed the server's copy
+    /// Overwrite this mounted file or directory on the server with your local version. Changes made
+    /// by your services are replaced
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template", "image"])]
     pub overwrite: Vec<String>,
     /// Make a stack created before 0.6.0 behave like `docker compose` instead of Docker Swarm. New
@@ -227,11 +227,11 @@ pub struct DockerfileOptions {
     /// Directory with the source code
     #[arg(value_name = "DIR", default_value = ".")]
     pub directory: PathBuf,
-    /// Save Dockerfile and Dockerfile.dockerignore in DIR, for later deploys to use
+    /// Save Dockerfile and Dockerfile.dockerignore in DIR. Later deploys use these files
     #[arg(long)]
     pub write: bool,
-    /// Generate the Dockerfile with the volumes and language version of this deployed stack
-    /// [default: the directory's stack]
+    /// Deployed stack to generate the Dockerfile for. The stack's volumes and language version are
+    /// reused [default: the directory's stack]
     #[arg(long, short = 'p', value_name = "NAME")]
     pub name: Option<String>,
     #[command(flatten)]
@@ -379,7 +379,7 @@ pub enum StackCommand {
     Sleep {
         /// Stack name
         stack: String,
-        /// How long to wait without a request before sleeping, from 3s to 7d
+        /// Idle time before the stack goes to sleep, from 3s to 7d
         #[arg(long, value_name = "DURATION", value_parser = idle_time)]
         #[arg(required_unless_present = "never")]
         after: Option<u32>,
@@ -409,7 +409,8 @@ pub enum StackCommand {
         #[command(flatten)]
         plan: PlanOptions,
     },
-    /// Let a stack use a domain, port or other resource. Commits that needed it are then deployed
+    /// Let a stack use a domain, port or other resource, and deploy any commit that was waiting for
+    /// this permission
     #[command(
         after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, image, host-path, host-port, device, capability and privilege."
     )]
@@ -470,13 +471,14 @@ pub enum TemplateCommand {
         /// Template name
         name: String,
     },
-    /// Add the NAME.yaml templates in a directory or repository to the cluster. Run it again to
+    /// Add templates (NAME.yaml files) from a directory or repository. Run the command again to
     /// update them
     #[command(
         after_help = "Examples:\n  pontoon template add ./templates\n  pontoon template add https://git.example.com/me/templates.git"
     )]
     Add {
-        /// Directory, or a repository that the manager can read without credentials
+        /// Directory or Git repository. A repository must be readable from the manager without
+        /// credentials
         #[arg(value_name = "DIR|URL")]
         source: String,
         /// Source name [default: the directory or repository name]

@@ -9,7 +9,7 @@ use super::ClusterChoice;
 /// Options of `exec`.
 #[derive(Args, Default)]
 pub struct Exec {
-    /// Pod, service, app or single-service stack. Unless you name a pod, a running replica is
+    /// Pod, service, app or single-service stack. If there are several replicas, a running one is
     /// picked for you
     #[arg(value_name = "NAME")]
     pub pod: String,
@@ -60,7 +60,7 @@ fn ports(text: &str) -> Result<(u16, u16), String> {
     let local = if local.is_empty() { Ok(0) } else { local.parse() };
     match (local, remote.parse()) {
         (Ok(local), Ok(remote @ 1..)) => Ok((local, remote)),
-        _ => Err("expected a port such as 5432, or two as in 15432:5432".to_owned()),
+        _ => Err("expected a port such as 5432, or LOCAL:PORT such as 15432:5432".to_owned()),
     }
 }
 

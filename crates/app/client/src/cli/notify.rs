@@ -15,8 +15,8 @@ pub struct HistoryOptions {
     /// Namespace [default: all namespaces and nodes]
     #[arg(long, short)]
     pub namespace: Option<String>,
-    /// Show entries since this duration or time, such as 7d [default: open problems, or the last
-    /// 24h of changes]
+    /// How far back to look, as a time or a duration such as 7d [default: open problems, or the
+    /// last 24h of changes]
     #[arg(long, value_name = "TIME", value_parser = past)]
     pub since: Option<Timestamp>,
     #[command(flatten)]

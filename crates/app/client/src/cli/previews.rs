@@ -24,8 +24,8 @@ pub struct PreviewChanges {
     /// Branches that get a preview. Use `*` as a wildcard, or '' for none
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub branches: Vec<String>,
-    /// Set an environment variable in all previews. `{preview}` expands to the NAME in the
-    /// preview's domain (repeatable)
+    /// Set an environment variable in all previews. `{preview}` is replaced by the preview's name,
+    /// as it appears in the domain (repeatable)
     #[arg(long, short, value_name = "NAME[=VALUE]", value_parser = variable)]
     pub env: Vec<(String, String)>,
     /// Pass one of the stack's variables to previews. Anyone who can push a branch can read it
@@ -39,17 +39,16 @@ pub struct PreviewChanges {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub copy_volumes: Option<bool>,
     /// Fetch Git submodules with the stack's token or SSH key. Anyone who can push a branch can
-    /// then read every repository that those credentials give access to
+    /// then use these credentials to read other repositories
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub submodules: Option<bool>,
     /// Maximum number of previews [default: 5]
     #[arg(long, value_name = "COUNT", value_parser = number::<u32>)]
     pub limit: Option<u32>,
-    /// Erase a preview this long after its last commit or deployment [default: 7d]
+    /// How long to keep a preview after its last commit or deployment [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = time_to_live)]
     pub expire_after: Option<u32>,
-    /// Put new previews to sleep after this long without a request, or 0 to keep them awake
-    /// [default: 30m]
+    /// Idle time before new previews go to sleep. Use 0 to keep them awake [default: 30m]
     #[arg(long, value_name = "DURATION", value_parser = time_to_live)]
     pub sleep_after: Option<u32>,
 }

@@ -27,7 +27,8 @@ pub struct BackupRestore {
     /// If a volume has no backup, start its app with an empty volume
     #[arg(long)]
     pub allow_empty: bool,
-    /// Also restore NFS and CSI volumes to local disks. Use this if their storage is lost
+    /// Also restore NFS and CSI volumes, onto local disks. Use this if you lost the external
+    /// storage
     #[arg(long)]
     pub all_local: bool,
     /// Run a disaster recovery drill while the original cluster is still up. The drill takes no
@@ -59,7 +60,7 @@ pub enum RehearsalCommand {
     Status,
     /// Let the drill access external systems, using the original cluster's Secrets
     #[command(
-        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. With `storage`, pods in the drill write to the original cluster's network shares, and storage (CSI) drivers can detach and delete the original cluster's disks. Nodes apply the change within seconds, and waiting pods start within a minute."
+        after_help = "Examples:\n  pontoon backup rehearsal allow cronjobs git\n  pontoon backup rehearsal allow all\n\nThis cannot be undone. Allowing `storage` puts the original cluster's data at risk: the drill can write to its network shares, and CSI drivers can detach or delete its disks. The change takes effect within seconds, and waiting pods start within a minute."
     )]
     Allow {
         /// What to allow

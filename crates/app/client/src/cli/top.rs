@@ -22,7 +22,8 @@ pub struct Top {
 /// What `top` shows.
 #[derive(Subcommand)]
 pub enum TopSubject {
-    /// Show each node's usage, also as a percentage of the capacity available to pods
+    /// Show each node's CPU and memory usage. Percentages are based on the capacity available to
+    /// pods
     #[command(visible_alias = "node", after_help = "Examples:\n  pontoon top nodes --sort-by cpu")]
     Nodes,
     /// Show each pod's usage

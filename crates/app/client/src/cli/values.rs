@@ -43,7 +43,7 @@ pub fn time_to_live(text: &str) -> Result<u32, String> {
     });
     let seconds = if text == "0" { Some(0) } else { with_unit };
     seconds.filter(|seconds| *seconds <= 3650 * 86_400).ok_or_else(|| {
-        format!("{text:?} is not a duration up to 3650d, such as 30m, 24h or 7d, or 0")
+        format!("{text:?} is not a duration from 0 to 3650d, such as 30m, 24h or 7d")
     })
 }
 

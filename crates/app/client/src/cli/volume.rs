@@ -39,10 +39,9 @@ pub enum VolumeCommand {
     /// Delete a volume that no service uses; you can undelete it for 7 days
     #[command(visible_alias = "remove", after_help = "Examples:\n  pontoon volume rm shop_cache")]
     Rm {
-        /// Volume name; NAME@NODE if several nodes have a volume with that name
+        /// Volume name. Use NAME@NODE if the name exists on several nodes
         volume: String,
-        /// Delete the volume even if a stopped service still mounts it, or if the deletion would be
-        /// permanent
+        /// Delete the volume even if it can't be undeleted, or a stopped service still mounts it
         #[arg(long, short)]
         force: bool,
         /// Namespace
@@ -51,7 +50,7 @@ pub enum VolumeCommand {
     },
     /// Recover a volume that was deleted in the last 7 days
     #[command(
-        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     if a new volume has the same name\n  pontoon volume undelete db-data --as db-old\n\nIf a node runs low on disk space, it erases deleted volumes early, oldest first.\nUse `pontoon volume restore --backup` to restore them from a backup."
+        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     if a new volume has the same name\n  pontoon volume undelete db-data --as db-old\n\nA node that runs low on disk space erases deleted volumes early, oldest first. To recover an erased volume from a backup, run `pontoon volume restore --backup`."
     )]
     Undelete(UndeleteOptions),
     /// Permanently erase a deleted volume and its snapshots on all nodes
@@ -84,7 +83,7 @@ pub enum VolumeCommand {
     },
     /// Restore a volume from a snapshot, backup or archive, replacing its data
     #[command(
-        after_help = "Examples:\n  pontoon volume restore db-data                 the latest snapshot, on the node that has it\n  pontoon volume restore db-data --node-is-off   if the volume's node is lost\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nYour app stops briefly. The old data is kept on its node as a snapshot for 7 days.\nFor a replicated volume, the old disk images are kept instead."
+        after_help = "Examples:\n  pontoon volume restore db-data                 the latest snapshot, on the node that has it\n  pontoon volume restore db-data --node-is-off   if the volume's node is lost\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nYour app stops briefly. The old data stays on its node for 7 days, as a snapshot (or as disk images, for a replicated volume)."
     )]
     Restore {
         /// PersistentVolumeClaim, Docker volume, or host path of a backed-up bind mount. Use
@@ -96,15 +95,15 @@ pub enum VolumeCommand {
         /// Snapshot name, as listed by `pontoon volume ls --copies`
         #[arg(long, value_name = "NAME", conflicts_with = "file")]
         copy: Option<String>,
-        /// Restore from the latest off-cluster backup. For an older backup, pass an ID from
-        /// `pontoon backup ls`, or a date or time (UTC) to use the latest backup made by then
+        /// Restore from a backup, the latest by default. To choose an older backup, pass an ID from
+        /// `pontoon backup ls`. A date or time (UTC) selects the latest backup up to that point
         #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "latest", conflicts_with_all = ["file", "copy"])]
         backup: Option<Moment>,
         /// Restore the backup to a new volume with this name, without changing the original
         #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["file", "copy", "node_is_off"])]
         new_name: Option<String>,
-        /// Node to restore to. By default, a snapshot is restored on the node that stores it, if
-        /// your app can run there. An archive is restored on the volume's current node
+        /// Node to restore to. Snapshots default to the node that stores the snapshot, if your app
+        /// can run there. Archives default to the volume's current node
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
         /// Confirm that the volume's old node is powered off and no longer runs anything
@@ -159,21 +158,21 @@ pub enum VolumeCommand {
     Verify {
         #[command(flatten)]
         claim: ClaimOptions,
-        /// Fix the differences that the last run found, then compare again. The copy that your app
-        /// is using overwrites the mirror copy
+        /// Fix the differences found by the last check, then check again. The mirror copy is
+        /// overwritten with your app's live data
         #[arg(long)]
         repair: bool,
     },
-    /// Fail over to a copy of a replicated volume that may be missing recent writes
+    /// Force a replicated volume to fail over. Recent writes may be lost
     #[command(
-        after_help = "Examples:\n  pontoon volume promote db-data b --accept-loss\n\nUse this only if you've permanently lost the node with the up-to-date copy.\nMake sure that node is powered off first.\nIf the lost node comes back, its data is kept for 7 days but isn't used."
+        after_help = "Examples:\n  pontoon volume promote db-data b --accept-loss\n\nUse this only if the node with the latest data is permanently lost. Make sure that node is powered off first. If the node ever comes back, its data is set aside for 7 days."
     )]
     Promote {
         #[command(flatten)]
         claim: ClaimOptions,
         /// Node with the copy to use
         node: String,
-        /// Accept losing any writes that only reached the other copy
+        /// Confirm that you accept losing writes that weren't replicated to this copy
         #[arg(long, required = true)]
         accept_loss: bool,
     },

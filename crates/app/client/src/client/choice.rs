@@ -61,9 +61,9 @@ impl ClusterSources {
             let without_pin = self.choose_with_pin(choice, || Ok(None));
             ensure!(
                 without_pin.is_ok_and(|context| context.map(|it| it.name).as_deref() == chosen),
-                "`x-context: {used_pin}` is not in the files that COMPOSE_FILE selects, so it's \
-                 unclear which cluster to use; nothing was changed. Add an `x-context` to one of \
-                 those files, or choose the cluster with --context"
+                "can't tell which cluster to use, so nothing was changed. Your project sets \
+                 `x-context: {used_pin}`, but the files in COMPOSE_FILE don't. Choose a cluster \
+                 with --context"
             );
             return Ok(());
         }
@@ -71,8 +71,8 @@ impl ClusterSources {
         let wanted = self.choose_with_pin(choice, || Ok(Some(pin.to_owned())))?;
         ensure!(
             wanted.map(|context| context.name).as_deref() == chosen,
-            "the Compose files have `x-context: {pin}`, but this command is connected to {}; \
-             nothing was changed. Run it again with `--context {pin}`",
+            "this command is connected to {}, but your Compose files set `x-context: {pin}`, so \
+             nothing was changed. Try again with `--context {pin}`",
             chosen.unwrap_or("this node")
         );
         Ok(())

@@ -50,7 +50,8 @@ impl Kubeconfig {
     pub(crate) fn context(&self, name: Option<&str>) -> anyhow::Result<ClusterContext> {
         let mut current = self.0.iter().filter_map(|(file, _)| file["current-context"].as_str());
         let name = name.or_else(|| current.find(|name| !name.is_empty()));
-        let name = name.context("it has no current context; choose one with --context")?;
+        let name =
+            name.context("the kubeconfig has no current context; choose one with --context")?;
         let context = self.entry("context", name)?.0;
         let part = |kind: &str| self.entry(kind, context[kind].as_str().unwrap_or_default());
         let (cluster, user) = (part("cluster")?, part("user")?);
@@ -60,8 +61,8 @@ impl Kubeconfig {
         };
         if let Some(field) = UNSUPPORTED.into_iter().find(is_set) {
             bail!(
-                "`{field}` is not supported, but the context {name} uses it; run `pontoon login \
-                 USER@SERVER`, or choose another context with --context"
+                "the context {name} uses the kubeconfig field `{field}`, which is not supported; \
+                 log in with `pontoon login USER@SERVER` instead"
             );
         }
         let server = cluster.0["server"].as_str().unwrap_or_default();

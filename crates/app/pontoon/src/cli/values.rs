@@ -251,8 +251,8 @@ mod tests {
             ("pontoon daemon --shutdown-grace-period 30s", "number of seconds"),
             ("pontoon image import f Box:1", "Box:1"),
             ("pontoon volume move a b --rate 1", "not a number of bytes a second"),
-            ("pontoon join-token worker --rotate --ttl 24", "not a duration up to 3650d"),
-            ("pontoon join-token worker --rotate --ttl 9999999999d", "not a duration up to 3650d"),
+            ("pontoon join-token worker --rotate --ttl 24", "from 0 to 3650d"),
+            ("pontoon join-token worker --rotate --ttl 9999999999d", "from 0 to 3650d"),
         ] {
             let error = parse(command_line).unwrap_err();
             assert!(error.contains(expected) && !error.contains("tip:"), "{error}");
