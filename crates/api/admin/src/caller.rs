@@ -108,18 +108,16 @@ impl Caller<'_> {
     /// Refuses a user who has `most` of these requests open, so that others get their turn.
     pub(crate) fn take_turn(self, what: &'static str, most: usize) -> Result<Turn, RpcError> {
         let refusal = format!(
-            "too many {what} at once: a user can run only {most} of these at a time. Wait for \
-             one to finish, then try again"
+            "too many {what} at once (the limit is {most} per user). Wait for one to finish, then \
+             try again"
         );
         self.enter(Arc::new((self.user.user.clone(), what)), most, refusal)
     }
 
     /// Refuses the request while any user has such a request open.
     pub(crate) fn take_common_turn(self, what: &'static str) -> Result<Turn, RpcError> {
-        let refusal = format!(
-            "{what} run one at a time, and one is already running; try again when it has \
-             finished"
-        );
+        let refusal =
+            format!("{what} run one at a time; wait for the current one to finish, then try again");
         self.enter(Arc::new((String::new(), what)), 1, refusal)
     }
 

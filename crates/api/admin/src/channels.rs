@@ -241,8 +241,8 @@ pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value
         Records::new(&caller.manager.with_quorum()?.store).set_silence(silence.clone()).await?;
     if new.seconds == 0 && !had_one {
         return Err(RpcError::not_found(
-            "silence not found, or you don't have permission to end it; see `pontoon notify ls`, \
-             and pass its namespace with -n",
+            "silence not found, or you don't have permission to end it. If `pontoon notify ls` \
+             shows the silence in a namespace, add -n NAMESPACE",
         ));
     }
     Ok(json!(silence))

@@ -120,8 +120,8 @@ async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<VolumeSelection, 
     let request: VolumeSelection = read_json(body).await?;
     if request.volumes.is_empty() {
         return Err(RpcError::forbidden(format!(
-            "{} lacks the role cluster-admin, which is required to run this on all volumes; \
-             specify volumes by name (see `pontoon volume ls`)",
+            "{} needs the role cluster-admin to run this command on all volumes; specify volumes \
+             by name (see `pontoon volume ls`)",
             caller.user.user
         )));
     }

@@ -31,7 +31,10 @@ pub(crate) async fn snapshot(daemon: &Arc<dyn Daemon>) -> Result<Response<Body>,
     let is_confirmed = wait_until_current(&store).await;
     let stream = store.snapshot_stream().await;
     let stream = stream.map_err(|e| {
-        RpcError::unavailable(format!("take a snapshot of the state: {}", error_chain(&e)))
+        RpcError::unavailable(format!(
+            "could not take a snapshot of the cluster state: {}",
+            error_chain(&e)
+        ))
     })?;
     let bytes = HeaderValue::from(stream.remaining());
     let frames = futures::stream::unfold(stream, |mut stream| async move {
@@ -126,7 +129,7 @@ fn add_files(description: &mut ManagerReport, checked: Option<&MemberFiles>) {
             problems.extend(files.problems.iter().cloned());
         }
         Some(Err(problem)) => {
-            problems.push(format!("this manager's files were not read: {problem}"))
+            problems.push(format!("could not read this manager's files: {problem}"))
         }
         None => problems.push(
             "this node has just become a manager, so its files weren't checked; run the command \
@@ -178,7 +181,7 @@ mod tests {
                 "a file is damaged",
                 report(&[files(1, &[]), files(2, &["bad"])], &[hash(1, 4), hash(2, 4)]),
             ),
-            ("files were not read", report(&[files(1, &[]), unread], &[hash(1, 4), hash(2, 4)])),
+            ("could not read", report(&[files(1, &[]), unread], &[hash(1, 4), hash(2, 4)])),
             ("one was not checked", report(&[files(1, &[])], &[hash(1, 4), hash(2, 4)])),
         ] {
             assert!(!bad.good, "{what}: {bad:?}");

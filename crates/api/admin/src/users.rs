@@ -92,9 +92,9 @@ fn check_protocol(protocol: u32) -> Result<(), RpcError> {
         return Ok(());
     }
     Err(RpcError::conflict(format!(
-        "the managers use protocol version {protocol}, but user accounts need version \
-         {USERS_PROTOCOL}; upgrade all managers, wait one hour, and try again. To see each \
-         manager's version, run `pontoon node ls -o wide`"
+        "this cluster doesn't support user accounts yet (protocol version {protocol}, requires \
+         {USERS_PROTOCOL}); upgrade all managers, then wait one hour. To check their versions, \
+         run `pontoon node ls -o wide`"
     )))
 }
 
@@ -129,7 +129,8 @@ async fn bind(
         Err(status) if status.is_not_found() => {
             let namespace = namespace.unwrap_or_default();
             Err(RpcError::not_found(format!(
-                "namespace {namespace:?} not found; `kubectl create namespace {namespace}` creates it"
+                "namespace {namespace:?} not found; create it with `kubectl create namespace \
+                 {namespace}`"
             )))
         }
         created => created.map(drop).map_err(RpcError::from),

@@ -176,14 +176,14 @@ impl StackGuard {
             }
             NAMESPACE_DEFAULT if !has_ssh => (STACKS_PROTOCOL, "stacks"),
             NAMESPACE_DEFAULT => (STACK_SECRETS_PROTOCOL, "repositories over SSH"),
-            _ => (STACK_SECRETS_PROTOCOL, "stacks outside of the namespace default"),
+            _ => (STACK_SECRETS_PROTOCOL, "stacks outside the default namespace"),
         };
         if self.objects.store().protocol() >= protocol {
             return Ok(());
         }
         let why = format!(
-            "{what} are available one hour after all managers are upgraded to a version that \
-             supports them"
+            "{what} aren't available on this cluster yet; upgrade all managers, then wait one \
+             hour"
         );
         Err(Status::forbidden(STACKS, &name.name, &why))
     }
@@ -270,8 +270,8 @@ impl Caller<'_> {
         }
         let (user, lacking) = (self.name(), grant::arguments(&lacking));
         let why = format!(
-            "{user} cannot {action} the stack {}, because the stack has extra permissions \
-             (grants) that {user} does not hold: {lacking}",
+            "{user} cannot {action} the stack {} without these permissions (grants), which the \
+             stack uses: {lacking}",
             stack.name
         );
         Err(Status::forbidden(self.request.resource, self.request.name, &why))

@@ -116,7 +116,8 @@ impl Logins {
         let request = AccessRequest::Resource { verb, group, resource, subresource: "", name };
         self.kube.allows(user, namespace, &request).then_some(()).ok_or_else(|| {
             RpcError::forbidden(format!(
-                "{} cannot {verb} {resource}.{group} in the namespace {namespace}; the role pontoon:deployer allows that",
+                "{} cannot {verb} {resource}.{group} in the namespace {namespace}; ask an \
+                 administrator for the role pontoon:deployer",
                 user.user
             ))
         })

@@ -157,9 +157,9 @@ impl Turns {
         let fetches = kinds.iter().filter(|kind| fetching.contains(kind)).count();
         if kinds.len() > ORDERS_MAX || fetches > FETCHES_MAX || all.len() >= TOTAL_MAX {
             let message = format!(
-                "too many deploys at once; try again when another command has finished. A \
-                 manager can read {TOTAL_MAX} projects at a time, and each user is limited to \
-                 {ORDERS_MAX} projects or {FETCHES_MAX} Git repositories"
+                "too many deploys at once; wait for one to finish, then try again. The limit per \
+                 user is {ORDERS_MAX} projects or {FETCHES_MAX} Git repositories. The limit per \
+                 manager is {TOTAL_MAX} projects"
             );
             return Err(RpcError::new(StatusCode::TOO_MANY_REQUESTS, message));
         }

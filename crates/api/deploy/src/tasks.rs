@@ -88,8 +88,8 @@ impl OneOffTasks {
         }
         if self.host.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
             return Err(RpcError::forbidden(
-                "`exec --new` is available one hour after all managers are upgraded to a version \
-                 that supports it",
+                "this cluster doesn't support `exec --new` yet; upgrade all managers, then wait \
+                 one hour",
             ));
         }
 
@@ -201,7 +201,8 @@ impl OneOffTasks {
         let access = AccessRequest::Resource { verb, group, resource, subresource: "", name };
         self.kube.allows(user, namespace, &access).then_some(()).ok_or_else(|| {
             RpcError::forbidden(format!(
-                "{} cannot {verb} {resource} in the namespace {namespace}; the role pontoon:deployer allows that",
+                "{} cannot {verb} {resource} in the namespace {namespace}; ask an administrator \
+                 for the role pontoon:deployer",
                 user.user
             ))
         })

@@ -98,8 +98,8 @@ impl BuildAccess {
                 .authorize(owner, ["get", RESOURCE_IMAGES, name], "pontoon:image-puller")
                 .map_err(|why| {
                     format!(
-                        "{image} is an image of another namespace, so you need permission to pull \
-                     it: {why}"
+                        "you need permission to pull {image}, because the image belongs to \
+                         another namespace: {why}"
                     )
                 }),
             None => Ok(()),
@@ -196,7 +196,7 @@ mod tests {
         ];
         for (image, rights) in foreign {
             let why = check(&[], image).unwrap_err();
-            assert!(why.starts_with(&format!("{image} is an image of another namespace")), "{why}");
+            assert!(why.starts_with(&format!("you need permission to pull {image},")), "{why}");
             assert!(why.contains("the role pontoon:image-puller in the namespace"), "{why}");
             check(rights, image).unwrap();
         }

@@ -43,7 +43,7 @@ pub(super) async fn settle(
         })?;
     if protocol < STACK_APPS_PROTOCOL {
         return Err(Status::unprocessable(
-            "this command works one hour after the last manager is upgraded to 0.6.0",
+            "this command requires version 0.6.0; upgrade all managers, then wait one hour",
         ));
     }
     adjust(old, new, history, adjustment)

@@ -40,7 +40,7 @@ impl StackGuard {
         pod: &Pod,
     ) -> Result<StackName, Status> {
         let foreign = || {
-            let why = "it does not belong to a stack created by `pontoon deploy`";
+            let why = "this pod does not belong to a stack created by `pontoon deploy`";
             Status::forbidden(PODS, request.name, why)
         };
         let stack = named_stack(pod).ok_or_else(foreign)?;

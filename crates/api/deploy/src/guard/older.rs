@@ -71,11 +71,9 @@ pub(super) fn complete(
 /// Gives a version that the client has made the options that deployments keep.
 fn inherit(old: &StackVersion, new: &mut StackVersion) -> Result<(), String> {
     if old.semantics == Semantics::Compose {
-        return Err(
-            "your pontoon CLI is too old to deploy a stack that has Compose semantics (the \
-             default since 0.6.0); upgrade the client"
-                .to_owned(),
-        );
+        return Err("your pontoon CLI is too old for this stack, which uses the Compose behavior \
+             introduced in 0.6.0; upgrade the client"
+            .to_owned());
     }
     let changes_build = |app: &AppSettings| !(app.dockerfile.is_empty() && app.target.is_empty());
     if !old.build_args.is_empty() || old.app.iter().any(changes_build) {

@@ -23,8 +23,8 @@ impl StackGuard {
             keep_preview(old, new).map_err(refused)?;
         } else if new.preview().is_some() {
             let parent = self.check_parent(caller, new).await?;
-            let parent =
-                parent.ok_or_else(|| refused("its parent stack was not found".to_owned()))?;
+            let parent = parent
+                .ok_or_else(|| refused("the preview's parent stack was not found".to_owned()))?;
             let siblings = read_previews(&self.objects, &StackName::of(&parent)).await?;
             *new = self.new_preview(new, &parent, &siblings).map_err(refused)?;
         }
@@ -83,8 +83,7 @@ impl StackGuard {
         let own = StackName::of(&stack);
         if own != StackName::of(wanted) || wanted.spec.version.has_source() {
             return Err(format!(
-                "this preview must be named {}, and must be created empty before you deploy \
-                 files to it",
+                "create an empty preview named {} first, then deploy your files to it",
                 own.name
             ));
         }
@@ -132,9 +131,10 @@ fn settle_settings(old: Option<&Stack>, new: &mut Stack) -> Result<(), String> {
     };
 
     if spec.git.is_none() && !settings.branches.is_empty() && settings.branches != before.branches {
-        let advice = "deploy it with --git, or use `pontoon deploy --preview NAME`";
+        let advice = "deploy the stack with --git, or create a preview manually with `pontoon \
+            deploy --preview NAME`";
         return Err(format!(
-            "it doesn't deploy from a Git repository, so it has no branches; {advice}"
+            "branch previews require a stack that deploys from a Git repository; {advice}"
         ));
     }
     let sources = [&spec.version.variables, &spec.version.environment, &spec.version.build_args];

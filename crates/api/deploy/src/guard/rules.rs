@@ -83,8 +83,8 @@ impl Change<'_> {
         self.check_approval(&missing, &before, is_author, writer).map_err(|why| {
             let hint = other_setter.map(|setter| {
                 format!(
-                    "; {setter} set this stack's options and environment variables, so review \
-                     them first"
+                    "; first review this stack's options and environment variables, which were \
+                     set by {setter}"
                 )
             });
             why + &hint.unwrap_or_default()
@@ -147,7 +147,7 @@ impl Change<'_> {
             None => "`pontoon deploy`, or `pontoon stack grant` once the stack exists".to_owned(),
         };
         Err(format!(
-            "it needs the grants {refused}; ask a user who has these permissions to run \
+            "the stack needs the grants {refused}; ask a user who has these permissions to run \
              {command}"
         ))
     }
@@ -305,7 +305,7 @@ mod tests {
         };
         let old = write("ci", None, &[], set).unwrap();
         let refusal = write("root", Some(&old), &["host-path=/"], files("b")).unwrap_err();
-        assert!(refusal.contains("ci set this stack's options"), "{refusal}");
+        assert!(refusal.contains("which were set by ci"), "{refusal}");
         let following = write("root", Some(&old), &[], follow).unwrap();
         assert_eq!(first_commit(&following), Some("domain,port"));
 

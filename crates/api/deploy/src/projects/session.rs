@@ -31,8 +31,8 @@ pub(super) struct Session {
 pub(super) fn parse<T: DeserializeOwned>(value: Value) -> Result<T, String> {
     serde_json::from_value(value).map_err(|why| {
         format!(
-            "the manager cannot read the request ({why}); if it runs an older version, see \
-             `pontoon upgrade`"
+            "the manager cannot read the request ({why}); if the manager is older than your CLI, \
+             upgrade the cluster with `pontoon upgrade`"
         )
     })
 }
@@ -46,7 +46,7 @@ impl Session {
         let ProjectChoice { directory, files, env_files, profiles } = project;
         if !Path::new(&directory).is_absolute() || directory.len() > PATH_BYTES_MAX {
             return Err(format!(
-                "a project's directory needs an absolute path of at most {PATH_BYTES_MAX} bytes"
+                "the project directory must be an absolute path of at most {PATH_BYTES_MAX} bytes"
             ));
         }
 

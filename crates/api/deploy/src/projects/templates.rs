@@ -54,8 +54,8 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
         .find(|password| !is_same && !earlier.variables.contains_key(&password.name));
     if let Some((volume, TemplateVariable { name, .. })) = old_volume.zip(missing) {
         return Err(format!(
-            "the volume {volume} already exists, and a new password would not work with its data; \
-             pass the old password with --env {name}=…, or choose another --name"
+            "the volume {volume} already exists, and its data needs the original password; pass \
+             that password with --env {name}=…, or start fresh with a different --name"
         ));
     }
 

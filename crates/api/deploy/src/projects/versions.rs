@@ -84,7 +84,7 @@ pub(super) async fn scan(session: Session, order: ScanOrder) -> Result<ProjectSc
 async fn files_of_parent(session: &Session, name: StackName) -> Result<Vec<PathBuf>, String> {
     if !session.caller.may("update", STACKS, &name.namespace, &name.name) {
         return Err(format!(
-            "to deploy a preview, you need permission to update its parent {}",
+            "to deploy a preview, you need permission to update the parent stack {}",
             name.name
         ));
     }
@@ -95,7 +95,7 @@ async fn files_of_parent(session: &Session, name: StackName) -> Result<Vec<PathB
         return Ok(Vec::new());
     }
 
-    let failed = |why| format!("read the files of the preview's parent: {why}");
+    let failed = |why| format!("could not read the parent stack's files: {why}");
     off_runtime(move || private_files(&name, &version).map_err(failed)).await
 }
 

@@ -203,7 +203,8 @@ async fn list(
     // The path of a saved bind looks like a target, too.
     ensure!(
         !may_be_target || listed.as_ref().is_ok_and(|listed| !listed.known.snapshots.is_empty()),
-        "`pontoon backup ls` takes a volume name or the path of a backed-up bind mount, not a backup target; {NEW_SERVER_ADVICE}"
+        "`pontoon backup ls` takes a volume name or bind mount path, not a backup target; \
+         {NEW_SERVER_ADVICE}"
     );
     if listed.as_ref().is_err_and(|error| has_reason(error, "NotInCluster")) {
         bail!("this node is not in a cluster; {NEW_SERVER_ADVICE}");

@@ -25,8 +25,8 @@ use crate::cli::{BuildOptions, Global, SecretSource};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
 use crate::output;
 
-const CANNOT_BUILD: &str = "the daemon cannot build images for this version of the CLI; upgrade \
-    the daemon, or use the CLI version that matches the daemon";
+const CANNOT_BUILD: &str = "cannot build images because the CLI and daemon versions don't match; \
+    upgrade the daemon, or install the matching CLI";
 
 /// Builds a Dockerfile.
 pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Result<()> {

@@ -31,8 +31,8 @@ pub(super) fn run(output: OutputFormat, command: &ContextCommand) -> anyhow::Res
 
             let user = removed.login.unwrap_or_default().user;
             let message = format!(
-                "removed the context {name}; `pontoon user rm {user}` on a manager revokes all \
-                 logins of its user"
+                "removed the context {name}. To also revoke all of this user's logins, run \
+                 `pontoon user rm {user}` on a manager"
             );
             output::print_result(output, &json!({ "name": name }), &message)
         }
@@ -44,7 +44,8 @@ pub(super) fn warn_if_overridden(current: &str) {
     if let Ok(Some(pinned)) = pinned_context(Path::new(".")) {
         if pinned != current {
             output::note(&format!(
-                "warning: commands in this project use its `x-context: {pinned}`"
+                "warning: this project sets `x-context: {pinned}`, which overrides the current \
+                 context"
             ));
         }
     } else if std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty()) {

@@ -127,8 +127,8 @@ async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::
     let name = client.namespace;
     ensure!(
         !is_dry_run,
-        "a dry run needs an existing namespace; deploy without --dry-run to create it, or run \
-         `kubectl create namespace {name}`"
+        "a dry run needs an existing namespace; create the namespace with `kubectl create \
+         namespace {name}`, or deploy without --dry-run"
     );
     let created = client.cluster.post(NAMESPACES, &json!({"metadata": {"name": name}})).await;
     created.with_context(|| format!("create the namespace {name}"))?;
@@ -236,8 +236,8 @@ async fn make_version(
     if image.is_some() && options.app.image.is_none() {
         ensure!(
             resolver::directory_stack(client.cluster, client.namespace).await?.is_none(),
-            "{} runs a prebuilt image, but this directory has a project; add `.` to deploy the \
-             project, or use --image",
+            "{} runs a prebuilt image, but this directory has a project. Add `.` to deploy the \
+             directory, or pass --image to keep using an image",
             client.name
         );
     }

@@ -33,7 +33,8 @@ pub(super) async fn run(global: &Global, mut options: DockerfileOptions) -> anyh
         OutputFormat::Table | OutputFormat::Wide => {
             Stdout.write_all(generated.dockerfile.as_bytes())?;
             output::note(
-                "save it with --write, which also adds an ignore file that excludes .env and .git",
+                "to save this Dockerfile, add --write. You also get an ignore file that keeps \
+                 .env and .git out of the image",
             );
             Ok(())
         }

@@ -30,8 +30,7 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
     {
         if options.new {
             bail!(
-                "--new cannot start the sidecar {} without the service it's attached to; run the \
-                 command without --new",
+                "{} is a sidecar, so it can't start on its own; run the command without --new",
                 options.pod
             );
         }

@@ -40,7 +40,10 @@ fn remote_access(options: &BackupSetup) -> anyhow::Result<GivenAccess> {
         let is_used = is_meant_for(target, name);
         output::note(&match is_used {
             true => format!("using ${name} from your local environment"),
-            false => format!("ignoring ${name} because you didn't specify a target that needs it"),
+            false => format!(
+                "ignoring ${name} because you didn't specify a backup target that \
+                uses this variable"
+            ),
         });
         is_used.then_some(value)
     })

@@ -33,7 +33,8 @@ pub(crate) fn summary(backups: &BackupSummary) -> String {
             let age = age(last);
             let incomplete = |volumes: &str| {
                 format!(
-                    "incomplete in {target}: the state is {age} old, but {volumes} not backed up"
+                    "incomplete in {target}: the cluster state was backed up {age} ago, but \
+                     {volumes} not backed up"
                 )
             };
             let state = match backups.unsaved {
@@ -48,7 +49,7 @@ pub(crate) fn summary(backups: &BackupSummary) -> String {
         }
         (false, _) if backups.is_rehearsal => (
             "off in this rehearsal".to_owned(),
-            "; to turn backups on, set up another target, or first end the drill with `pontoon \
+            "; to back up during the drill, set up another target. To end the drill, run `pontoon \
              backup rehearsal promote`",
         ),
         (false, _) => ("off".to_owned(), "; run `pontoon backup setup` to turn them on"),

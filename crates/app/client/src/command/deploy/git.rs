@@ -24,8 +24,8 @@ use crate::command::stack::client::{StackClient, new_request};
 use crate::command::stack::plan::{Deployer, accept};
 use crate::output;
 
-const NEEDS_EDIT: &str = "Git credentials are stored in a Secret; if you don't have permission to \
-    create Secrets, ask a user with the edit role";
+const NEEDS_EDIT: &str = "saving Git credentials requires permission to create Secrets; if you \
+    don't have it, ask a user with the edit role to run this command";
 
 type SecretData = BTreeMap<String, ByteString>;
 
@@ -131,8 +131,8 @@ impl NextCommit<'_> {
         }
         let plan = self.plan(edit).await.unwrap_or_else(|why| {
             output::note(&format!(
-                "warning: could not check the commit in advance, so it will be checked when the \
-                 cluster deploys it: {why:#}"
+                "warning: could not check the commit now: {why:#}. The cluster will check the \
+                 commit during the deploy"
             ));
             None
         });

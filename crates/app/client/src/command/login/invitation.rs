@@ -78,8 +78,8 @@ impl<'l> Invitation<'l> {
         let origin = self.origin;
         let stream = self.connect(host_of(&self.url), Trust::Any).await.map_err(|error| {
             anyhow!(
-                "reach {origin}: {error}; if that port is closed, run `pontoon ui --host NAME` \
-                 on a manager to publish the dashboard on port 443"
+                "could not reach {origin}: {error}. If a firewall blocks that port, serve the \
+                 dashboard on port 443 by running `pontoon ui --host NAME` on a manager"
             )
         })?;
         let answer = self.ask(stream, Method::GET, String::new()).await;
@@ -88,8 +88,8 @@ impl<'l> Invitation<'l> {
         let LoginServer { ca, .. } = serde_json::from_value(answer).unwrap_or_default();
         ensure!(
             URL_SAFE_NO_PAD.encode(Sha256::digest(&ca)) == self.secret[RANDOM_LENGTH..],
-            "{origin} does not have the CA that this link expects, so it is a different cluster \
-             or the CA was rotated; ask for a new invitation"
+            "this link doesn't match the CA of {origin}; ask for a new invitation. Either the \
+             link is for a different cluster, or the CA was rotated"
         );
         Ok(ca)
     }
@@ -104,9 +104,9 @@ impl<'l> Invitation<'l> {
         let connected = self.connect(host_of(&self.url), Trust::system_and(&[])?).await;
         let stream = connected.map_err(|error| {
             anyhow!(
-                "verify {}: {error}; the link is still valid. Try again when `pontoon ingress \
-                 ls` shows a certificate for this host. If you use a private CA, set \
-                 $SSL_CERT_FILE to the CA's certificate file",
+                "could not verify {}: {error}. Your invitation link is still valid, so try again \
+                 when `pontoon ingress ls` shows a certificate for this host. If you use a \
+                 private CA, set $SSL_CERT_FILE to the CA certificate file",
                 self.origin
             )
         })?;

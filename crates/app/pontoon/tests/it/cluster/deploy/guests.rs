@@ -148,7 +148,7 @@ pub(super) fn a_deployer_names_nothing_outside_the_stack(cluster: &Cluster) {
     let mut faults = Vec::new();
     for Attempt { file, need } in of_others.iter().chain(&of_nodes) {
         let CommandOutput { ok, err, .. } = deploy("dev", file, "--detach");
-        let reason = format!("it needs the grants {};", grant::arguments([need]));
+        let reason = format!("the stack needs the grants {};", grant::arguments([need]));
         if ok || !err.contains(&reason) || !err.contains(ADVICE) {
             faults.push(format!("{file}should need {need}: {err}"));
         }

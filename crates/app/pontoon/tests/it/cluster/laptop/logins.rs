@@ -50,7 +50,7 @@ pub(super) fn an_invitation_works_through_the_page(laptop: &Laptop) {
     on_manager(laptop, "user add eve --role pontoon:deployer --namespace default");
     let login = format!("login {}", text(&on_manager(laptop, "ui --user eve")["url"]));
     let of_other_cluster = format!("{}00000000", &login[..login.len() - 8]);
-    assert_refused(laptop, "eve", &of_other_cluster, "does not have the CA");
+    assert_refused(laptop, "eve", &of_other_cluster, "doesn't match the CA");
     laptop.pontoon_as("eve", &login).expect_ok();
     assert_refused(laptop, "eve", &login, "used already");
 
