@@ -49,7 +49,7 @@ fn extended(
     };
     let extends = ComposeField::new(format!("services.{name}.{EXTENDS}"), extends);
     if chain == CHAIN_MAX {
-        return Err(extends.error("the services extend each other in a circle"));
+        return Err(extends.error("`extends` has a circular reference"));
     }
     let (base_name, base_file) = match extends.node.text() {
         Some(name) => (name.to_owned(), None),

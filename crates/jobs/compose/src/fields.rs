@@ -127,8 +127,8 @@ impl<'n> ComposeField<'n> {
         let (words, rest) =
             words(text).ok_or_else(|| self.error("has a quote that is not closed"))?;
         if !rest.is_empty() {
-            let why = "is left out because no shell runs the line (as in Docker Compose); \
-                       to use shell syntax, wrap the command in `sh -c '…'`";
+            let why = "is ignored, because the command doesn't run in a shell (as in Docker \
+                Compose); to use shell syntax, wrap the command in `sh -c '…'`";
             notices.push(self.message(format!("{:?} {why}", rest.trim_end())));
         }
         Ok(words)
@@ -153,7 +153,7 @@ impl<'n> ComposeField<'n> {
     pub(crate) fn pairs(&self) -> ComposeResult<BTreeMap<String, Option<String>>> {
         if matches!(self.node.value, YamlValue::List(_)) {
             let pairs = self.items()?.into_iter().map(|item| {
-                let why = "must be a text such as NAME=VALUE";
+                let why = "must be a string such as NAME=VALUE";
                 let (name, value) = pair(item.node.text().ok_or_else(|| item.error(why))?);
                 ComposeResult::Ok((name.to_owned(), value.map(str::to_owned)))
             });

@@ -14,8 +14,8 @@ use crate::listing::{DetailedListing, FileListing};
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
 
-pub(crate) const IS_ALONE: &str = "a pasted file has no other files to read from, and can't use \
-     your shell's environment variables";
+pub(crate) const IS_ALONE: &str = "a pasted Compose file can't read other files or your shell's \
+    environment variables";
 /// The largest file. A config has a megabyte at most.
 const FILE_BYTES_MAX: usize = 4 << 20;
 /// The path that means the standard input.

@@ -377,8 +377,8 @@ fn notices(spec: &Value) -> Vec<String> {
     }
     if texts(mounts, Some("Source")).iter().any(|source| source == DOCKER_SOCKET) {
         notices.push(format!(
-            "{DOCKER_SOCKET} connects to the old Swarm, not to this cluster, as long as Docker \
-             runs on the node"
+            "while Docker is running on the node, {DOCKER_SOCKET} connects to the old Swarm \
+             instead of this cluster"
         ));
     }
     notices

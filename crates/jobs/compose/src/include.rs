@@ -46,8 +46,7 @@ fn with_included(mut file: YamlNode, loader: &mut FileLoader<'_>) -> ComposeResu
         loader.included += project.files.len();
         if loader.included > FILES_MAX {
             let why = format!(
-                "more than {FILES_MAX} files are included, possibly because they include each \
-                 other in a circle"
+                "the project includes more than {FILES_MAX} files; check for a circular `include`"
             );
             return Err(item.error(why));
         }
@@ -235,7 +234,7 @@ secrets: {key: {environment: A}}
             ("[{env_file: proxy.env}]", "needs the field `path`"),
             ("[{path: proxy.yaml, name: x}]", "include[0].name: is unknown"),
             ("['https://example.com/compose.yaml']", "is not a path"),
-            ("[circle.yaml]", "in a circle"),
+            ("[circle.yaml]", "circular `include`"),
         ] {
             let error = combined(&format!("include: {include}")).unwrap_err().to_string();
             assert!(error.contains(message), "{include}: {error}");

@@ -230,8 +230,8 @@ fn is_app(
     if had_file && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err())
     {
         return Err(ComposeError::new(
-            "the last deployment had a Compose file, which is missing; pass it with --file, or \
-             run `pontoon dockerfile --write` to deploy a single service",
+            "the Compose file from the last deployment is missing; pass it with --file. To deploy \
+             a single service instead, run `pontoon dockerfile --write`",
         ));
     }
     Ok(true)
@@ -366,7 +366,10 @@ impl App {
                     "would be an empty volume; run `pontoon deploy` in the project to upload it";
                 return Err(ComposeError::new(format!("{} {why}", path.shown())));
             }
-            app.notices.push(format!("{} is a volume without the project's files", path.shown()));
+            app.notices.push(format!(
+                "{} is mounted as a volume, but the project's files were not uploaded to it",
+                path.shown()
+            ));
         }
         take_build_secrets(&mut app);
         app.use_builds(&version.builds)?;

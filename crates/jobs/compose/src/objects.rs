@@ -201,7 +201,7 @@ fn read_driver_options(
 /// What to say about a path that is relative to a file, which the nodes do not have.
 pub(crate) fn own_path(path: &str) -> String {
     format!(
-        "each node has a {path} of its own, so the contents may differ: copy the files to all \
-         nodes, or use a config or a volume"
+        "{path} is read from each node's own disk, so its contents may differ between nodes; copy \
+         the files to all nodes, or use a config or a volume"
     )
 }

@@ -99,7 +99,8 @@ pub(crate) fn order_sidecars(services: &mut [StackService]) -> ComposeResult<()>
         });
         for needed in service.host.clone().into_iter().chain(inside) {
             if needed.condition == DependencyCondition::Completed {
-                let why = "services that share a network keep running, so none of them completes";
+                let why = "can't wait for this service to complete, because services that share a \
+                    network keep running";
                 return Err(ComposeError::new(format!("{}: {why}", needed.place)));
             }
             compose
@@ -112,8 +113,12 @@ pub(crate) fn order_sidecars(services: &mut [StackService]) -> ComposeResult<()>
     while let Some((first, (place, _))) = waiting.first_key_value() {
         let mut all = waiting.iter();
         let next = all.find(|(_, (_, needed))| !needed.keys().any(|it| waiting.contains_key(it)));
-        let why =
-            || format!("{place}: {first} and the services in its network depend on each other");
+        let why = || {
+            format!(
+                "{place}: circular dependency: {first} and the services that share its network \
+                 depend on each other"
+            )
+        };
         let name = *next.ok_or_else(|| ComposeError::new(why()))?.0;
         waiting.remove(name);
     }

@@ -215,8 +215,8 @@ fn read_image(field: &ComposeField<'_>) -> ComposeResult<String> {
     if image.parse::<ImageReference>().is_ok() {
         return Ok(image);
     }
-    let why = "is not NAME[:TAG] with a name in lowercase; if the image name uses variables, \
-         check their values";
+    let why = "is not a valid image name (NAME[:TAG], with NAME in lowercase); if the image name \
+        uses variables, check their values";
     Err(field.error(format!("{image:?} {why}")))
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn separate(
         })?;
         if let Some(field) = field_of_host(sidecar) {
             return Err(error(format!(
-                "it runs in the tasks of {name} as a sidecar; move {field} to the service {name}"
+                "this service runs as a sidecar of {name}; move {field} to the service {name}"
             )));
         }
         found.dependencies.append(&mut sidecar.dependencies);

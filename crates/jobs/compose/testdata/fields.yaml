@@ -13,7 +13,7 @@
   container: {Command: [""]}
 - fields: {command: a && b}
   container: {Args: [a]}
-  notice: no shell runs the line
+  notice: the command doesn't run in a shell
 - fields: {command: []}
   notice: the image's command stays
 - fields: {tty: true, stdin_open: true, read_only: true, init: true, hostname: h, group_add: [5]}
@@ -42,7 +42,7 @@
   container: {Env: [PASSWORD=pa]}
   notice: "services.web.env_file: the variable word is not set"
 - fields: {environment: [{A: b}]}
-  error: "services.web.environment[0]: must be a text such as NAME=VALUE"
+  error: "services.web.environment[0]: must be a string such as NAME=VALUE"
 - fields: {labels: [a=b, c], deploy: {labels: {d: 1}}}
   container: {Labels: {a: b, c: "", com.docker.stack.namespace: p}}
   service: {Labels: {d: "1", com.docker.stack.namespace: p, com.docker.stack.image: "web:1"}}

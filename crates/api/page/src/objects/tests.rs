@@ -90,7 +90,7 @@ fn compose_gets_no_file_and_no_variable_of_the_manager() {
         (section("configs: {c: {<<: {file: FILE}}}"), "configs.c.file"),
     ] {
         let message = paste(&text.replace("FILE", file)).unwrap_err().message;
-        let is_named = message.contains(name) && message.contains("a pasted file has no other");
+        let is_named = message.contains(name) && message.contains("can't read other files");
         assert!(message.starts_with("compose.yaml:2: ") && is_named, "{text}: {message}");
     }
     let defaulted = paste(&service("environment: {A: '${PATH:-unset}'}")).unwrap();

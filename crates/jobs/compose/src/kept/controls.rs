@@ -57,7 +57,7 @@ fn check_scale(service: &StackService, replicas: u32) -> Result<u64, &'static st
     let has_data = scaled.mounts().any(|mount| !mount.read_only && !mount.source.is_empty());
     if has_data && service.spec.fits_one_node() && !scaled.fits_one_node() {
         return Err(
-            "its replicas would run on several nodes, and its data is stored on only one node",
+            "its data is stored on only one node, but the replicas would run on several nodes",
         );
     }
     Ok(declared)

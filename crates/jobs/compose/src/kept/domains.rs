@@ -31,7 +31,9 @@ pub(super) fn add(stack: &mut App, domains: &BTreeMap<String, DomainTarget>) -> 
             sidecar.and_then(|it| it.host.as_ref()).map_or(service, |host| &host.service).clone();
         let Some(target) = stack.services.iter_mut().find(|one| one.name == name) else {
             let names = Vec::from_iter(stack.services.iter().map(|it| it.name.as_str())).join(", ");
-            return Err(wrong(&format!("which the stack does not have: it has {names}")));
+            return Err(wrong(&format!(
+                "but the stack has no such service (available services: {names})"
+            )));
         };
 
         let added = target.spec.routes.add(&format!("{host}:{port}"));
@@ -68,7 +70,7 @@ mod tests {
         assert_eq!(sites("b.test", "web", 81).unwrap(), "a.test→web:80 b.test→web:81");
         assert_eq!(sites("a.test", "web", 80).unwrap(), "a.test→web:80");
         for (host, service, why) in [
-            ("b.test", "gone", "which the stack does not have"),
+            ("b.test", "gone", "the stack has no such service"),
             ("a.test", "db", "but the Compose file assigns it to web"),
             ("a.test", "web", "leads to the ports 80 and 81"),
         ] {

@@ -36,8 +36,8 @@ pub fn read_env_file(content: &[u8]) -> Result<BTreeMap<String, String>, Compose
     // Compose would silently shorten a password such as pa$sword. The name may be a part of it.
     if !file.unset.is_empty() {
         return Err(ComposeError::new(
-            "a value contains a $, but the variable after it is not defined in this file; for a \
-             literal $, put the value in single quotes",
+            "a value uses a variable that this file doesn't define; if you meant a literal $, put \
+             the value in single quotes",
         ));
     }
     Ok(file.variables)
@@ -130,7 +130,7 @@ pub(super) fn check_none_is_lost(stack: &App, earlier: &StackVersion) -> Compose
         lost.retain(|name| !earlier.variables.contains_key(name));
         if !lost.is_empty() {
             return Err(ComposeError::new(format!(
-                "{} is missing, and the last deployment read {} from it; add the file, or set \
+                "{} is missing, but it provided {} in the last deployment; add the file, or set \
                  those variables with --env",
                 file.display(),
                 lost.join(", ")

@@ -57,7 +57,7 @@ fn visible_secrets(version: &StackVersion, services: &[DesiredService]) -> Vec<S
         let text = json!(service.spec.to_docker()).to_string();
         for (name, _) in secrets.iter().filter(|(_, value)| text.contains(value.as_str())) {
             notices.push(format!(
-                "{}: users with the `view` role can read the value of {name}: variables are only \
+                "{}: users with the `view` role can read the value of {name}. Variables are only \
                  hidden in `environment`, commands, health checks, secrets and configs",
                 service.place
             ));

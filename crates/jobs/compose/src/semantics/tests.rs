@@ -113,6 +113,6 @@ fn a_pasted_file_cannot_turn_configuration_into_an_empty_volume() {
     assert!(paste("./conf:/a:ro").unwrap_err().to_string().contains("./conf would be an empty"));
     assert_eq!(
         paste("./data:/a").unwrap().notices,
-        ["./data is a volume without the project's files"]
+        ["./data is mounted as a volume, but the project's files were not uploaded to it"]
     );
 }

@@ -159,7 +159,7 @@ fn read_secrets(
             .objects
             .secrets
             .get(&name)
-            .ok_or_else(|| item.error("is not in the section `secrets`"))?;
+            .ok_or_else(|| item.error("is not declared in the top-level `secrets` section"))?;
         declared.problem.clone().map_or(Ok(()), Err)?;
         let data = declared.request.as_ref().map(|secret| secret.data.clone());
         secrets.insert(

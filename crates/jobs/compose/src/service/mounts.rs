@@ -228,7 +228,7 @@ fn bind_source(
     } else if path == DOCKER_SOCKET {
         context.notices.push(item.message(
             "this socket only exists on nodes started with --docker-symlink; mount \
-             /run/pontoon/docker.sock, which exists on every node",
+             /run/pontoon/docker.sock instead",
         ));
     }
     Ok(path)

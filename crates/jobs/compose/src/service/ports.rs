@@ -119,8 +119,8 @@ fn is_published(
         Err(_) if address.is_empty() => Ok(true),
         Ok(address) if address.is_unspecified() => Ok(true),
         Ok(address) if address.is_loopback() => {
-            let why = "is not published: it would be reachable from other machines; use `pontoon \
-                       port-forward`";
+            let why = "is not published, because that would expose a localhost port to other \
+                machines; connect with `pontoon port-forward` instead";
             context.notices.push(item.message(why));
             Ok(false)
         }

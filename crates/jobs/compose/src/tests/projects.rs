@@ -217,7 +217,7 @@ fn refusals_name_file_line_and_field() {
         loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", &text), ("/empty", "")])
     };
     for (end, expected) in [
-        ("user: me\n  b:\n    image: tools:$TAG", "8: services.b.image: \"tools:\" is not NAME"),
+        ("user: me\n  b:\n    image: tools:$TAG", "8: services.b.image: \"tools:\" is not a valid"),
         ("user: me\n  b:\n    user: me", "7: services.b: needs the field `image`"),
         ("user: ${WHO:?who}", "6: services.web.user: the variable WHO is not set"),
         (
