@@ -78,8 +78,8 @@ fn check(
     let (name, driver) = (&mount.source, mount.storage_class().unwrap_or_default());
     if access.objects.store().protocol() < STORAGE_PROTOCOL {
         return Err(DockerError::unsupported(format!(
-            "the volume driver {driver:?} is available one hour after all managers are upgraded \
-             to a version that supports StorageClasses as drivers"
+            "the volume driver {driver:?} is not available yet; upgrade all managers to a version \
+             that supports StorageClasses as drivers, then wait one hour"
         )));
     }
 

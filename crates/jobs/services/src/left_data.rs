@@ -190,8 +190,9 @@ impl Change<'_> {
             };
 
             let text = format!(
-                "would start without its data at {path}, which stays in the volume {name}; keep \
-                 that mount, or first mount the new volume at another path, and copy the files"
+                "would start without its data at {path}. The data stays in the volume {name}. To \
+                 switch volumes, first mount the new volume at another path, and copy the files \
+                 into it"
             );
             (!is_meant).then_some((name, text))
         };
@@ -226,8 +227,8 @@ impl Change<'_> {
                 tasks.iter().filter_map(|task| task.node_name().map(str::to_owned)).collect();
             let volume = volume_at(self.new, container, &path);
             let text = format!(
-                "would start without its data at {path}, which stays in {source}; first mount a \
-                 volume at another path, and copy the files"
+                "would start without its data at {path}. The data stays in {source}; first mount a \
+                 volume at another path, and copy the files into it"
             );
             volume.is_none_or(|new| !self.is_prepared(&new, &nodes)).then(|| (source.clone(), text))
         };

@@ -417,8 +417,9 @@ impl Run<'_> {
         report(StackEvent::Done(format!("rolling back to deployment {number}")));
         if self.status.borrow().copies.as_ref().is_some_and(|copies| !copies.is_empty()) {
             report(StackEvent::Notice(format!(
-                "changes that pre-deploy commands made to volumes were kept; to undo them and all \
-                 later writes, run `pontoon rollback {} --to {number} --restore-data`",
+                "this rollback keeps what the pre-deploy commands wrote to volumes. To roll back \
+                 the data too, run `pontoon rollback {} --to {number} --restore-data`, which also \
+                 discards all later writes",
                 self.keeper.name.argument()
             )));
         }

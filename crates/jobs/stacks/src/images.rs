@@ -102,8 +102,8 @@ pub(crate) async fn pin(
         && desired.services.iter().any(|service| has_traefik_labels(&service.spec))
         && !INGRESS_TRAEFIK_LABELS.is_on(host.view.read().setting_annotations())
     {
-        let advice = "to serve the routes in Traefik's labels without your own Traefik, run \
-                      `pontoon settings set ingress-traefik-labels=true`";
+        let advice = "this stack has Traefik labels; to have the built-in proxy serve their \
+            routes, run `pontoon settings set ingress-traefik-labels=true`";
         report(StackEvent::Notice(advice.to_owned()));
     }
     let notices = volumes::complete(desired, &configs, is_way_back, &host.view.read())?;
@@ -159,8 +159,8 @@ async fn read_configs(
             Some(config) => drop(configs.insert(name, config)),
             None if !names.contains(&name) => {}
             None => report(StackEvent::Notice(format!(
-                "cannot read the image {name}, so pulling it may fail. If the image declares a \
-                 VOLUME path that has no volume yet, that path will start empty"
+                "cannot read the image {name}, so pulling it may fail. Any VOLUME path in the \
+                 image will start empty unless it already has a volume"
             ))),
         }
     }

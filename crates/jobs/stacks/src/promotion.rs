@@ -22,8 +22,8 @@ pub enum PromotionError {
     #[error("the build settings of {0} weren't recorded; deploy the source stack again first")]
     UnknownBuild(String),
     #[error(
-        "the image of {service} was built with other values for {names}; use `pontoon deploy` to \
-         build with the right values, or have your app read them at run time"
+        "the image of {service} was built with different values for {names}; rebuild it with \
+         `pontoon deploy`, or have your app read those values at run time"
     )]
     DifferentValues { service: String, names: String },
     #[error("{0}")]

@@ -41,14 +41,14 @@ pub async fn off_runtime<T: Send + 'static>(
 #[derive(Debug, thiserror::Error)]
 pub enum NeedsSwarm {
     #[error(
-        "Compose semantics are available once all nodes are upgraded, and one hour after the last \
-         manager upgrade"
+        "Compose semantics are not available yet; upgrade all nodes, and wait one hour after the \
+         last manager upgrade"
     )]
     Upgrade,
     /// They may be writing to the paths that would be copied to volumes.
     #[error(
-        "this deploy adopts running Swarm services, which can't switch to Compose semantics; \
-         remove those services first"
+        "the stack has running Swarm services, which can't switch to Compose semantics; remove \
+         those services first"
     )]
     RunningServices,
 }

@@ -47,7 +47,7 @@ fn claim_of(
     match &claims_of(&volume, namespace, &cache)[..] {
         [name] => Ok(Some(ClaimName { namespace: namespace.to_owned(), name: name.clone() })),
         _ => Err(format!(
-            "the volume {} is either on several nodes or not on any node; see `pontoon volume ls`",
+            "the volume {} must be on exactly one node; check where it is with `pontoon volume ls`",
             volume.name()
         )),
     }

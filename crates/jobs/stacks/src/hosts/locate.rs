@@ -332,8 +332,8 @@ impl Locator<'_> {
         let silent = nodes.iter().find(|node| !self.facts.contains_key(*node));
         match silent.filter(|_| !has_writer && !exists) {
             Some(node) => Err(format!(
-                "node {node} doesn't respond, and the data in {path} may be on it; wait for the \
-                 node to come back, or create the directory on another node"
+                "node {node} is not responding, and may have the data in {path}; wait for the node \
+                 to come back, or create the directory on another node"
             )),
             None => Ok(()),
         }
@@ -366,8 +366,8 @@ impl Locator<'_> {
             .iter()
             .find(|path| !self.nodes_with(path, |it| it.has_data).is_disjoint(&others))?;
         Some(format!(
-            "{service} uses {path} on node {}, but {} also has files there; choose the node with \
-             `deploy.placement`",
+            "{service} uses {path} on node {}, but that path also has files on {}; choose which \
+             node to use with `deploy.placement`",
             list(&pin.nodes),
             list(&others)
         ))

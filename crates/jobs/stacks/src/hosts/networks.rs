@@ -128,14 +128,14 @@ fn check_addresses(
 impl SharedNetwork {
     pub(super) fn notice(&self) -> String {
         let text = format!(
-            "the network {} is a bridge network, which only works on one node, so stacks use a \
+            "the network {} is a bridge network, which only works on one node. Stacks use a \
              separate overlay network with the same name",
             self.name
         );
         match self.cut_off.is_empty() {
             true => text,
             false => format!(
-                "{text}; {} cannot reach those stacks until you deploy it as a stack, too",
+                "{text}; to let {} reach those stacks, deploy it as a stack too",
                 list(&self.cut_off)
             ),
         }

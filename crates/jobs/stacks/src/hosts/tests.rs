@@ -100,7 +100,7 @@ fn no_directory_is_created_while_a_silent_node_may_have_it() {
 #[test]
 fn files_on_two_nodes_cause_a_warning() {
     let found = locate(PATH, [Files, Files], &Pins::new()).unwrap();
-    assert!(found.warnings[0].contains("b also has files there"), "{:?}", found.warnings);
+    assert!(found.warnings[0].contains("also has files on b"), "{:?}", found.warnings);
 }
 
 #[test]

@@ -324,7 +324,7 @@ impl Neighbours<'_> {
                 .to_owned(),
         };
         let message = format!(
-            "port {name} serves the sites of other applications, which would go down; {advice}"
+            "publishing port {name} would take down the sites of other applications; {advice}"
         );
         // Only its owner knows whether visitors of those sites come to the nodes of these tasks.
         Some(Harm { id, message, is_conflict: !is_of_host(port) })

@@ -94,13 +94,13 @@ pub(super) fn takeover(transition: &Transition<'_>, domains: &[PlannedChange]) -
         )
     } else if old.app.is_some() && new.app.is_none() {
         format!(
-            "the Compose file would replace the options that {stack} was deployed with, and take \
-             down {site}; add that site to `x-ports` in the Compose file, or use --dockerfile"
+            "switching {stack} from command-line options to the Compose file would take down \
+             {site}; add that site to `x-ports` in the Compose file, or use --dockerfile"
         )
     } else if old.origin.is_none() && new.origin.is_some() {
         format!(
-            "this would take down {site}, and the stack {stack} may belong to a different \
-             project; if it does, choose another --name"
+            "this would take down {site}; if the stack {stack} belongs to a different project, \
+             choose another --name"
         )
     } else {
         return None;

@@ -48,8 +48,8 @@ pub(super) fn find(
                 format!("{} is external, or not on a node's disk", original.name())
             }
             (None, Some(other)) => format!(
-                "it may be {} under another name and path; keep either the volume name or the \
-                 mount path the same as in the parent stack",
+                "it may be the parent stack's volume {}, but its name and mount path both differ; \
+                 use the same name or the same mount path",
                 other.name()
             ),
             _ => continue,

@@ -187,8 +187,8 @@ impl RunningService<'_> {
             |uid: String| self.cache.related::<Pod>(&Relation::MemberOf(uid)).any(is_foreign);
 
         let networks = self.spec.networks.iter();
-        let why = "shares a network with containers outside the stack, and their connections \
-             can't wake the stack";
+        let why = "shares a network with containers outside the stack, which can't wake the stack \
+            by connecting to it";
         networks
             .filter_map(|network| id::to_uid(&network.target))
             .any(is_shared)

@@ -134,9 +134,9 @@ pub(crate) fn describe(
             ));
         } else {
             conflicts.push(format!(
-                "the cluster already has a volume {volume}, but the containers have different \
-                 data in {}. To use the containers' data, remove the cluster's volume. To use the \
-                 cluster's volume, stop the containers",
+                "the cluster already has a volume {volume}, but the containers have different data \
+                 in {}; remove the volume to use the containers' data, or stop the containers to \
+                 use the volume",
                 path.source
             ));
         }
@@ -205,7 +205,7 @@ fn left_out(desired: &DesiredStack, takeover: &Takeover) -> Vec<PlannedChange> {
                 PlannedAction::Keep,
                 PlannedKind::Volume,
                 &name,
-                "not copied: the stack has no volume there",
+                "not copied: the stack mounts no volume at this path",
             ));
         }
     }

@@ -118,9 +118,8 @@ pub(crate) fn plan(
             new.preview.iter().any(|it| !it.is_of_branch && it.password.is_empty());
         if is_open_preview && running.is_none() && path.is_written && record.bytes > 0 {
             let message = format!(
-                "this preview has no password, and would get your files in {name}, which could \
-                 expose production data. If the files are only configuration, mount them with \
-                 `:ro`"
+                "this preview has no password, so uploading your files in {name} could expose \
+                 production data. If the files are only configuration, mount them with `:ro`"
             );
             harms.push(Harm::new(format!("preview-data={}", path.mount.source), message));
         }
@@ -133,9 +132,9 @@ pub(crate) fn plan(
         let earlier = old.and_then(|old| old.project_volumes.get(&path.key));
         if earlier.is_none_or(|earlier| earlier.declined != record.declined) {
             let message = format!(
-                "your changes in {name} are skipped, because they would overwrite or mix with what \
-                 the service wrote ({conflicts}); to use yours instead, run `pontoon deploy \
-                 --overwrite PATH` in a checkout of the project"
+                "your changes in {name} are skipped, because they conflict with files that the \
+                 service wrote ({conflicts}); to use your files instead, run `pontoon deploy \
+                 --overwrite PATH` in the project directory"
             );
             harms.push(Harm::new(format!("upload={}", path.mount.source), message));
         }

@@ -43,8 +43,8 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
 
     let harm = |(name, owner)| {
         let message = format!(
-            "this stack would write into the volume {name} of the stack {owner}; remove or change \
-             the volume's `name`, or share it with `external: true`"
+            "this stack would write into the volume {name} of the stack {owner}; give your volume \
+             a different `name`, or set `external: true` to share the volume"
         );
         Harm::new(format!("shared-volume={name}"), message)
     };

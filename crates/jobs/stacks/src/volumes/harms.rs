@@ -106,7 +106,7 @@ fn out_of_reach(
         let (name, user, place) = (volume.name(), &service.name, on_nodes(&away));
         let text = format!(
             "the placement constraints of {user} would start it on a node without its volume \
-             {name}, which is {place}; {}",
+             {name}. The volume is {place}; {}",
             advice_to_move(&name, old, spec, cache)
         );
         (is_left && !settled.contains_key(&volume.id())).then_some((name, text))
@@ -246,8 +246,8 @@ impl Comparison<'_> {
                     false => "would start without its data",
                 };
                 let text = format!(
-                    "{user} {change} at {path}; anything that was written to ./{key} stays in the \
-                     volume {}. To use that data again, restore the previous mounts",
+                    "{user} {change} at {path}. Data written to ./{key} stays in the volume {}; to \
+                     keep using that data, restore the previous mounts",
                     place.trim()
                 );
                 return Some((name, text));
@@ -262,8 +262,8 @@ impl Comparison<'_> {
                 },
             };
             let text = format!(
-                "{user} would start without its data at {path}, which stays in the volume {}; to \
-                 keep using it, {advice}",
+                "{user} would start without its data at {path}. The data stays in the volume {}; \
+                 to keep using it, {advice}",
                 place.trim()
             );
             Some((name, text))
@@ -285,8 +285,8 @@ impl Comparison<'_> {
 
             let is_empty = volume.is_empty(&self.desired.name.namespace, self.cache);
             let text = format!(
-                "{user} would start with the empty volume {name} at {path}, while its data stays \
-                 in {source}; first mount the volume at another path, and copy the files"
+                "{user} would start with the empty volume {name} at {path}. The data stays in \
+                 {source}; first mount the volume at another path, and copy the files into it"
             );
             is_empty.then_some((name, text))
         };

@@ -33,9 +33,9 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
             let (name, user, place) = (volume.name(), &service.name, on_nodes(&nodes));
             let message = if nodes.len() > 1 && (1..before).contains(&tasks(spec)) {
                 format!(
-                    "the volume {name} has different files {place}, and with fewer replicas \
-                     {user} may lose some of those files; first export each node's files with \
-                     `pontoon volume export {name}@NODE`, and merge them"
+                    "the volume {name} has different files {place}, so scaling down {user} may \
+                     lose files; first export each node's files with `pontoon volume export \
+                     {name}@NODE`, and merge them"
                 )
             } else if nodes.len() == 1
                 && was_together
@@ -48,8 +48,8 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
                     "don't spread them"
                 };
                 format!(
-                    "the replicas of {user} on other nodes would get an empty volume {name}, \
-                     while its data is {place}; to share the volume, {advice}"
+                    "the volume {name} is {place}, so replicas of {user} on other nodes would get \
+                     an empty volume; to share the volume, {advice}"
                 )
             } else {
                 continue;

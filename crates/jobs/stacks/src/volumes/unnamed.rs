@@ -78,9 +78,9 @@ impl Naming<'_> {
             {
                 if !self.can_keep(&spec, &kept) {
                     notices.push(format!(
-                        "each replica of {name} starts with a new volume at {path}: outside the \
-                         namespace {NAMESPACE_DEFAULT}, anonymous volumes are only kept for \
-                         single-replica services"
+                        "each replica of {name} starts with a new volume at {path}. Services with \
+                         several replicas only keep anonymous volumes in the namespace \
+                         {NAMESPACE_DEFAULT}"
                     ));
                     continue;
                 }
@@ -91,8 +91,8 @@ impl Naming<'_> {
                 }
                 if self.has_step && position == 0 {
                     notices.push(format!(
-                        "the pre-deploy command for {name} can't see the files in {path}: it only \
-                         mounts volumes from the Compose file or --volume"
+                        "the pre-deploy command for {name} can't see the files in {path}; if it \
+                         needs them, declare the volume in the Compose file or with --volume"
                     ));
                 }
                 if let Some(container) = spec.containers_mut().nth(position) {
@@ -131,8 +131,8 @@ impl Naming<'_> {
             if of_image.insert(path.clone()) && config.is_some() {
                 let advice = opt_out(&path);
                 notices.push(format!(
-                    "{name} keeps {path}, although the image no longer declares it as a VOLUME; \
-                     {advice}"
+                    "{name} still has a volume at {path}, although the image no longer declares \
+                     that path as a VOLUME; {advice}"
                 ));
             }
         }

@@ -31,8 +31,8 @@ pub(super) fn check(
                 }
                 _ => {
                     return Err(format!(
-                        "{loss} would be erased; to move it to a persistent volume, first run \
-                         `pontoon stack redeploy {}` without this change",
+                        "{loss} would be erased; first run `pontoon stack redeploy {}` without \
+                         this change, to move the data to a persistent volume",
                         desired.name.argument()
                     ));
                 }

@@ -97,7 +97,7 @@ async fn a_file_that_is_missing_by_mistake_is_not_replaced() {
         (("Dockerfile.prod", ""), StackVersion::default(), "select Dockerfile.prod"),
         (SERVER, built_by(KEPT), "the last build used it"),
         (SERVER, built_by(""), "the last build used it"),
-        (SERVER, StackVersion { files, ..built_by("node 24") }, "had a Compose file"),
+        (SERVER, StackVersion { files, ..built_by("node 24") }, "Compose file from the last"),
     ] {
         let error = order(&[SERVER, file], &earlier).await.err().unwrap();
         assert!(error.contains(reason), "{error}");

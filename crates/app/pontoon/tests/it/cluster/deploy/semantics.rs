@@ -103,7 +103,7 @@ pub(super) fn a_swarm_stack_keeps_its_semantics_until_it_opts_in(cluster: &Clust
     let write = || exec(cluster, "older_app", "touch /conf/app.ini || printf read-only");
 
     let deploy = |option| cluster.world.pontoon("a", &["deploy", &directory, "--yes", option]);
-    assert_refused(deploy("--compose-semantics"), &["adopts running Swarm services"]);
+    assert_refused(deploy("--compose-semantics"), &["has running Swarm services"]);
     for _ in 0..2 {
         deploy("--no-cache").expect_ok();
         assert_eq!(write(), "read-only");
