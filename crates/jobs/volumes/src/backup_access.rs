@@ -64,7 +64,8 @@ pub async fn read_repository(objects: &Objects) -> Result<Repository, RpcError> 
     let found = objects.get_as::<Secret>(Some(NAMESPACE_SYSTEM), BACKUP_SETTINGS_NAME).await;
     let secret = found.map_err(|status: Status| match status.is_not_found() {
         true => RpcError::not_found(format!(
-            "the cluster has no Secret {NAMESPACE_SYSTEM}/{BACKUP_SETTINGS_NAME} with a target for backups; run `pontoon backup setup TARGET`"
+            "backups are not set up (the Secret {NAMESPACE_SYSTEM}/{BACKUP_SETTINGS_NAME} is \
+             missing); run `pontoon backup setup TARGET`"
         )),
         false => RpcError::from(status),
     })?;

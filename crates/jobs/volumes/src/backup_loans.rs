@@ -70,8 +70,8 @@ impl VolumeCoordinator {
         }
         let (_, Some(name)) = split_snapshot_id(snapshot) else {
             return Err(RpcError::conflict(format!(
-                "the snapshot {snapshot:.8} is in the same repository as the cluster state, which \
-                 nodes are not allowed to read; restore the snapshot with restic"
+                "nodes are not allowed to read the snapshot {snapshot:.8}, because its repository \
+                 also holds the cluster state; restore the snapshot with restic"
             )));
         };
 

@@ -247,7 +247,7 @@ fn place(volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Result<(String, Place)
 
     let spec = volume.spec.as_ref().ok_or("it has no source")?;
     if spec.volume_mode.as_deref() == Some("Block") {
-        return Err("it is a block device, and backups hold files");
+        return Err("it is a block device, and only files can be backed up");
     }
     let local = spec.local.as_ref().map(|local| &local.path);
     let directory = local.or(spec.host_path.as_ref().map(|host| &host.path));

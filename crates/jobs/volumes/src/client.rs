@@ -46,7 +46,7 @@ impl VolumeCoordinator {
         let call =
             async { read_json(self.send(node, request, full(body)).await?.into_body()).await };
         tokio::time::timeout(RESPONSE_TIMEOUT, call).await.unwrap_or_else(|_| {
-            Err(RpcError::unavailable(format!("node {node} does not answer in time")))
+            Err(RpcError::unavailable(format!("timed out waiting for node {node}")))
         })
     }
 

@@ -187,8 +187,8 @@ impl VolumeCoordinator {
             return Ok(());
         }
         Err(RpcError::conflict(
-            "volumes are served once all managers have run a version that supports them for an \
-             hour; upgrade any older managers, wait an hour, and try again",
+            "volume commands are not available yet; upgrade any older managers, wait an hour, and \
+             try again",
         ))
     }
 
@@ -220,8 +220,8 @@ impl VolumeCoordinator {
             let found = found?;
             let (node, data) = location(&found).ok_or_else(|| {
                 RpcError::conflict(format!(
-                    "the volume {volume} of {claim} was not created by the provisioner \
-                     pontoon.io/local, so its data is not on the nodes"
+                    "the volume {volume} of {claim} is not stored on the nodes, because it doesn't \
+                     use the provisioner pontoon.io/local"
                 ))
             })?;
             Ok(ClaimedVolume { claim: claim.clone(), data, node: node.to_owned() })
@@ -331,7 +331,8 @@ impl VolumeCoordinator {
             }
         }
         Err(RpcError::conflict(format!(
-            "{} changes faster than it can be copied while its pods are paused for {seconds} s; allow a longer pause",
+            "{} is changing too fast to be copied during a pause of {seconds} s; allow a longer \
+             pause",
             first.claim
         )))
     }

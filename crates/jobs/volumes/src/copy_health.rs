@@ -139,7 +139,7 @@ impl Known {
             Err(problem) => return Some(format!("{ANNOTATION_COPIES}: {problem}")),
         };
         let Some(node) = node else {
-            return Some("only volumes that are kept on a node can be copied".to_owned());
+            return Some("only volumes stored on a node's disk can be copied".to_owned());
         };
         if self.newest.is_some_and(|newest| now.duration_since(newest) < every) {
             return None;

@@ -243,8 +243,8 @@ impl VolumeCoordinator {
         let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_ref());
         if has_files && owner.is_none() {
             Err(RpcError::conflict(format!(
-                "an interrupted command has left the data in a PersistentVolume without a claim; \
-                 run `kubectl delete pv {}`, which keeps the data, and try again",
+                "an interrupted command left behind a PersistentVolume without a claim; run \
+                 `kubectl delete pv {}`, and try again. This won't delete your data",
                 taken.volume
             )))
         } else if has_files {

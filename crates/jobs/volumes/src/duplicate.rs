@@ -113,8 +113,8 @@ impl VolumeCoordinator {
             if Instant::now() > deadline {
                 let size = format_size(requested_size(&claim).unsigned_abs());
                 return Err(RpcError::conflict(format!(
-                    "node {node} has not created a volume of {size} for {name}; see `pontoon \
-                     problems`"
+                    "timed out waiting for node {node} to create a {size} volume for {name}; see \
+                     `pontoon problems`"
                 )));
             }
             tokio::time::sleep(BINDING_INTERVAL).await;

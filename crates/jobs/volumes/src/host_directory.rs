@@ -49,7 +49,7 @@ pub(crate) fn configures_host(path: &str) -> bool {
 pub fn check_name(text: &str) -> Result<(), &'static str> {
     let path = Path::new(text);
     if !path.is_absolute() || path.components().any(|part| part == Component::ParentDir) {
-        Err("is not an absolute path without `..`")
+        Err("must be an absolute path, and can't contain `..`")
     } else if path.parent().is_none() || is_system_path(path) {
         Err("belongs to the system")
     } else if text.contains([',', '@']) || text.contains("{{") || text.contains(char::is_control) {
@@ -81,7 +81,10 @@ impl HostDirectory {
         let (found, data_dir) = (resolve(Path::new(&self.path))?, resolve(data_dir)?);
 
         if found != Path::new(&self.path) && found != Path::new(&self.resolved) {
-            return Err(refuse(&format!("now leads to {} by a symbolic link", found.display())));
+            return Err(refuse(&format!(
+                "now points to {} through a symbolic link",
+                found.display()
+            )));
         }
         check_name(&found.to_string_lossy()).map_err(refuse)?;
         if found.starts_with(&data_dir) || data_dir.starts_with(&found) {

@@ -257,7 +257,8 @@ impl LocalVolumes {
             Box::new(source)
         } else {
             let peers = self.peers.clone();
-            let peers = peers.ok_or_else(|| io::Error::other("this node is in no cluster"))?;
+            let peers =
+                peers.ok_or_else(|| io::Error::other("this node is not part of a cluster"))?;
             let (node, ticket) = (request.source.clone(), request.ticket.clone());
             Box::new(RemoteSource { peers, node, ticket, runtime })
         };

@@ -215,7 +215,7 @@ impl VolumeCoordinator {
     /// Older versions cannot read the description of such a copy.
     pub(crate) fn why_no_copy(&self, node: &str) -> Option<String> {
         if self.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
-            return Some("not all managers have run this version for an hour".to_owned());
+            return Some("all managers must first run this version for an hour".to_owned());
         }
         if !self.live_nodes().iter().any(|live| live == node) {
             return Some(format!("its node {node} does not respond"));

@@ -82,12 +82,15 @@ impl VolumeCoordinator {
             running.map(|pod| user_name(pod)).chain(VolumeUse::of(record).containers);
         let why = if let Some(container) = containers.next().filter(|_| is_alive) {
             format!(
-                "the container {container} uses the volume, and cannot be moved off node {}; \
+                "the volume is in use by the container {container}, which can't leave node {}; \
                  remove the container first, or run it as a service",
                 volume.node
             )
         } else if record_on(&cache, target, name).is_some() {
-            format!("{target} has a volume of this name; run `pontoon volume rm {name}@{target}`")
+            format!(
+                "{target} already has a volume with this name; remove it with `pontoon volume rm \
+                 {name}@{target}`"
+            )
         } else if !records_volumes(&cache, target) {
             format!("{target} has not reported its volumes; if its version is older, upgrade it")
         } else {

@@ -144,8 +144,8 @@ impl VolumeCoordinator {
         let others: Vec<String> = others.into_iter().map(shown).collect();
         if !others.is_empty() {
             described.warning = Some(format!(
-                "its pods also use {}. Each volume is exported at a different time, so stop the \
-                 pods first if the archives must be consistent",
+                "the pods that use this volume also use {}; to get archives from the same point in \
+                 time, stop the pods before you export the volumes",
                 others.join(", ")
             ));
         }
@@ -201,7 +201,7 @@ impl VolumeCoordinator {
         let node = match node.map(str::to_owned).or(own).or_else(beside) {
             Some(node) => node,
             None => self.node_with_most_space(&volume).await.ok_or_else(|| {
-                RpcError::unavailable("no other node answers; see `pontoon node ls`")
+                RpcError::unavailable("no other node is responding; see `pontoon node ls`")
             })?,
         };
         self.check_target(&volume, &node)?;

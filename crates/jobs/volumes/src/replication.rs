@@ -149,9 +149,9 @@ impl VolumeCoordinator {
             format!("{name} is replicated already")
         } else if is_record(found) {
             format!(
-                "{name} uses Docker's `local` driver, so it has no fixed size and can't be \
-                 replicated. To convert the volume, export it with `pontoon volume export`, set \
-                 `driver: replicated` in the Compose file, and load the archive with `pontoon \
+                "{name} can't be replicated, because volumes with Docker's `local` driver have no \
+                 fixed size. To convert it, first save the data with `pontoon volume export`. Then \
+                 set `driver: replicated` in the Compose file, and load the data with `pontoon \
                  volume restore`"
             )
         } else if capacity(found) > BYTES_MAX {
@@ -220,7 +220,8 @@ impl VolumeCoordinator {
                 Some(mirror) if mirror == target => {}
                 Some(mirror) => {
                     let why = format!(
-                        "a replicated volume moves only to its other copy, on node {mirror}"
+                        "this replicated volume can only move to node {mirror}, which has its \
+                         other copy"
                     );
                     return Err(conflict(volume, &why));
                 }
@@ -284,8 +285,9 @@ impl VolumeCoordinator {
         let order = |value: &mut Value| {
             let replication =
                 Replication::of_value(value).filter(|it| it.current_mirror().is_some());
-            let mut replication = replication
-                .ok_or_else(|| conflict(&volume, "it does not have two current copies"))?;
+            let mut replication = replication.ok_or_else(|| {
+                conflict(&volume, "it doesn't have two up-to-date copies to compare")
+            })?;
             replication.verify_round += 1;
             replication.write_to(value);
             Ok(())

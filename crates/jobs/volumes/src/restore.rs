@@ -102,7 +102,9 @@ impl VolumeCoordinator {
             return Ok(volume.node.clone());
         }
         let other = self.node_with_most_space(volume).await;
-        other.ok_or_else(|| RpcError::unavailable("no other node answers; see `pontoon node ls`"))
+        other.ok_or_else(|| {
+            RpcError::unavailable("no other node is responding; see `pontoon node ls`")
+        })
     }
 
     /// The result for a claim that was restored with its set, after their node was declared off.
@@ -134,27 +136,28 @@ impl VolumeCoordinator {
         let silent = self.live_nodes().into_iter().find(|node| !stored.contains_key(node));
         if let Some(node) = silent.filter(|_| name.is_none()) {
             return Err(RpcError::unavailable(format!(
-                "node {node} does not answer, and may have a newer copy; try again, or pick a \
-                 copy from `pontoon volume ls --copies` and pass it with --copy"
+                "node {node} is not responding, and may have a newer copy; try again, or choose a \
+                 copy with --copy (see `pontoon volume ls --copies`)"
             )));
         }
         newest_copy(&stored, claim, name, only).ok_or_else(|| {
             let which = name.map_or_else(String::new, |name| format!(" {name:?}"));
             if newest_copy(&stored, claim, name, true).is_some() {
                 return RpcError::conflict(format!(
-                    "the copy{which} of {claim} doesn't include all the volumes that are restored \
-                     together with it; add --only to restore just this volume"
+                    "the copy{which} of {claim} is missing other volumes that would be restored \
+                     with it; add --only to restore just this volume"
                 ));
             }
             if let Some(former) = newest_former(&stored, claim).filter(|_| name.is_none()) {
                 return RpcError::conflict(format!(
-                    "the only copies of {claim} hold old data that a move or restore has \
-                     replaced; --copy {} restores the newest of these copies",
+                    "{claim} only has copies from before it was moved or restored; to restore the \
+                     newest one, use --copy {}",
                     former.name
                 ));
             }
             RpcError::not_found(format!(
-                "copy{which} of {claim} not found on the nodes that answer; see `pontoon volume ls --copies`, or restore a backup with --backup"
+                "copy{which} of {claim} not found on any reachable node; see `pontoon volume ls \
+                 --copies`, or restore a backup with --backup"
             ))
         })
     }
@@ -252,13 +255,14 @@ impl VolumeCoordinator {
         let left: Vec<String> = left.into_iter().collect();
         let warnings = [
             passed_over.map(|former| {
-                format!("there is a newer copy, kept when a move or restore replaced the volume's \
-                     data; to restore that copy, use --copy {}", former.name)
+                format!("a newer copy was saved during an earlier move or restore; to restore that \
+                    copy, use --copy {}", former.name)
             }),
             why_pods_avoid(&cache, target, &claim.namespace, &claim.name)
                 .map(|why| format!("the pods cannot start on node {target} yet: {why}")),
             (!left.is_empty()).then(|| {
-                format!("the pods also use {}, with data of another point in time", left.join(", "))
+                format!("the pods also use {}, which this command did not restore, so the volumes \
+                    may be out of sync", left.join(", "))
             }),
             is_tainted.then(|| {
                 format!(

@@ -152,7 +152,8 @@ impl VolumeCoordinator {
             candidates.retain(|candidate| candidate.tags.is_dump);
             (snapshot, volume) = choose(&candidates, claim, &shown, moment).map_err(|_| {
                 RpcError::not_found(format!(
-                    "{shown} has no dump{}; `pontoon volume restore --backup` restores its files",
+                    "{shown} has no database dump{}; to restore its files instead, run `pontoon \
+                     volume restore --backup`",
                     moment.condition()
                 ))
             })?;

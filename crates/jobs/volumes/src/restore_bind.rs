@@ -263,7 +263,7 @@ impl VolumeCoordinator {
         match found.users.iter().find(|(uid, _)| !is_stopped(uid)) {
             None => Ok(pods),
             Some((_, name)) => Err(RpcError::conflict(format!(
-                "{name} uses {} on node {node}; stop it first, and start it again afterwards",
+                "{name} is using {} on node {node}; stop {name} until the restore is done",
                 directory.path
             ))),
         }

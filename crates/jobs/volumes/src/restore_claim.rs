@@ -199,8 +199,9 @@ impl VolumeCoordinator {
         let found = self.view.read().get::<StorageClass>(None, class).cloned();
         let Some(found) = found.filter(|found| found.provisioner == PROVISIONER_LOCAL) else {
             return Err(RpcError::conflict(format!(
-                "backups can only be restored to the nodes' disks, but the StorageClass {class:?} \
-                 of {claim} doesn't use the provisioner {PROVISIONER_LOCAL}"
+                "can't restore a backup to the StorageClass {class:?} of {claim}; use a \
+                 StorageClass with the provisioner {PROVISIONER_LOCAL}, which stores data on the \
+                 nodes' disks"
             )));
         };
 
@@ -244,7 +245,8 @@ impl VolumeCoordinator {
         let node = self.node_for(backup, node, &suits).await?;
         if !suits(&node) {
             return Err(RpcError::conflict(format!(
-                "node {node} has a volume {name}, or has not reported its volumes; choose another node or name"
+                "node {node} either already has a volume named {name} or hasn't reported its \
+                 volumes yet; choose another node or name"
             )));
         }
 
@@ -253,8 +255,11 @@ impl VolumeCoordinator {
             self.view.read().get::<PersistentVolumeClaim>(Some(&namespace), claim).is_none()
         };
         let free = claim_names(name, &node).find(is_free);
-        let free =
-            free.ok_or_else(|| RpcError::conflict("no name is free for the volume's claim"))?;
+        let free = free.ok_or_else(|| {
+            RpcError::conflict(
+                "can't create the volume's claim, because all possible names are taken",
+            )
+        })?;
         let claim = ClaimName { namespace, name: free };
 
         // Compose would take a second volume with the same labels for its own.

@@ -33,8 +33,8 @@ impl VolumeCoordinator {
             let name = self.shown(&volume.claim);
             let describe = |why| {
                 format!(
-                    "could not take a snapshot of {name} before the restore, so its previous data \
-                     remains only in the disk images in `.retired`: {why}"
+                    "could not take a snapshot of {name} before the restore: {why}. The previous \
+                     data now exists only in the disk images in `.retired`"
                 )
             };
             warning = why.map(describe).or(warning);
@@ -55,7 +55,8 @@ impl VolumeCoordinator {
             if let Err(error) = self.convert(claim, true, FormerData::Deleted, report).await {
                 let (name, why) = (self.shown(claim), error.message);
                 warning = Some(format!(
-                    "{name} has one copy until `pontoon volume replicate {name}` succeeds: {why}"
+                    "{name} has only one copy, because replication failed: {why}. To try again, \
+                     run `pontoon volume replicate {name}`"
                 ));
             }
         }

@@ -256,8 +256,8 @@ impl Schedules {
                     None => (EventType::Normal, "VolumeCopied", message),
                     Some(other) => {
                         let message = format!(
-                            "{message}, but did not copy {other}, which the same pod uses; to \
-                             copy both, add the annotation {ANNOTATION} to {other}"
+                            "{message}. The same pod also uses {other}, which was not copied; to \
+                             copy both volumes, add the annotation {ANNOTATION} to {other}"
                         );
                         (EventType::Warning, "VolumeCopied", message)
                     }

@@ -31,8 +31,8 @@ impl VolumeCoordinator {
         // Its pods may be deleted by now, and still run there.
         if !is_off && !self.live_nodes().contains(node) {
             return Err(RpcError::conflict(format!(
-                "node {node} has the volume of {claim} and does not respond, so pods may still write to it there; \
-                 if {node} is switched off, restore the volume with --node-is-off"
+                "node {node} is not responding, and its pods may still be writing to {claim}; if \
+                 {node} is switched off, restore the volume with --node-is-off"
             )));
         }
         let pods = self.pods_of(claim).await?;
@@ -44,8 +44,8 @@ impl VolumeCoordinator {
         match alone.and_then(|pod| pod.metadata.name.as_ref()) {
             None => Ok(()),
             Some(pod) => Err(RpcError::conflict(format!(
-                "the pod {pod} uses {claim} and has no controller that would create it again; delete it first, and create it \
-                 again afterwards"
+                "the pod {pod} uses {claim}, but has no controller to restart it; delete the pod \
+                 first, and recreate it afterwards"
             ))),
         }
     }

@@ -118,7 +118,8 @@ impl Evidence {
         let Attempt { depth, setback, unread, has_lacked_memory, .. } = self.attempt.clone();
         if let Some(mark) = self.marks_after.difference(&self.marks_before).next() {
             return Verdict::Failed(format!(
-                "the backup lacks the file {mark}, so {owner} began a new, empty database"
+                "the file {mark} is missing from the backup, so {owner} created a new, empty \
+                 database"
             ));
         }
 

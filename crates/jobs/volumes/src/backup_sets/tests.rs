@@ -118,7 +118,7 @@ fn other_storage_is_saved_through_a_pod_or_named_as_unreachable() {
     let expected = [
         "own on b, 10 s",
         "shared on a, 0 s",
-        "disk: it is a block device, and backups hold files",
+        "disk: it is a block device, and only files can be backed up",
         "unused: no running pod has it mounted",
     ];
     assert_eq!(cluster.sets(), expected);

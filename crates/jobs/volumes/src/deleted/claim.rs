@@ -111,8 +111,8 @@ impl Undelete<'_> {
         match cache.get::<StorageClass>(None, name) {
             Some(class) if class.provisioner != PROVISIONER_LOCAL => {
                 Err(RpcError::conflict(format!(
-                    "the claim uses the StorageClass {name:?}, whose data is not on the nodes' \
-                     disks; use --as NAME to recover the data into a separate volume"
+                    "the claim's StorageClass {name:?} doesn't store data on the nodes' disks; use \
+                     --as NAME to recover the data into a separate volume"
                 )))
             }
             class => Ok(class.is_some_and(|class| is_replicated_class(class))),

@@ -61,7 +61,7 @@ impl VolumeCoordinator {
         let (all, mut warnings) = self.find_settled(choice).await?;
         let newest = choose(&all, choice)?.ok_or_else(|| choice.not_found(&warnings))?;
         if all.iter().any(|other| other.volume.id != newest.volume.id) {
-            let advice = "see `pontoon volume ls --deleted`, and --id";
+            let advice = "to recover one, pass --id with its ID from `pontoon volume ls --deleted`";
             warnings.push(format!("older deleted volumes have this name, too; {advice}"));
         }
 
@@ -112,9 +112,9 @@ impl Undelete<'_> {
                 self.replace(&self.coordinator.find(&claim).await?).await
             }
             (Some(_), UndeleteTarget::OwnName) => Err(RpcError::conflict(format!(
-                "a new volume has the name {name}. To recover the deleted data into a separate \
-                 volume, use --as NAME. To overwrite the new volume, use --replace (the \
-                 overwritten data is kept for 7 days)"
+                "a new volume named {name} already exists; recover the deleted volume under \
+                 another name with --as NAME, or overwrite the new volume with --replace. \
+                 Overwritten data is kept for 7 days"
             ))),
             (Some(_), _) => {
                 Err(RpcError::conflict(format!("a volume {name} exists; choose another name")))

@@ -119,7 +119,7 @@ fn check_no_mounts(source: &Path) -> io::Result<()> {
         table.lines().filter_map(|line| Some(line.split(' ').nth(4)?.replace("\\040", " ")));
     match paths.find(|path| Path::new(path) != source && Path::new(path).starts_with(source)) {
         Some(path) => Err(io::Error::other(format!(
-            "{path} is another file system, so it can't be copied with its parent directory; \
+            "{path} is on a separate file system, so it can't be copied with its parent directory; \
              mount it by its absolute path"
         ))),
         None => Ok(()),

@@ -89,9 +89,10 @@ impl UploadSpool {
 
     pub(crate) fn open(&self, name: &UploadName) -> io::Result<File> {
         File::open(self.path(name)).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => {
-                io::Error::other("the upload is gone; run `pontoon deploy` in the project again")
-            }
+            ErrorKind::NotFound => io::Error::other(
+                "the uploaded files are no longer available; run `pontoon deploy` again in the \
+                 project directory",
+            ),
             _ => error,
         })
     }

@@ -111,7 +111,7 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");
 
     let error = pontoon(world, "volume move chat_Db a").expect_error();
-    assert!(error.contains("the container chat-db-1 uses the volume"), "{error}");
+    assert!(error.contains("in use by the container chat-db-1"), "{error}");
 
     // The claim returns, with its options.
     let claim = text(&volume["claim"]);
@@ -166,7 +166,7 @@ fn a_name_on_two_nodes_needs_a_choice(world: &World) {
     assert!(pontoon(world, "volume ls").expect_ok().out.contains("twin@b"));
     assert!(pontoon(world, "volume backup twin@b").expect_ok().out.contains("from-b"));
     let error = pontoon(world, "volume move twin@a b").expect_error();
-    assert!(error.contains("b has a volume of this name"), "{error}");
+    assert!(error.contains("b already has a volume with this name"), "{error}");
 }
 
 fn a_service_follows_its_volume(world: &World) {

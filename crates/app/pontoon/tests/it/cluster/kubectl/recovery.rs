@@ -188,7 +188,7 @@ fn an_archive_and_a_move_keep_the_data(kubectl: &Kubectl) {
     assert_eq!(in_pod(kubectl, "db", "cat /data/file"), "saved\n");
     assert_eq!(kubectl.field("pod db-0", ".spec.nodeName"), other);
     let advice = pontoon(kubectl, "volume restore data-db-0").expect_error();
-    assert!(advice.contains("a move or restore has replaced; --copy 2"), "{advice}");
+    assert!(advice.contains("to restore the newest one, use --copy 2"), "{advice}");
     assert_all_data_is_there(kubectl);
 }
 
