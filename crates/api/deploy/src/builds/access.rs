@@ -79,7 +79,9 @@ impl BuildAccess {
         let is_own =
             |name: &String| !stack.is_empty() && name.starts_with(&build_prefix(namespace, stack));
         if !order.repository.as_ref().map_or(!order.names.is_empty(), is_own) {
-            return Err("a build needs a name, or a repository of its stack".to_owned());
+            return Err(
+                "specify an image name, or a repository that belongs to the stack".to_owned()
+            );
         }
         order.names.iter().try_for_each(|name| {
             self.authorize("", ["update", RESOURCE_IMAGES, &name.name()], "pontoon:image-pusher")
@@ -172,7 +174,8 @@ mod tests {
         ] {
             let repository = Some(repository.to_owned());
             let order = BuildOrder { repository, ..BuildOrder::default() };
-            let expected = "a build needs a name, or a repository of its stack".to_owned();
+            let expected =
+                "specify an image name, or a repository that belongs to the stack".to_owned();
             let refusal = access(uri, &[]).check_names(&order).err();
             assert_eq!(refusal, (!is_allowed).then_some(expected), "{uri} {order:?}");
         }
