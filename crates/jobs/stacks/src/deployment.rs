@@ -265,10 +265,7 @@ impl Run<'_> {
 
     /// The objects that this deployment is to bring about.
     async fn desired(&self, report: &StackReporter<'_>) -> Result<Arc<DesiredStack>, String> {
-        let is_origin = |earlier: &&StackDeployment| {
-            Some(earlier.spec.number) == self.deployment.spec.rollback_to
-        };
-        let deployment = self.earlier.iter().find(is_origin).unwrap_or(self.deployment);
+        let deployment = history::reused(self.deployment, self.earlier).unwrap_or(self.deployment);
         self.desired
             .get_or_init(|| {
                 self.load(&self.deployment.spec.version, deployment, self.hides_variables, report)

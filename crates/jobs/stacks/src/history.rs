@@ -48,6 +48,17 @@ pub(crate) fn origin<'h>(
     })
 }
 
+/// The earlier deployment whose images a rollback or an adjustment reuses.
+pub(crate) fn reused<'h>(
+    deployment: &StackDeployment,
+    earlier: &'h [StackDeployment],
+) -> Option<&'h StackDeployment> {
+    if deployment.is_adjustment() {
+        return current(earlier);
+    }
+    earlier.iter().find(|one| Some(one.spec.number) == deployment.spec.rollback_to)
+}
+
 /// The app of a deployment, for a version with the same source. It is empty if settings that a
 /// rollback keeps have changed since: a variable can affect any field.
 pub(crate) fn stored_app<'d>(deployment: &'d StackDeployment, version: &StackVersion) -> &'d str {
@@ -73,6 +84,12 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
     let number = last.map_or(0, |last| last.spec.number).max(stack.status.latest).checked_add(1)?;
     let user = stack.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_CHANGED_BY));
     let origin = origin(spec.rollback_to, &spec.version, history);
+    let rollback_to = match spec.version.controls.adjustment {
+        // Clients of 0.5.0 don't know adjustments. If one looked like a rollback, their next
+        // rollback would skip a version.
+        Some(_) => origin.and_then(|origin| origin.spec.rollback_to),
+        None => origin.map(|origin| origin.spec.number),
+    };
     Some(StackDeployment {
         metadata: ObjectMeta {
             name: Some(deployment_name(&name, number)),
@@ -85,7 +102,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             number,
             user: user.cloned().unwrap_or_default(),
             request: spec.request.clone(),
-            rollback_to: origin.map(|origin| origin.spec.number),
+            rollback_to,
             version: spec.version.clone(),
             resolved_app: origin.map_or("", |origin| stored_app(origin, &spec.version)).to_owned(),
         },
@@ -189,6 +206,24 @@ mod tests {
 
             assert_eq!(rollback_target(&all, false).unwrap().spec.number, target, "{letters}");
         }
+    }
+
+    #[test]
+    fn a_client_that_does_not_know_adjustments_rolls_back_to_the_same_version() {
+        let mut all = history("abb");
+        all[2].spec.version.variables.insert("MODE".to_owned(), "new".to_owned());
+        let mut stack = stack('b');
+        stack.spec.version = all[2].spec.version.clone();
+        stack.spec.version.controls.adjustment = Some(Adjustment::Maintenance(true));
+        stack.spec.rollback_to = Some(3);
+        let mut adjustment = next(&stack, &all).unwrap();
+        assert_eq!(reused(&adjustment, &all).unwrap().spec.number, 3);
+
+        adjustment.status.phase = DeploymentPhase::Succeeded;
+        adjustment.spec.version.controls = Default::default();
+        all.push(adjustment);
+
+        assert_eq!(rollback_target(&all, false).unwrap().spec.number, 2);
     }
 
     #[test]
