@@ -126,7 +126,7 @@ mod tests {
             ("services: {web: {extends: nope}}", "nope is missing"),
             ("services: {web: {extends: {file: lib/base.yaml}}}", "needs the field"),
             ("services: {web: {extends: {service: a, file: nope.yaml}}}", "/p/nope.yaml"),
-            ("services: {web: {extends: a}, a: {extends: web}}", "circle"),
+            ("services: {web: {extends: a}, a: {extends: web}}", "circular"),
         ] {
             let error = web(compose, "services: {a: {image: a}}").unwrap_err();
             assert!(error.contains(message), "{error}");
