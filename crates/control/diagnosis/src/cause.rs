@@ -174,9 +174,9 @@ impl ClaimCause {
             }
             Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
             Self::Split(places) => format!(
-                "Services that share the volume do not see the same files: {}. Stop the stack, \
-                 merge the files on one node, remove the other volumes with `pontoon volume rm \
-                 --force NAME@NODE`, and start the stack again",
+                "Services that share the volume do not see the same files: {}. Stop the stack and \
+                 merge the files into the volume on one node. Then remove the other nodes' \
+                 volumes with `pontoon volume rm --force NAME@NODE` and start the stack again",
                 places.join("; ")
             ),
             Self::Twin { name, node, used } => {
@@ -245,7 +245,9 @@ impl CustomCause {
                 format!("Deletion is waiting for these cleanup steps (finalizers): {names}")
             }
             Self::NoStatus => "No operator has reported a status yet".to_owned(),
-            Self::Outdated => "Its operator has not acted on the last change yet".to_owned(),
+            Self::Outdated => {
+                "The operator for this resource has not applied the latest change yet".to_owned()
+            }
             Self::Condition { reason, parent, message } => {
                 let place = parent.as_ref().map(|name| format!(" at {name}")).unwrap_or_default();
                 format!("{reason}{place}{}", because(message))

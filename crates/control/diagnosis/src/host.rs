@@ -267,7 +267,7 @@ mod tests {
 
         for (app, target, why) in [
             ("wbe", json!(8080), ": its selector app=wbe matches no pod"),
-            ("web", json!("htp"), ": its targetPort is htp, and no pod has a port of that name"),
+            ("web", json!("htp"), ": its targetPort htp doesn't match a named port on any pod"),
             ("web", json!("http"), ""),
             ("web", json!(3000), ""),
         ] {

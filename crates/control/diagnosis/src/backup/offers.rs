@@ -39,12 +39,12 @@ fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
 
     let volume = docker_name(meta).map_or_else(|| format!("{namespace}/{name}"), str::to_owned);
     let place = match option(pod, ANNOTATION_CONTAINER) {
-        Some(_) => "its service or container the label",
-        None => "its pod template the annotation",
+        Some(_) => "label on the service or container",
+        None => "annotation on the pod template",
     };
     Some(format!(
-        "Backups pause the database in {volume}. To back it up without a pause, give {place} \
-         `{ANNOTATION_BACKUP_DUMP}: {}`.",
+        "Backups pause the database in {volume}. To back it up without a pause, set the \
+         `{ANNOTATION_BACKUP_DUMP}: {}` {place}.",
         database.name()
     ))
 }

@@ -55,9 +55,13 @@ fn mistake(pod: &Pod) -> Option<String> {
     let key = keys.find(|it| it.starts_with(ANNOTATION_BACKUP) && !KNOWN.contains(&it.as_str()))?;
 
     Some(if key == ANNOTATION_BACKUP {
-        format!("{owner} has {key}, which belongs on the volume")
+        format!("{owner} has {key}, which only works on volumes; set it on the volume instead")
     } else {
-        format!("{owner} has the unknown {}; the known ones are {}", cut(key), KNOWN.join(", "))
+        format!(
+            "{owner} has the unknown option {}; valid options are {}",
+            cut(key),
+            KNOWN.join(", ")
+        )
     })
 }
 
@@ -76,11 +80,11 @@ mod tests {
         let labels = json!({"labels": {"pontoon.io/backup-hok": "dump"}}).to_string();
 
         assert_eq!(of(json!({ANNOTATION_BACKUP_HOOK: "dump", "example.com/backup": ""})), "");
-        assert!(of(json!({ANNOTATION_BACKUP: "false"})).ends_with("belongs on the volume"));
+        assert!(of(json!({ANNOTATION_BACKUP: "false"})).ends_with("on the volume instead"));
         assert!(of(json!({names::ANNOTATION_BACKUP_DUMP: "pg"})).contains("without a dump"));
         let misspelled = of(json!({ANNOTATION_CONTAINER: labels}));
         assert!(
-            misspelled.starts_with("db has the unknown pontoon.io/backup-hok;"),
+            misspelled.starts_with("db has the unknown option pontoon.io/backup-hok;"),
             "{misspelled}"
         );
     }

@@ -274,7 +274,7 @@ impl Ailment {
             Self::NodesLockedOut => "Some nodes have certificates from an old CA",
             Self::PortsClosed => "A port between the nodes is closed",
             Self::AuditLogFailing => "The audit log is incomplete",
-            Self::ApiUnavailable => "The node does not serve all of its APIs",
+            Self::ApiUnavailable => "Some of the node's APIs are unavailable",
             Self::DefinitionsInvalid => "Some Consul service definitions have no effect",
             Self::ApiExposed => "An API is exposed to other users or hosts",
             Self::HostLimited => "The host lacks a feature",

@@ -57,7 +57,7 @@ impl AppCause {
             }
             Self::RollingOut { updated, desired, is_of_swarm } => {
                 let noun = noun(is_of_swarm);
-                format!("A rollout is in progress: {updated} of {desired} {noun} are new")
+                format!("A rollout is in progress: {updated} of {desired} {noun} are updated")
             }
             Self::PodsRefused(message) => refusal(message),
             Self::UpdatePaused(message) => sentence(message),
@@ -73,8 +73,8 @@ impl AppCause {
                 format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
             }
             Self::AwaitsApproval { commit, command } => format!(
-                "Commit {commit:.12} is waiting for approval, because it needs permissions \
-                 (grants) that the stack doesn't have; to approve it, run `{command}`"
+                "Commit {commit:.12} is waiting for approval because it needs new permissions. To \
+                 grant them, run `{command}`"
             ),
             Self::Drifted { stack, differences } => format!(
                 "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \
@@ -82,8 +82,8 @@ impl AppCause {
             ),
             Self::PlainVariables { stack } => format!(
                 "Environment variables are in plain text, so users with the view role can read \
-                 them. An hour after you upgrade the last manager, run `pontoon stack redeploy \
-                 {stack}` to move them into Secrets. This restarts the replicas"
+                 them. To move them into Secrets, upgrade all managers, wait an hour, and run \
+                 `pontoon stack redeploy {stack}`. The redeploy restarts the replicas"
             ),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler cannot scale: {}", clause(why))

@@ -80,7 +80,8 @@ impl Misfit {
             | Self::AwaitsVolume(_)
             | Self::OtherPods(Violation::ExistingAntiAffinity) => return None,
             Self::OtherPods(_) => {
-                "its pod affinity and spread rules are preferred instead of required".to_owned()
+                "you change the pod's affinity and spread rules from required to preferred"
+                    .to_owned()
             }
             Self::Platform => "the image is built for the node's platform".to_owned(),
             Self::TaskLimit => "--replicas-max-per-node is higher".to_owned(),

@@ -58,8 +58,8 @@ impl HostCause {
     pub fn sentence(&self) -> String {
         match self {
             Self::Unserved => {
-                "The ingress class belongs to another controller, or the `ingress` setting is \
-                 false"
+                "The built-in proxy doesn't serve this Ingress. Check its ingress class, and that \
+                 the `ingress` setting is true"
                     .to_owned()
             }
             Self::Written(_, line) => sentence(line),
@@ -78,8 +78,8 @@ impl HostCause {
                 format!("{percent}% of the requests get a server error (5xx): {why}")
             }
             Self::CutOff { percent, .. } => format!(
-                "{percent}% of the requests get a server error (5xx): there is a network \
-                 partition between the nodes, so some proxies cannot reach the pods"
+                "{percent}% of the requests get a server error (5xx): some proxies cannot reach \
+                 the pods because of a network partition"
             ),
             Self::NoCertificate { secret } => format!("The Secret {secret} has no certificate yet"),
             Self::Expired { end, problem } => {
@@ -103,7 +103,7 @@ impl BackendMistake {
         match self {
             Self::NoMatchingPod { selector } => format!("its selector {selector} matches no pod"),
             Self::UnknownTargetPort { name } => {
-                format!("its targetPort is {name}, and no pod has a port of that name")
+                format!("its targetPort {name} doesn't match a named port on any pod")
             }
         }
     }

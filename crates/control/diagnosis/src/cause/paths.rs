@@ -84,13 +84,16 @@ impl PathCause {
     pub(super) fn sentence(&self) -> String {
         let mut facts = Vec::from_iter(self.losses.iter().take(LOSSES_MAX).map(Loss::sentence));
         if self.losses.len() > LOSSES_MAX {
-            facts.push("Run `pontoon doctor` to see the other affected paths".to_owned());
+            facts.push(
+                "Run `pontoon doctor` to see which other connections are affected".to_owned(),
+            );
         }
         if self.fault == Some(PathFault::TunnelCut) {
             facts.push("Encrypted networks fail between these nodes".to_owned());
         }
         if self.fault == Some(PathFault::OverlayCut) {
-            let effect = "Pods have direct routes, but sites, node ports and overlay networks fail";
+            let effect = "Your sites, node ports and overlay networks don't work between these \
+                 nodes. Direct pod-to-pod traffic is not affected";
             facts.push(effect.to_owned());
         }
 
@@ -103,16 +106,19 @@ impl PathCause {
         let mut advice = vec![self.remedy.sentence()];
         if self.is_relayed() {
             advice.push(format!(
-                "To disable these relays, run `pontoon settings set {}=false`",
+                "To turn off relaying, run `pontoon settings set {}=false`",
                 RELAYS.name
             ));
         }
         if self.is_tainted {
             let setting = SKIP_UNREACHABLE_NODES.name;
-            advice.push(format!("The node gets no new pods, unless you set `{setting}=false`"));
+            advice.push(format!(
+                "New pods are not scheduled on this node. To allow them anyway, run `pontoon \
+                 settings set {setting}=false`"
+            ));
         }
         if let Some(node) = &self.only_reporter {
-            advice.push(format!("This is based on the probes of {node} alone"));
+            advice.push(format!("Only node {node} has reported this problem"));
         }
         advice.join(". ")
     }
@@ -131,24 +137,31 @@ impl Loss {
         let way = format!("{ends} on {}/udp", self.port);
 
         match &self.kind {
-            LossKind::OneWay => format!("Packets {way} do not arrive; the other direction works"),
+            LossKind::OneWay => {
+                format!("Packets {way} do not arrive. Traffic in the other direction works")
+            }
             LossKind::BothWays if self.senders.is_empty() => {
-                format!("Packets {way} do not arrive in any direction")
+                format!("Packets {way} are lost in both directions")
             }
             LossKind::BothWays => {
-                format!("Packets {way} do not arrive, nor do those in the other direction")
+                format!("Packets {way} do not arrive. Traffic in the other direction is lost too")
             }
             LossKind::AtLeastOneWay => format!("Packets {way} do not arrive"),
             LossKind::Unanswered => format!("Probes {way} get no answer"),
             LossKind::OnHost => {
                 format!(
-                    "Packets {way} arrive, but a host drops the pods' packets after unpacking \
-                     them"
+                    "Packets {way} arrive, but a node then drops the pod traffic that they carry"
                 )
             }
-            LossKind::TooNarrow => format!("Only packets of less than {MTU_MIN} bytes get {way}"),
+            LossKind::TooNarrow => format!(
+                "The path MTU is too low: packets {way} are lost if they are {MTU_MIN} bytes or \
+                 larger"
+            ),
             LossKind::Relayed(relay) => {
-                format!("Packets {way} go through {relay}, which can read and change them")
+                format!(
+                    "Packets {way} are relayed through {relay}, so {relay} can read and change \
+                     this traffic"
+                )
             }
         }
     }
@@ -164,8 +177,11 @@ impl Remedy {
         match self {
             Self::Host { node, fault } => format!("Node {node} reports: {}", clause(fault)),
             Self::Provider(nodes) => {
-                let verb = if nodes.len() == 1 { "admits" } else { "admit" };
-                format!("The {} {verb} them, so open that port at the provider", firewalls(nodes))
+                let verb = if nodes.len() == 1 { "allows" } else { "allow" };
+                format!(
+                    "The {} already {verb} this traffic. Open the port at your hosting provider",
+                    firewalls(nodes)
+                )
             }
             Self::ProviderOrFirewalls(nodes) => {
                 format!("Open the port at your hosting provider and in the {}", firewalls(nodes))

@@ -52,15 +52,21 @@ fn assert_says(reports: &Reports, subject: &str, words: &str) {
 
 #[test]
 fn one_cause_is_one_problem_with_its_direction() {
-    let closed = "Packets from a and c to b (10.0.0.2) on 4789/udp do not arrive; the other \
-                  direction works. The firewall of b admits them, so open that port at the provider";
+    let closed = "Packets from a and c to b (10.0.0.2) on 4789/udp do not arrive. Traffic in the \
+         other direction works. The firewall of b already allows this traffic. Open the port at \
+         your hosting provider";
     assert_says(&reports(3, "ab cb"), "b", closed);
     assert_says(&reports(3, "ba bc"), "b", "from b to a (10.0.0.1) and c (10.0.0.3) on");
-    assert_says(&reports(2, "ba"), "a", "from b to a (10.0.0.1) on 4789/udp do not arrive; the");
+    assert_says(
+        &reports(2, "ba"),
+        "a",
+        "from b to a (10.0.0.1) on 4789/udp do not arrive. Traffic in the other direction works",
+    );
     assert_says(
         &reports(3, "ab ba cb bc"),
         "b",
-        "from a and c to b (10.0.0.2) on 4789/udp do not arrive, nor",
+        "from a and c to b (10.0.0.2) on 4789/udp do not arrive. Traffic in the other direction \
+         is lost",
     );
 
     let groups = reports(4, "ab ba ad da cb bc cd dc");
@@ -82,11 +88,15 @@ fn any_of_the_reports_name_the_node_with_the_closed_port() {
         reports.retain(|node, _| reporters.contains(node.as_str()));
         assert_says(&reports, "b", " to b ");
 
-        let advice = if reporters.contains('b') { "b admits" } else { "in the firewall of b" };
+        let advice =
+            if reporters.contains('b') { "b already allows" } else { "in the firewall of b" };
         assert_says(&reports, "b", advice);
 
         let problem = fold(&reports, |_| true).remove(0);
-        assert_eq!(problem.finding.cause.sentence().ends_with(" alone"), reporters.len() == 1);
+        assert_eq!(
+            problem.finding.cause.sentence().ends_with(" this problem"),
+            reporters.len() == 1
+        );
         assert!(problem.peers.keys().eq(reports.keys()));
     }
 }
@@ -121,10 +131,10 @@ fn a_silent_tunnel_counts_only_with_both_ends_and_a_deaf_one() {
 #[test]
 fn each_fault_has_its_words() {
     for (fault, state, words) in [
-        (PathFault::CutInsideTunnel, State::Failing, "unpacking them. Check that"),
-        (PathFault::OverlayCut, State::Failing, "Pods have direct routes"),
+        (PathFault::CutInsideTunnel, State::Failing, "that they carry. Check that"),
+        (PathFault::OverlayCut, State::Failing, "Direct pod-to-pod traffic"),
         (PathFault::TooNarrow, State::Failing, "Check the MTU"),
-        (PathFault::Relayed("c".into()), State::Warning, "through c, which can read"),
+        (PathFault::Relayed("c".into()), State::Warning, "through c, so c can read"),
     ] {
         let reports = edited(reports(3, "ab"), "ab", |path| path.fault = fault.clone());
         assert_says(&reports, "b", words);
@@ -132,5 +142,5 @@ fn each_fault_has_its_words() {
     }
 
     let unsure = edited(reports(3, "ab"), "ab", |path| path.hears_peer = None);
-    assert_says(&unsure, "b", "get no answer. The firewalls of a and b admit");
+    assert_says(&unsure, "b", "get no answer. The firewalls of a and b already allow");
 }

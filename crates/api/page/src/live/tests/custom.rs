@@ -73,7 +73,11 @@ fn conditions_give_the_state_and_the_cause() {
     let mut cluster = Cluster::of([definition("Widget", json!([]))]);
     for (status, expected) in [
         (all(&[is("Issuing", "False"), seen(2)]), "fine | Ready"),
-        (all(&[seen(1)]), "pending | Outdated | Its operator has not acted on the last change yet"),
+        (
+            all(&[seen(1)]),
+            "pending | Outdated | The operator for this resource has not applied \
+             the latest change yet",
+        ),
         (all(&[is("Ready", "False")]), "failing | Not ready | Why: it is so"),
         (all(&[is("Available", "Unknown")]), "pending | Not available | Why: it is so"),
         (all(&[is("Synced", "False"), is("Ready", "True"), is("Failed", "False")]), "fine | Ready"),

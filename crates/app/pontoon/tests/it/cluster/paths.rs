@@ -128,11 +128,11 @@ impl Faults {
 
         let has_direction = match is_mutual {
             _ if problem["topic"] == "relays" => true,
-            true => cause.contains("nor do those in the other direction"),
+            true => cause.contains("other direction is lost too"),
             false => {
                 cause.contains(&format!(" to {to} "))
                     && cause.contains("other direction works")
-                    && !cause.contains("nor do")
+                    && !cause.contains("lost too")
             }
         };
         let has_place =
