@@ -290,9 +290,9 @@ fn lock_for_restore(dir: &Path, may_replace: bool) -> Result<LockedFile, RpcErro
         store
     };
     Err(RpcError::conflict(format!(
-        "restore: {} exists, so this directory belongs to a node already. Choose another \
-         directory with --data-dir. To restore over the node instead, --replace sets its state \
-         aside, and keeps its volumes and images",
+        "restore: this directory already belongs to a node ({} exists). Choose another directory \
+         with --data-dir, or add --replace to restore here. With --replace, the node's old state \
+         is moved aside, and its volumes and images are kept",
         existing.display()
     )))
 }
@@ -410,7 +410,7 @@ fn cluster_of(state: &DetachedState) -> Result<ClusterRecord, RpcError> {
     let found = state.range(&Range::key(CLUSTER_KEY)).map_err(|e| RpcError::internal(&e))?;
     let cluster = found.kvs.first().ok_or_else(|| {
         RpcError::bad_request(
-            "this state has no cluster record, so it did not come from a manager node",
+            "this data did not come from a manager node: it has no cluster record",
         )
     })?;
     decode(&cluster.value)
@@ -492,8 +492,8 @@ fn sole_manager_record(
     let address = address.or_else(|| existing.map(|record| record.address)).ok_or_else(|| {
         let names: Vec<&str> = records.iter().map(|record| record.name.as_str()).collect();
         RpcError::bad_request(format!(
-            "{name} is not a node in this state (it has {}), so its address is unknown; set the \
-             address with --advertise-addr, or choose one of the listed nodes with --node-name",
+            "{name} is not a node in the saved cluster state. Set its address with \
+             --advertise-addr, or use --node-name to choose one of these nodes: {}",
             names.join(", ")
         ))
     })?;

@@ -54,10 +54,9 @@ pub(crate) fn find_keys(
     if !options.delete_secrets {
         let ids: Vec<String> = missing_ids.into_iter().collect();
         return Err(RpcError::conflict(format!(
-            "restore: the key {}, which encrypts {} Secrets in this backup, is missing. Pass a \
-             manager's secrets.keys file (or your copy) with --secrets-keys FILE. If you have \
-             lost the file, add --delete-secrets to delete these Secrets and restore everything \
-             else",
+            "restore: the key {} is missing, so {} Secrets in this backup can't be decrypted. \
+             Pass a manager's secrets.keys file with --secrets-keys FILE. If you have no copy of \
+             that file, add --delete-secrets to delete these Secrets and restore everything else",
             ids.join(" and the key "),
             unreadable.len()
         )));

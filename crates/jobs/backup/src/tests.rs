@@ -200,8 +200,8 @@ async fn a_restored_manager_is_the_only_one() {
     assert_eq!(nodes, WITHOUT_MANAGER_B);
     assert_eq!(verify(&data_dir).unwrap()["good"], true);
     let again = backup.restore(&data_dir, "a", None).unwrap_err();
-    assert!(again.contains("belongs to a node already"), "{again}");
-    assert!(again.contains("--replace sets its state aside"), "{again}");
+    assert!(again.contains("already belongs to a node"), "{again}");
+    assert!(again.contains("add --replace to restore here"), "{again}");
     // That is enough, and the volumes stay.
     let volume = data_dir.join("volumes/db");
     fs::create_dir_all(&volume).unwrap();
@@ -347,7 +347,7 @@ async fn an_interrupted_restore_can_be_repeated() {
     // A store without the marker is not changed.
     fs::remove_file(membership_in(&data_dir)).unwrap();
     let error = backup.restore(&data_dir, "a", None).unwrap_err();
-    assert!(error.contains("belongs to a node already"), "{error}");
+    assert!(error.contains("already belongs to a node"), "{error}");
 }
 
 #[tokio::test]
@@ -421,7 +421,7 @@ fn encrypted_secrets_are_restored_only_with_their_key() {
         delete_secrets: false,
     };
     let error = secrets::find_keys(&mut new_state(), &options).unwrap_err().message;
-    assert!(error.contains("key 630dcd2966c43366, which encrypts 1 Secrets"), "{error}");
+    assert!(error.contains("key 630dcd2966c43366 is missing, so 1 Secrets"), "{error}");
     options.secrets_keys = Some(key_file);
     assert_eq!(secrets::find_keys(&mut new_state(), &options).unwrap().len(), 1);
 

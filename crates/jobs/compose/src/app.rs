@@ -208,7 +208,7 @@ fn add_places<T>(
 ) -> Vec<String> {
     places.extend(objects.values().map(|it| ((kind, it.name.clone()), it.place.clone())));
     let problems = objects.values().filter_map(|object| object.problem.as_ref());
-    problems.map(|why| format!("{why}; it is left out, as no service uses it")).collect()
+    problems.map(|why| format!("{why}; skipping it because no service uses it")).collect()
 }
 
 fn translate_services(

@@ -62,8 +62,8 @@ fn hide_config(
     notices: &mut Vec<String>,
 ) {
     if !config.is_hidden(scope) {
-        let why = "users with the `view` role can read the variables in this config, because it \
-             has a `name` field; use a secret instead";
+        let why = "this config has a `name` field, so users with the `view` role can read the \
+             variables in it; use a secret instead";
         return notices.push(field.message(why));
     }
 

@@ -253,8 +253,7 @@ impl Cloning<'_> {
             };
 
             if Instant::now() >= deadline {
-                let guess = "the storage driver may be slow, or the cluster does not run the \
-                     driver's snapshotter";
+                let guess = "the storage driver may be slow, or its snapshotter may not be running";
                 let (why, seconds) =
                     (late["error"]["message"].as_str().unwrap_or(guess), limit.as_secs());
                 return Err(failure(format!("the snapshot was not {state} in {seconds} s: {why}")));

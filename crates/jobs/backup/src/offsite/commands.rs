@@ -88,7 +88,7 @@ impl BackupCoordinator {
         self.volumes.view.wait_until_synced().await;
         if is_restoring(&self.volumes.view.read()) {
             return Err(RpcError::conflict(
-                "the restore of the cluster is not finished; see `pontoon backup restore --help`",
+                "the cluster restore is not finished; see `pontoon backup restore --help`",
             ));
         }
         Ok(Occasion { round: Timestamp::now(), is_awaited: true, report })

@@ -43,8 +43,8 @@ impl BackupCoordinator {
             return Ok(());
         }
         Err(RpcError::conflict(
-            "backups are served once all managers have run a version that supports them for an \
-             hour; upgrade any older managers, wait an hour, and try again",
+            "backups are not available yet; upgrade all managers to a version that supports \
+             backups, then wait an hour and try again",
         ))
     }
 

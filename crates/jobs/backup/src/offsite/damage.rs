@@ -213,14 +213,12 @@ impl BackupCoordinator {
         let is_old = findings.faults.is_empty() && before.had_found(&findings.damaged, found_by);
         if !has_other_damage && !is_newest_hit && findings.failure.is_none() {
             if is_old {
-                let warning = Some(format!(
-                    "{missing}; the next prune will delete the data that those snapshots left \
-                     behind"
-                ));
+                let warning =
+                    Some(format!("{missing}; the next prune will delete their leftover data"));
                 return Ok(Checked { warning, ..findings.totals });
             }
-            let advice = "put the missing files back on the backup target, or run \
-                          `pontoon backup check` again to accept the loss";
+            let advice = "put the missing files back on the backup target. If they are gone for \
+                 good, run `pontoon backup check` again to accept the loss";
             return Err(JobError::new(FailureKind::Damaged, format!("{missing}; {advice}")));
         }
         if is_newest_hit || !is_old {
@@ -253,7 +251,7 @@ impl BackupCoordinator {
             backups
         };
 
-        let message = "the last backup is damaged at the target, and has to be taken again";
+        let message = "the last backup is damaged on the backup target, so a new backup is needed";
         for job in &hit {
             self.record(job, &Err(JobError::new(FailureKind::Target, message))).await?;
         }
@@ -269,8 +267,8 @@ fn describe_vanished(id: &str) -> DamagedSnapshot {
 fn next_step(repairs: bool, is_newest_hit: bool) -> &'static str {
     match (repairs, is_newest_hit) {
         (false, _) => {
-            "A rehearsal cluster can't repair backups; run `pontoon backup check` on \
-             the original cluster"
+            "Backups can't be repaired during a disaster recovery drill; run `pontoon backup \
+             check` on the original cluster"
         }
         (true, true) => {
             "The next backup uploads the data again. If you do not want to wait, run `pontoon backup now` and `pontoon backup check`"

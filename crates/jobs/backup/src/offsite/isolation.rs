@@ -50,7 +50,8 @@ impl BackupCoordinator {
         let is_saved = matches!(request, NodeRequest::Volumes { .. } | NodeRequest::Engine { .. })
             || (matches!(request, NodeRequest::Dump { .. }) && outcome.snapshot.is_some());
         if let Some(lender) = loan.lender.as_ref().filter(|_| is_saved) {
-            let message = format!("node {node} has reported a backup that it has not made");
+            let message =
+                format!("node {node} reported a successful backup, but no new snapshot was saved");
             let published = lender.published();
             outcome.snapshot = Some(published.ok_or(JobError::new(FailureKind::Node, message))?);
         }

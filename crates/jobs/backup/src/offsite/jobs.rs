@@ -201,7 +201,7 @@ impl BackupCoordinator {
         if (1..set.volumes.len()).contains(&rest.volumes.len()) {
             let result = self.save_files(&rest, false, occasion).await;
             error.message += &format!(
-                ". In a second attempt without the bind mounts, the volumes are {}",
+                ". The backup was retried without the bind mounts, and the volumes were {}",
                 fate(&result)
             );
         }
@@ -224,7 +224,7 @@ impl BackupCoordinator {
         let result = self.save_files(&output, true, occasion).await;
         let names = Vec::from_iter(output.volumes.iter().map(|(volume, _)| volume.saved.title()));
         error.message +=
-            &format!(". What the backup hook wrote to {} is {}", names.join(", "), fate(&result));
+            &format!(". The backup hook's output in {} was {}", names.join(", "), fate(&result));
         error
     }
 

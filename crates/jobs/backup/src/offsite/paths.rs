@@ -246,12 +246,12 @@ pub(super) fn advice(paths: &[WritablePath]) -> Option<String> {
     let saves = match example.kind {
         _ if example.mistake.is_some() => return None,
         PathKind::Bind => {
-            format!("the label or pod annotation `{ANNOTATION_BACKUP_PATHS}={target}`")
+            format!("set the label or pod annotation `{ANNOTATION_BACKUP_PATHS}={target}`")
         }
-        _ => format!("a named volume or a claim at {target}"),
+        _ => format!("mount a named volume or a PersistentVolumeClaim at {target}"),
     };
     Some(format!(
-        "To back up {}, give {user} {saves}. If it needs no backup, set \
+        "To back up {}, {saves} on {user}. To skip this path instead, set \
          `{ANNOTATION_BACKUP_EXCLUDE}={target}`.",
         example.path
     ))

@@ -67,7 +67,7 @@ impl BackupCoordinator {
     ) -> Result<Option<String>, JobError> {
         if let Err(error) = self.check_node(&node) {
             return Ok(Some(format!(
-                "some nodes have not tried to reach the backup target: {}",
+                "could not test access to the backup target from some nodes: {}",
                 error.message
             )));
         }

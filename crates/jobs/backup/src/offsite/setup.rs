@@ -221,7 +221,7 @@ impl BackupCoordinator {
             Ok(opened) if opened.is_root && !can_nest && repository.id.is_none() => {
                 Err(RpcError::conflict(
                     "this backup target needs a newer Pontoon version; upgrade all nodes with \
-                     `pontoon upgrade`, and try again one hour after the managers are upgraded",
+                     `pontoon upgrade`, then wait an hour and try again",
                 ))
             }
             Ok(opened) => Ok(opened.is_root),

@@ -91,7 +91,7 @@ impl BackupCoordinator {
         let Some(first) = lost.first() else { return Ok(outcome) };
         let others = (lost.len() > 1).then(|| format!(" and {} more", lost.len() - 1));
         let message = format!(
-            "cannot find {first}{} on any reachable node; the other images were backed up. Load \
+            "cannot find {first}{} on any reachable node. All other images were backed up. Load \
              each missing image again, or remove it with `pontoon image rm`",
             others.unwrap_or_default()
         );

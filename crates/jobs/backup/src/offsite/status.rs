@@ -160,10 +160,10 @@ fn describe(cache: &Cache, volume: &VolumeBackups) -> Option<VolumeStatus> {
 fn gap(node: &str, reports: &Reports) -> Option<String> {
     match reports.get(node).map(Vec::len) {
         Some(..PATHS_MAX) => None,
-        Some(_) => Some(format!("Only {PATHS_MAX} paths of node {node} are listed.")),
+        Some(_) => Some(format!("Only {PATHS_MAX} of the paths on node {node} are listed.")),
         None => Some(format!(
-            "Node {node} does not answer, or has an older version, so the list of its paths may \
-             be incomplete."
+            "The list of paths on node {node} may be incomplete. The node is not responding or \
+             runs an older version."
         )),
     }
 }

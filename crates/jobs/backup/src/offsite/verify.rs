@@ -148,7 +148,8 @@ impl BackupCoordinator {
         let past = history(&all, &self.cluster, &self.writer().await?);
 
         // Volumes that have become a set since their last backups are in several snapshots.
-        let unanswered = untried(Verdict::Skipped("its node has sent no result".to_owned()));
+        let unanswered =
+            untried(Verdict::Skipped("the volume's node did not report a test result".to_owned()));
         let (mut tested, mut groups) = (vec![unanswered; set.volumes.len()], BTreeMap::new());
         for (index, (volume, _)) in set.volumes.iter().enumerate() {
             match choose(&past, volume, &settings) {

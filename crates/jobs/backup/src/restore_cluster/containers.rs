@@ -236,7 +236,7 @@ impl Heir {
                 let image = self.image_of(&saved).await.map_err(Hindrance::Fails)?;
                 if image.id.to_string() != saved.image_id {
                     note += &format!(
-                        "; {} now refers to another image than it did at backup time",
+                        "; {} has changed to a different image since the backup",
                         saved.image
                     );
                 }
@@ -284,7 +284,10 @@ impl Heir {
                     continue;
                 }
                 "volume" if !matches!(named.get(source), Ok(Some(_))) => {
-                    format!("its volume at {} has no backup; create {source} here", mount.target)
+                    format!(
+                        "its volume at {} has no backup; create the volume {source} on this node",
+                        mount.target
+                    )
                 }
                 _ => continue,
             };

@@ -186,9 +186,9 @@ impl Download {
         let internal = pontoon_join::first_internal_address(address, is_translated);
         if internal.is_some() && !state::has_encryption(&mut detached)? {
             return Err(RpcError::conflict(format!(
-                "a manager at {address} needs encryption between nodes, but the backed-up cluster \
-                 had encryption turned off; set --advertise-addr to an IPv4 address on one of \
-                 this server's network interfaces"
+                "the address {address} requires encryption between nodes, which is turned off in \
+                 this backup. Set --advertise-addr to an IPv4 address on one of this server's \
+                 network interfaces"
             )));
         }
 

@@ -171,7 +171,9 @@ impl Editor<'_> {
                         keep_on_node(&mut value, &node);
                         add_line(
                             &mut notes,
-                            format!("{name} is kept in a node's data directory from now on"),
+                            format!(
+                                "{name} is now a local volume, stored in a node's data directory"
+                            ),
                         );
                     }
                     if let Some(record) = later_record(&volume, &awaited) {

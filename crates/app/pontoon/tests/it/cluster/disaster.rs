@@ -278,7 +278,7 @@ fn restore_backup(world: &World, backup: &Path, new_address: &str) {
     let with_keys = ["--secrets-keys", copy_of_keys.to_str().unwrap()];
     restore(backup, "a", &[with_address, with_keys].concat()).expect_ok();
     let second_error = restore(backup, "a", no_options).expect_error();
-    assert!(second_error.contains("belongs to a node already"), "{second_error}");
+    assert!(second_error.contains("already belongs to a node"), "{second_error}");
     world.pontoon("a", &["store", "verify", "--offline", "--data-dir", dir]).expect_ok();
 }
 

@@ -120,7 +120,7 @@ impl Dump {
             }
             drop(gate.take());
             tokio::time::sleep(END_WAIT).await;
-            self.failure("has exited, but the end of its output did not reach the backup target")
+            self.failure("has exited, but its output was not fully uploaded to the backup target")
         };
         tokio::select! {
             outcome = saving => outcome,

@@ -17,8 +17,7 @@ use crate::offsite::requests::JobError;
 
 /// How long a hook may take by default.
 const TIMEOUT: Duration = Duration::from_mins(10);
-const PIPE_ADVICE: &str =
-    r#" (a pipe fails if any of its commands does, except in the form ["sh", "-c", "SCRIPT"])"#;
+const PIPE_ADVICE: &str = r#" (a pipe fails if any command in it fails; to avoid this, write the hook as ["sh", "-c", "SCRIPT"])"#;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Hook {

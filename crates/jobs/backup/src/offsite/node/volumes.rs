@@ -195,9 +195,9 @@ fn with_advice(mut error: JobError, pause: Duration) -> JobError {
         let seconds = pause.as_secs();
         error.message += &format!(
             "; the limit is {seconds} s. To allow a longer pause (up to 10m), set \
-             `{ANNOTATION_BACKUP}: pause=DURATION` on the volume. To back up a database without \
-             pausing it, set {ANNOTATION_BACKUP_DUMP}. Then wait for the next scheduled backup, \
-             or run `pontoon backup now`"
+             `{ANNOTATION_BACKUP}: pause=DURATION` on the volume. For a database, you can avoid \
+             the pause by setting {ANNOTATION_BACKUP_DUMP}. To retry before the next scheduled \
+             backup, run `pontoon backup now`"
         );
     }
     error

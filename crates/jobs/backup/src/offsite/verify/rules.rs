@@ -94,7 +94,8 @@ pub(super) fn choose<'a>(
         && !own.any(|found| found.snapshot.id.starts_with(id) || found.snapshot.time > saved)
     {
         return Err(Verdict::Damaged(format!(
-            "its last backup, {id}, was removed or changed at the target; take another with `pontoon backup now`"
+            "its last backup ({id}) was removed or changed on the backup target; take a new \
+             backup with `pontoon backup now`"
         )));
     }
     newest.ok_or_else(|| Verdict::Skipped(why_unsaved(history, volume)))
@@ -105,7 +106,7 @@ pub(super) fn choose<'a>(
 fn why_unsaved(history: &[&TaggedSnapshot], volume: &BackupVolume) -> String {
     let mut all = history.iter().flat_map(|found| &found.tags.volumes);
     let why = match all.any(|saved| saved.claim == volume.saved.claim) {
-        true => "the volume was recreated, and backups from before it was deleted are not tested",
+        true => "the volume has no backup since it was recreated; older backups are not tested",
         false => "it has no backup yet",
     };
     format!("{why}; run `pontoon backup now {}`", volume.saved.title())
@@ -125,8 +126,8 @@ pub(super) fn weigh(
     match verdict {
         Verdict::Restored { remark, complete: false, .. } if has_failed => {
             Verdict::Skipped(format!(
-                "the files were restored, but the test was incomplete, so the previous failure is \
-                 not cleared: {}",
+                "the files were restored, but the test was incomplete: {}. The previous failure \
+                 stays until a full test passes",
                 remark.unwrap_or_default()
             ))
         }
@@ -246,7 +247,7 @@ mod tests {
         }]);
 
         let verdict = choose(&[&all[0]], &volume(None), &settings()).unwrap_err();
-        assert!(matches!(verdict, Verdict::Skipped(why) if why.contains("before it was deleted")));
+        assert!(matches!(verdict, Verdict::Skipped(why) if why.contains("since it was recreated")));
     }
 
     #[test]

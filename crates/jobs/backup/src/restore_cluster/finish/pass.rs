@@ -113,9 +113,9 @@ impl Pass<'_> {
                     self.note(format!("{volume} has no backup, but its node still has its data"));
                 }
                 Awaited::Decision if !self.plan.allow_empty => problems.add(format!(
-                    "{volume} has no backup, so the services that use it can't start; restore the \
-                     volume from an archive with `pontoon volume restore`, or add --allow-empty \
-                     to start without its data"
+                    "{volume} has no backup, so the services that use it can't start. If you have \
+                     an archive of the volume, restore it with `pontoon volume restore`. \
+                     Otherwise, add --allow-empty to start without its data"
                 )),
                 Awaited::Decision if !volume.is_kept_by_node() => {
                     self.volumes.stop_awaiting(&volume).await?;
@@ -125,8 +125,8 @@ impl Pass<'_> {
                     ));
                 }
                 Awaited::Never => problems.add(format!(
-                    "{volume} has no backup, and a rehearsal cluster is not allowed to use the \
-                     original volume's storage"
+                    "{volume} has no backup, and a disaster recovery drill can't use the original \
+                     volume's storage"
                 )),
                 _ => drop(left.insert(name, volume)),
             }
@@ -159,7 +159,7 @@ impl Pass<'_> {
             let labels = self.inherit_labels(former, heir).await?;
             let labels =
                 if labels.is_empty() { labels } else { format!(", with the labels {labels}") };
-            self.note(format!("node {heir} takes the place of the former {former}{labels}"));
+            self.note(format!("node {heir} replaces the old node {former}{labels}"));
         }
 
         if heirs != known {
@@ -334,8 +334,8 @@ fn explain(obstacle: Obstacle) -> &'static str {
     match obstacle {
         Obstacle::Away => "the destination node is not ready; see `pontoon node ls`",
         Obstacle::NameTaken => {
-            "Docker already has a different volume with this name here; add another server to the \
-             cluster"
+            "a different Docker volume with the same name is already on the node; add another \
+             server to the cluster so that both can be restored"
         }
         Obstacle::NoRoom => {
             "no suitable node has enough disk space; free up space, or add \

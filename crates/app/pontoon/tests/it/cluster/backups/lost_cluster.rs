@@ -247,7 +247,7 @@ fn one_command_brings_everything_back(story: &Story) {
     site.gate.wait_until_holding();
     assert_eq!(story.containers("x"), "", "something has started without its data");
     let refusal = site.pontoon("x", "backup now").expect_error();
-    assert!(refusal.contains("restore of the cluster is not finished"), "{refusal}");
+    assert!(refusal.contains("cluster restore is not finished"), "{refusal}");
     world.kill("x");
     site.gate.open();
     world.start("x");

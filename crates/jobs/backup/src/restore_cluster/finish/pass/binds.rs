@@ -42,7 +42,7 @@ impl Pass<'_> {
             let command = format!("pontoon volume restore {name}");
             let Some(node) = heirs.get(&record.node) else {
                 problems.add(format!(
-                    "{name} has no node to be restored to; choose one with `{command} --node NODE`"
+                    "{name} needs a destination node; choose one with `{command} --node NODE`"
                 ));
                 continue;
             };
@@ -59,12 +59,15 @@ impl Pass<'_> {
                     self.note(format!("restored {name} on node {node}{}", volume.as_of()));
                 }
                 (Ok(AwaitedBind::Kept), _) => {
-                    self.note(format!("{name} is not restored, and stays as it is on node {node}"));
+                    self.note(format!(
+                        "{name} is not restored; the existing files on node {node} were kept"
+                    ));
                 }
                 (Ok(AwaitedBind::Undecided), Some((snapshot, _))) => problems.add(format!(
-                    "{name} is not restored, because node {node} has files there. To keep the \
-                     existing files, add --allow-empty. To move them aside and restore the \
-                     backup, run `{command} --backup {snapshot:.8} --node {node} --overwrite`"
+                    "{name} is not restored, because node {node} already has files at that path. \
+                     To keep the existing files, add --allow-empty. To move them aside and \
+                     restore the backup, run `{command} --backup {snapshot:.8} --node {node} \
+                     --overwrite`"
                 )),
                 (Ok(AwaitedBind::ConfiguresHost), Some((snapshot, _))) => problems.add(format!(
                     "{name} is not restored, because its files could change the server's \
@@ -72,8 +75,8 @@ impl Pass<'_> {
                      {snapshot:.8} --node {node}`"
                 )),
                 (Ok(_), None) => problems.add(format!(
-                    "{name} has no backup, so the services that use it can't start; add \
-                     --allow-empty to start them with whatever files node {node} has at that path"
+                    "{name} has no backup, so the services that use it can't start. To start them \
+                     with the files that are now on node {node}, add --allow-empty"
                 )),
                 (Err(error), _) => {
                     problems.add_failure(format!("cannot restore {name}: {}", error.message));
