@@ -245,7 +245,7 @@ async fn fetch_text(
 /// Connects to the first address of the host that accepts. `localhost` has two, and many servers
 /// listen on one of them only.
 async fn connect(host: &str, port: u16) -> anyhow::Result<TcpStream> {
-    let mut failure = anyhow!("the name {host} has no address");
+    let mut failure = anyhow!("could not resolve {host} to an IP address");
     for address in resolve(host).await? {
         let address = SocketAddr::new(address, port);
         match TcpStream::connect(address).await {

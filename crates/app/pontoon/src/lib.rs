@@ -58,7 +58,9 @@ pub fn main() -> ExitCode {
 /// Hides the tokens in this process's arguments, or says that they stay visible.
 fn hide_tokens() {
     if let Err(error) = arguments::hide_tokens() {
-        output::note(&format!("tokens on the command line stay visible to other users: {error}"));
+        output::note(&format!(
+            "could not hide command-line tokens from other users on this machine: {error}"
+        ));
     }
 }
 

@@ -184,8 +184,8 @@ async fn wait_for_account(client: &DaemonClient, config: &Config) -> anyhow::Res
                 Some(stored) if stored.trial.is_none() => return Ok(()),
                 Some(_) => {}
                 None => bail!(
-                    "your certificate settings are not in effect: either the CA rejected them, \
-                     or another command changed them at the same time"
+                    "your certificate settings are not in effect. The CA may have rejected them, \
+                     or another command may have overwritten them"
                 ),
             }
         }
@@ -247,8 +247,8 @@ async fn retry(
     }
     let message = match (&host, retried.is_empty()) {
         (Some(host), true) => bail!(
-            "there is nothing to retry, because no order of {host} has failed; see `pontoon acme \
-             status`"
+            "there is nothing to retry, because no certificate order for {host} has failed; see \
+             `pontoon acme status`"
         ),
         (None, true) => "No order has failed.".to_owned(),
         (_, false) => format!("Trying again: {}", retried.join(", ")),

@@ -168,9 +168,9 @@ fn exists(options: &RunOptions, existing: &Value) -> anyhow::Error {
 
     let replicas = options.replicas;
     anyhow!(
-        "deployment {name:?} already exists; `pontoon service rm {name}{option}` removes it so \
-         that you can start over. To scale the app, run `kubectl scale deployment {name}{option} \
-         --replicas {replicas}`"
+        "deployment {name:?} already exists. To scale the app, run `kubectl scale deployment \
+         {name}{option} --replicas {replicas}`. To start over, remove the app with `pontoon \
+         service rm {name}{option}`"
     )
 }
 

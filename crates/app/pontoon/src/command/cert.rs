@@ -30,9 +30,9 @@ pub(super) async fn run(
         false => response.known.revoked.join(" and "),
     };
     let message = format!(
-        "Revoked {revoked}. Kubeconfigs with a revoked certificate no longer work. To get a \
-         new kubeconfig, run `pontoon kubeconfig` for the administrator, or `pontoon user add` \
-         for other users. Users keep their roles until you run `pontoon user rm`."
+        "Revoked {revoked}. Kubeconfigs with a revoked certificate no longer work. Replace the \
+         administrator's kubeconfig with `pontoon kubeconfig`, and other users' kubeconfigs with \
+         `pontoon user add`.\nUsers keep their roles until you run `pontoon user rm`."
     );
     output::print_result(output, response.document(), &message)
 }

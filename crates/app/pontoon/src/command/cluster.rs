@@ -78,9 +78,10 @@ pub(super) async fn note_other_addresses(cluster: &NewCluster) {
 }
 
 /// How the managers return that a restore or a forced cluster has removed.
-pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because your volumes are stored there. To rejoin a manager, \
-     run the command from `pontoon join-token manager` with --force. Start and rejoin one manager \
-     at a time, so that they can't bring the old cluster back up.";
+pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because your volumes are \
+     stored there. To add a manager back, get a join command from `pontoon join-token manager` \
+     and run it on that manager with --force. Rejoin each manager before you start the next, or \
+     they could bring the old cluster back up.";
 
 /// `pontoon init --force-new-cluster`.
 async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
@@ -90,8 +91,8 @@ async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyho
     drop(spinner);
     let message = format!(
         "This node ({}) is the only manager now. The other managers were removed. \
-         {RETURN_ADVICE}\nThe previous state is kept in store.before-force in the data directory. \
-         If the store directory is a mount point, look in store/before-force instead.",
+         {RETURN_ADVICE}\nThe previous cluster state is saved in the data directory as \
+         store.before-force (or as store/before-force if the store is a mount point).",
         cluster.known.node
     );
     output::print_result(output, cluster.document(), &message)
@@ -153,16 +154,16 @@ pub(super) async fn join(
         (true, None) => {
             let warning = unreached.as_ref().map(|reason| {
                 format!(
-                    " However, {manager} could not be reached to confirm that this node is still \
-                     a member: {reason}. If this node was removed, or the cluster was restored, \
-                     join with --force."
+                    " Its membership is unconfirmed, because {manager} could not be reached: \
+                     {reason}. If you removed this node or restored the cluster, run this command \
+                     again with --force."
                 )
             });
             let warning = warning.unwrap_or_default();
             format!("This node ({node}) is already a {role} of that cluster.{warning}")
         }
         (true, Some(problem)) => anyhow::bail!(
-            "this node ({node}) is already a {role} of that cluster, but cannot rejoin it: \
+            "this node ({node}) is already a {role} of that cluster, but cannot reconnect: \
              {problem}. The node will keep retrying. To leave the cluster instead, run `pontoon \
              leave`"
         ),

@@ -209,9 +209,9 @@ pub(super) fn check_pod_range(requested: Option<&str>, actual: Option<&str>) -> 
     match wanted.zip(present) {
         Some((wanted, present)) if present.contains(&wanted) => Ok(()),
         Some((wanted, present)) if wanted.contains(&present) => bail!(
-            "--cluster-cidr {wanted}: this node's cluster has {present} as its pod address \
-             range, so omit --cluster-cidr. To widen the range, run `pontoon settings set \
-             cluster-cidr={wanted}`. Widening cannot be undone"
+            "--cluster-cidr {wanted}: the cluster already uses {present} for pod addresses; omit \
+             --cluster-cidr. To widen the range permanently, run `pontoon settings set \
+             cluster-cidr={wanted}`. This cannot be undone"
         ),
         _ => check_range("--cluster-cidr", requested, actual),
     }
@@ -228,7 +228,8 @@ pub(super) fn check_range(
 ) -> anyhow::Result<()> {
     match requested {
         Some(requested) if actual != Some(requested) => bail!(
-            "{option} {requested}: this node's cluster has {}, which cannot be changed; omit {option}",
+            "{option} {requested}: the cluster already uses {}, which cannot be changed; omit \
+             {option}",
             or_dash(actual)
         ),
         _ => Ok(()),

@@ -113,7 +113,7 @@ async fn show_demo(machines: &Machines, data_dir: &Path, once: bool) -> anyhow::
     let first = DaemonClient::new(&running_machines[0].run_dir());
     wait_for("three nodes are ready", || ready_nodes(&first), |n| *n == NAMES.len()).await?;
     progress(&format!(
-        "a cluster of three managers, {:.1} s after the start",
+        "started a cluster of three managers in {:.1} s",
         started.elapsed().as_secs_f64()
     ));
     deploy(&first).await?;
@@ -231,7 +231,7 @@ async fn kill_one(machines: &Machines, running_machines: &[Machine]) -> anyhow::
     };
     let pods = wait_for("six pods run elsewhere", || ready_pods(&client), are_elsewhere).await?;
     progress(&format!(
-        "{REPLICAS} replicas run again, {:.1} s after the power-off:",
+        "{REPLICAS} replicas are running again {:.1} s after the power-off:",
         killed_at.elapsed().as_secs_f64()
     ));
     show_placement(&pods);
@@ -253,7 +253,7 @@ fn print_next_steps(data_dir: &Path, first: &Machine) {
     let export = path_export().unwrap_or_default();
 
     progress(&format!(
-        "\nThe cluster stays up until Ctrl-C. In another terminal:\n\n    \
+        "\nThe cluster stays up until you press Ctrl-C. Try these in another terminal:\n\n    \
          {export}pontoon --run-dir {run} ui\n    \
          curl -k --resolve {host}:443:{address} https://{host}/\n    \
          export KUBECONFIG={}\n    kubectl get pods -o wide\n    kubectl scale deployment hello --replicas=9\n    \

@@ -52,8 +52,8 @@ pub(super) async fn env(
     let status = client.get_as::<Status>("/pontoon/v1/status").await?.known.dialects;
     let Some(url) = status.etcd.get() else {
         bail!(
-            "this node does not serve etcd's API; start a node with --etcd-listen, and it will \
-             serve the API while it is a manager"
+            "this node does not serve etcd's API; to enable the API, start a manager with \
+             --etcd-listen"
         );
     };
     let endpoints = endpoints(url, &status.etcd_endpoints.unwrap_or_default());

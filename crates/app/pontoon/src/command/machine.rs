@@ -148,7 +148,7 @@ async fn create(
         drop(spinner);
         let message = format!(
             "{name} runs at {}; to create a cluster, run `pontoon machine ssh {name} -- pontoon \
-             init`, or use `join` for an existing cluster",
+             init`. To join a cluster instead, run `pontoon join` on the machine",
             machine.address.addr()
         );
         output::print_result(output, &describe(&machine), &message)?;

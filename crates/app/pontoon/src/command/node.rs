@@ -74,8 +74,8 @@ async fn note_volumes(client: &DaemonClient, node: &str) {
     let names = Vec::from_iter(volumes.filter_map(|volume| volume.name)).join(", ");
     if !names.is_empty() {
         output::note(&format!(
-            "these volumes stay on {node}, and evicted pods can't start without them: {names}; to \
-         move a volume, run `pontoon volume move VOLUME NODE`"
+            "these volumes stay on {node}: {names}. Pods that use them can't start on other \
+             nodes. To move a volume, run `pontoon volume move VOLUME NODE`"
         ));
     }
 }
@@ -89,8 +89,8 @@ async fn note_host_paths(client: &DaemonClient, node: &str) {
             if !pin.data.is_empty() && pin.nodes.iter().all(|name| name == node) {
                 let paths = Vec::from_iter(pin.data).join(", ");
                 output::note(&format!(
-                    "{service} can't run until {node} is active again, because the service \
-                     stores data on that node in {paths}"
+                    "{service} stores data in {paths} on {node}, so it can't run until {node} is \
+                     active again"
                 ));
             }
         }

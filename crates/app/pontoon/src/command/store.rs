@@ -254,7 +254,8 @@ async fn verify_managers(client: &DaemonClient, output: OutputFormat) -> anyhow:
     }
     if !report.known.copies_agree {
         problems.push(
-            "the managers' states differ: if a manager's HASH doesn't match the majority, run `pontoon leave` on it and join it again"
+            "the managers' copies of the cluster state differ. Find the manager whose HASH \
+             differs from the majority, run `pontoon leave` there, and rejoin it"
                 .to_owned(),
         );
     }

@@ -116,8 +116,7 @@ fn binaries_to_install(layout: &Layout, options: &cli::Upgrade) -> anyhow::Resul
     let previous = layout.rollback_binary();
     if !previous.exists() {
         bail!(
-            "there is no previous version to roll back to: no earlier `upgrade` or `install` \
-             saved a binary at {}",
+            "there is no previous version to roll back to: no saved binary was found at {}",
             previous.display()
         );
     }
@@ -242,7 +241,7 @@ fn new_problem(before: &Status, now: &Status, version: Option<&str>) -> Option<S
         return Some(format!("the daemon still has version {}", now.version));
     }
     if before.cluster.is_some() && now.cluster != before.cluster {
-        return Some("the node is not in its cluster".to_owned());
+        return Some("the node has not rejoined its cluster".to_owned());
     }
     if now.leader.as_deref() == Some("none") {
         return Some("the node has no leader".to_owned());

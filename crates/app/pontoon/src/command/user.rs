@@ -56,8 +56,8 @@ async fn add(
     }
     if !other_groups.is_empty() {
         output::note(&format!(
-            "this kubeconfig is missing groups from {name}'s other kubeconfigs: {}; use \
-             `--group` to add a group",
+            "{name}'s other kubeconfigs have groups that this one lacks: {}. To include a group, \
+             run this command again with `--group`",
             other_groups.join(", ")
         ));
     }

@@ -128,7 +128,7 @@ fn lock(path: &Path) -> anyhow::Result<LockedFile> {
             let refused = format!("{}.refused", path.display());
             let mut refused = File::options().create(true).append(true).open(refused)?;
             writeln!(refused, "{}", pod_name().unwrap_or_default())?;
-            bail!("another store has the lock {}", path.display())
+            bail!("another process holds the lock file {}", path.display())
         }
         Err(TryLockError::Error(error)) => {
             Err(error).with_context(|| format!("lock {}", path.display()))
@@ -159,7 +159,7 @@ mod tests {
         // Neither its directory nor the witness can be used twice.
         for other in ["a", "b"] {
             let error = ListStore::open(&dir.path().join(other), Some(&witness)).err().unwrap();
-            assert!(error.to_string().contains("another store has the lock"), "{error}");
+            assert!(error.to_string().contains("another process holds the lock"), "{error}");
         }
         assert_eq!(
             fs::read_to_string(dir.path().join("witness.refused")).unwrap().lines().count(),

@@ -218,7 +218,7 @@ fn a_node_is_installed_upgraded_and_uninstalled(server: &SshServer) {
     assert_eq!(text(&json("status")["cluster"]), cluster);
 
     let removed = server.run("pontoon uninstall").expect_ok().out;
-    assert!(removed.contains("/var/lib/pontoon keeps the state of its cluster"), "{removed}");
+    assert!(removed.contains("state and your images are still in /var/lib/pontoon"), "{removed}");
     assert!(removed.contains("`rm -r /var/lib/pontoon` removes them"), "{removed}");
     server.run("test ! -e /usr/local/bin/pontoon && test -e /var/lib/pontoon").expect_ok();
 }

@@ -184,13 +184,12 @@ fn report(
         (true, RemainingData::Membership) => format!("{dir} is removed, too. {removal_advice}"),
         (true, _) => format!("{dir} is removed, too."),
         (false, RemainingData::Cluster(_)) => format!(
-            "This was the only node, so {dir} keeps the state of its cluster and your images. \
-             Run `pontoon install{option}` to use them again. Otherwise, `rm -r {dir}` removes \
-             them."
+            "This was the only node. The cluster state and your images are still in {dir}. To \
+             reuse this data, run `pontoon install{option}`. To delete it, run `rm -r {dir}`."
         ),
         (false, RemainingData::Membership) => format!(
-            "{removal_advice} This node's membership data and images are still in {dir}. Run \
-             `pontoon install{option}` to use them again. Otherwise, `rm -r {dir}` removes them."
+            "{removal_advice} This node's membership data and images are still in {dir}. To reuse \
+             this data, run `pontoon install{option}`. To delete it, run `rm -r {dir}`."
         ),
         (false, RemainingData::Images) => {
             format!(

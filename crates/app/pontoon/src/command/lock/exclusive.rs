@@ -47,7 +47,8 @@ impl Exclusive {
         let response = session.consul.request(Method::GET, &path, Vec::new()).await?;
         if response.status != StatusCode::NOT_FOUND && response.json()?[0]["Flags"] != FLAG {
             bail!(
-                "the key {} is not an exclusive lock: use another prefix, or -n for a semaphore",
+                "the key {} is not an exclusive lock: if it belongs to a semaphore, add -n. \
+                 Otherwise, use another prefix",
                 self.key
             );
         }

@@ -79,7 +79,7 @@ pub(super) fn create(
     let message = match is_new {
         true => format!(
             "{name} runs at {}; to create a cluster, run `pontoon machine ssh {name} -- pontoon \
-             init`, or use `join` for an existing cluster",
+             init`. To join a cluster instead, run `pontoon join` on the machine",
             machine.address
         ),
         false => format!(
@@ -132,7 +132,8 @@ fn set_up(
         if let Some(binary) = server.binary {
             bail!(
                 "{binary} is installed on {host}, but its daemon is not running. Run `systemctl \
-                 start pontoon` on that server, or `pontoon install` to repair the installation"
+                 start pontoon` on that server. If that fails, repair the installation with \
+                 `pontoon install`"
             );
         }
         let own = is_own(&server.architecture).then(|| Path::new("/proc/self/exe"));

@@ -32,8 +32,9 @@ pub(super) fn check(
     if protocol > 1 && accepts(binary, &["daemon", &format!("--protocol={protocol}")]).is_err() {
         bail!(
             "the cluster's data uses protocol version {protocol}, which pontoon {version} does \
-             not support. Use a newer binary, or restore a backup that was made before the \
-             upgrade (`pontoon store snapshot restore`, docs/guides/recovery.md)"
+             not support. Use a newer binary. To run {version} anyway, restore a backup from \
+             before the upgrade with `pontoon store snapshot restore` (see \
+             docs/guides/recovery.md)"
         );
     }
     Ok(())

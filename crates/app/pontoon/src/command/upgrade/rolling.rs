@@ -54,8 +54,8 @@ fn foreign_binaries(
         let name = node.name.clone();
         let Some(file) = binaries.find(architecture) else {
             bail!(
-                "{name} needs a binary for {architecture}, so no node was upgraded: use a file \
-                 for each architecture, or run `pontoon upgrade` on each node"
+                "no node was upgraded, because {name} needs a binary for {architecture}. Provide \
+                 a binary for each architecture, or run `pontoon upgrade` on each node"
             );
         };
         foreign.insert(name, file.to_owned());

@@ -213,7 +213,7 @@ fn a_failed_validation_is_shown_and_retried(sites: &Sites) {
     let status = world.pontoon("c", &["acme", "status"]).expect_ok().out;
     assert!(status.contains(host) && status.contains("could not resolve"), "{status}");
     let error = world.pontoon("c", &["acme", "retry", "other.example.com"]).expect_error();
-    assert!(error.contains("no order of other.example.com"), "{error}");
+    assert!(error.contains("order for other.example.com"), "{error}");
 
     // Each retry fails at once, and the fourth pause is longer than any test.
     for failures in 2..=4 {

@@ -55,7 +55,7 @@ fn the_demo_succeeds_and_cleans_up() {
         "6 replicas run, ",
         "respond in turn",
         "power off: demo-c",
-        "6 replicas run again, ",
+        "6 replicas are running again ",
         "removed all machines",
     ] {
         assert!(output.contains(text), "no {text:?} in: {output}");

@@ -142,7 +142,7 @@ fn clients_need_a_certificate(world: &World) {
     let error = world.run_inside("a", &get).expect_error();
     assert!(error.contains("etcd-env"), "{error}");
     let worker_error = world.pontoon("b", &["etcd-env"]).expect_error();
-    assert!(worker_error.contains("while it is a manager"), "{worker_error}");
+    assert!(worker_error.contains("manager with --etcd-listen"), "{worker_error}");
 }
 
 /// Makes the worker b a manager with `etcdctl member add`, and returns its member id.
