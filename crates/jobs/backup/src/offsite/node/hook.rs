@@ -17,7 +17,8 @@ use crate::offsite::requests::JobError;
 
 /// How long a hook may take by default.
 const TIMEOUT: Duration = Duration::from_mins(10);
-const PIPE_ADVICE: &str = r#" (a pipe fails if any command in it fails; to avoid this, write the hook as ["sh", "-c", "SCRIPT"])"#;
+const PIPE_ADVICE: &str =
+    r#" (a pipe fails if any command in it fails, unless the hook is ["sh", "-c", "SCRIPT"])"#;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Hook {
