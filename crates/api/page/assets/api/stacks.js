@@ -21,7 +21,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 /** @typedef {{files: string[], changes: PlannedChange[], harms: Harm[]}} DeploymentPlan */
 /**
  * `accepted` has the IDs of harms. An exact rollback also takes back variables and domains.
- * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[]}} WriteOptions
+ * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[], adjustment?: object}} WriteOptions
  */
 /** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string}} GitSource */
 /** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[], previews?: object}} StackSpec */
@@ -118,7 +118,7 @@ export const outlineOf = ({ metadata, spec: { version, request } }) => load(`out
  * @param {StackName} stack @param {(spec: StackSpec) => unknown} change
  * @param {WriteOptions} [options] @returns {Promise<Stack>}
  */
-export async function changeStack({ namespace, name }, change, { isNew, isDryRun, isExact, accepted = [] } = {}) {
+export async function changeStack({ namespace, name }, change, { isNew, isDryRun, isExact, adjustment, accepted = [] } = {}) {
   for (let tries = 1; ; tries += 1) {
     const found = await findStack({ namespace, name });
     if (found?.metadata.deletionTimestamp) throw new Error(`${name} is being removed.`);
@@ -130,6 +130,7 @@ export async function changeStack({ namespace, name }, change, { isNew, isDryRun
     await change(json.spec);
     json.metadata.annotations = {
       ...json.metadata.annotations, 'pontoon.io/accept': accepted.join(',') || undefined, 'pontoon.io/exact-rollback': isExact ? 'true' : undefined,
+      'pontoon.io/adjust': JSON.stringify(adjustment),
     };
     const path = pathOf(stackRef({ namespace, name: found ? name : '' }));
     try {

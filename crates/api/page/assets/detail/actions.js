@@ -2,11 +2,13 @@
 
 import { hasStatus, request, requestJson } from '../api/http.js';
 import { inNamespace, kubectl, may, patch, pathOf } from '../api/kube.js';
+import { argumentOf, deployChange } from '../api/stacks.js';
 import { count, quote, shortImage } from '../core/format.js';
 import { html, valueOf } from '../core/html.js';
 import { CLOSED, go, linkWith, refText, route } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
 import { fullName, kindWord, nameOf } from '../parts/pieces.js';
+import { withPlan } from '../stack/change.js';
 import { changeImage, stackOfApp } from './settings.js';
 
 /** @import { KubeObject } from '../api/kube.js' */
@@ -42,19 +44,33 @@ export function buttonsFor(row) {
   ].map((action) => (action ? actionButton(action) : ''));
 }
 
-/** @param {App} app @returns {Action} */
+/** @param {App} app @returns {Action | undefined} */
 function scale(app) {
   let replicas = app.desired;
   const { swarm, autoscale } = app;
-  const stack = stackOfApp(app).open?.name;
-  return {
+  const { open, waits } = stackOfApp(app);
+  if (waits) return undefined;
+  const service = open?.mayEdit && !autoscale && open.service;
+  const form = {
     label: 'Scale',
     title: `Scale ${nameOf(app)}`,
     body: () => html`<label class="entry">Replicas<input type="number" min="0" max="100000" required autofocus
       value=${app.desired} @focus=${(/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select()}
       @input=${(/** @type {Event} */ event) => (replicas = Number(valueOf(event)))}></label>
       ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}
-      ${stack && html`<p class="note">The next deploy of ${stack} may revert this change. To keep the replica count, use <code>pontoon scale</code> or set <code>deploy.replicas</code> in the Compose file.</p>`}`,
+      ${open && !service ? html`<p class="note">The next deploy of ${open.name} may revert this change.</p>` : ''}`,
+  };
+  if (open && service) {
+    return withPlan(open, {
+      ...form,
+      command: () => `pontoon scale ${quote(service)}=${replicas} --stack ${argumentOf(open)}`,
+      inputs: () => ({ replicas }),
+      write: (options) => deployChange(open, () => {}, { ...options, adjustment: { scale: { [service]: replicas } } }),
+      done: () => `Scaling ${nameOf(app)} to ${count(replicas, 'replica')}`,
+    });
+  }
+  return {
+    ...form,
     command: () => (swarm ? `docker service scale ${dockerName(app)}=${replicas}` : `${kubectl('scale', app)} --replicas ${replicas}`),
     async run() {
       await patch(`${pathOf(app)}/scale`, { spec: { replicas } });

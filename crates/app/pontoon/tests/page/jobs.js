@@ -101,6 +101,7 @@ async function scale(page) {
   await fill(page, { Replicas: '2' });
   await submit(page, 'Scale');
   await sees(details(page), '2/2 running');
+  await deployed(5);
 }
 
 /** Opens a shell in the worker, and runs a command. @param {Page} page @param {string} line @param {RegExp} answer */

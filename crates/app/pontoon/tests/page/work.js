@@ -228,6 +228,6 @@ export async function aComposeFileIsPastedIntoANamespace(page) {
   await sees(details(page), /Swarm service\s*2\/2 running/);
   await sees(details(page), 'Replicas');
   await button(details(page), 'Scale').click();
-  await sees(page.getByRole('dialog'), 'docker service scale shop_wiki_front=2');
+  await sees(page.getByRole('dialog'), 'pontoon scale front=2 --stack wiki -n shop');
   await confirm(page, 'Cancel');
 }
