@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(field.items().unwrap()[0].path, "root.b[0]");
         assert!(field.text().is_err() && field.pairs().is_ok());
         let error = reader.take("g").unwrap().pairs().unwrap_err().to_string();
-        assert_eq!(error, "f.yaml:5: root.g[0]: must be a text such as NAME=VALUE");
+        assert_eq!(error, "f.yaml:5: root.g[0]: must be a string such as NAME=VALUE");
         for name in ["c", "f"] {
             let values: Vec<_> =
                 reader.take(name).unwrap().pairs().unwrap().into_values().collect();

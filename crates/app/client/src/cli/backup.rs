@@ -201,9 +201,9 @@ pub struct BackupSetup {
     /// Use the target even if some nodes can't reach it. Backups on those nodes will fail
     #[arg(long)]
     pub force: bool,
-    /// Use one restic repository for all backups, instead of one per set of volumes (the default
-    /// for a new bucket or prefix). This shares the backup password and bucket keys with every node
-    /// that has data to back up
+    /// Use one restic repository for all backups. This shares the backup password and bucket keys
+    /// with every node that has data to back up. By default, a new bucket or prefix gets a separate
+    /// repository for each set of volumes
     #[arg(long)]
     pub single_repository: bool,
     #[command(flatten)]
