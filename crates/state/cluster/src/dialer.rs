@@ -46,6 +46,16 @@ pub struct NodeDialer {
     tls: Tls,
     /// The first source that knows a node decides.
     sources: Arc<[AddressSource]>,
+    network: Option<Arc<dyn NodeNetwork>>,
+}
+
+/// Takes the place of TCP and TLS for requests and probes, as in a simulation.
+pub trait NodeNetwork: Send + Sync {
+    /// Opens a stream on which the node serves HTTP/2.
+    ///
+    /// # Errors
+    /// When the node is unreachable.
+    fn connect(&self, node: &str) -> io::Result<BoxedStream>;
 }
 
 /// How soon a node has to read what it is sent.
@@ -61,14 +71,20 @@ impl NodeDialer {
     /// A dialer that finds nodes in this source.
     #[must_use]
     pub fn new(tls: &Tls, source: AddressSource) -> Self {
-        Self { tls: tls.clone(), sources: Arc::new([source]) }
+        Self { tls: tls.clone(), sources: Arc::new([source]), network: None }
+    }
+
+    /// A dialer whose requests and probes use this network.
+    #[must_use]
+    pub fn on(self, network: Arc<dyn NodeNetwork>) -> Self {
+        Self { network: Some(network), ..self }
     }
 
     /// A dialer that also finds nodes in a further source, if this one does not know them.
     #[must_use]
     pub fn or(&self, source: AddressSource) -> Self {
         let sources = self.sources.iter().cloned().chain([source]).collect();
-        Self { tls: self.tls.clone(), sources }
+        Self { sources, ..self.clone() }
     }
 
     /// The [`Tls::trust_generation`] by which the dialer verifies nodes.
@@ -122,7 +138,7 @@ impl NodeDialer {
     ) -> BoxFuture<'a, Result<Response<Incoming>, RpcError>> {
         Box::pin(async move {
             let address = self.locate(node).await?.ok_or_else(|| no_such_node(node))?;
-            Located { node, address }.send(&self.tls, method, path, body, reader).await
+            Located { node, address }.send(self, method, path, body, reader).await
         })
     }
 
@@ -162,6 +178,9 @@ impl NodeDialer {
     /// When the node is unknown or does not answer, or its certificate is invalid for another
     /// reason.
     pub async fn has_other_ca(&self, node: &str, cluster: &str) -> io::Result<bool> {
+        if let Some(network) = &self.network {
+            return network.connect(node).map(|_| false);
+        }
         self.tls.has_other_ca(self.address_of(node).await?, node, cluster).await
     }
 
@@ -174,6 +193,11 @@ impl NodeDialer {
     /// Finds out whether a node's daemon and its machine are there. `None` if the node is unknown.
     pub async fn probe(&self, node: &str, connect_timeout: Duration) -> Option<Reachability> {
         let address = self.address_of(node).await.ok()?;
+        if let Some(network) = &self.network {
+            return Some(
+                network.connect(node).map_or(Reachability::Gone, |_| Reachability::Answers),
+            );
+        }
         Some(probe::probe(&self.tls, address, node, connect_timeout).await)
     }
 
@@ -192,7 +216,7 @@ impl NodeDialer {
             let located = Located { node, address };
 
             let exchange = async {
-                let response = located.send(&self.tls, method, path, body, Reader::Prompt);
+                let response = located.send(self, method, path, body, Reader::Prompt);
                 let response = response.await?;
                 let status = response.status();
                 if !status.is_success() {
@@ -255,19 +279,26 @@ struct Located<'a> {
 }
 
 impl Located<'_> {
+    async fn open(&self, dialer: &NodeDialer, reader: Reader) -> io::Result<BoxedStream> {
+        if let Some(network) = &dialer.network {
+            return network.connect(self.node);
+        }
+        let stream = dialer.tls.connect(self.address, &node_dns_name(self.node), ALPN_H2).await?;
+        if reader == Reader::MayStall {
+            allow_stalled_reader(stream.get_ref().0);
+        }
+        Ok(Box::new(stream))
+    }
+
     async fn send(
         &self,
-        tls: &Tls,
+        dialer: &NodeDialer,
         method: Method,
         path: &str,
         body: Body,
         reader: Reader,
     ) -> Result<Response<Incoming>, RpcError> {
-        let stream = tls.connect(self.address, &node_dns_name(self.node), ALPN_H2).await;
-        let stream = stream.map_err(|error| self.unavailable(&error))?;
-        if reader == Reader::MayStall {
-            allow_stalled_reader(stream.get_ref().0);
-        }
+        let stream = self.open(dialer, reader).await.map_err(|error| self.unavailable(&error))?;
         let mut sender = handshake(stream).await.map_err(|error| self.unavailable(&error))?;
 
         let request = Request::builder().method(method).uri(format!("https://{}{path}", self.node));

@@ -13,13 +13,11 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use pontoon_dial::tls::is_unknown_ca;
 use pontoon_http::client::http2::{self, Http2Settings, KeepAlive, Sender};
-use pontoon_http::full;
+use pontoon_http::{BoxedStream, full};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
-use tokio_rustls::client::TlsStream;
 
 use super::lines::KEEPALIVE_INTERVAL;
 use super::{RpcError, RpcReason, read_json};
@@ -293,15 +291,15 @@ fn failover_order(
 
 /// Opens an HTTP/2 connection to one manager.
 async fn connect(tls: &Tls, address: SocketAddr) -> std::io::Result<Sender> {
-    handshake(tls.connect(address, ANY_MANAGER, ALPN_H2).await?).await
+    handshake(Box::new(tls.connect(address, ANY_MANAGER, ALPN_H2).await?)).await
 }
 
 /// Starts HTTP/2 on a connected stream, and drives the connection until it closes.
 ///
 /// # Errors
 /// When the peer does not speak HTTP/2.
-pub(crate) async fn handshake(stream: TlsStream<TcpStream>) -> std::io::Result<Sender> {
-    http2::connect(Box::new(stream), HTTP2).await.map_err(std::io::Error::other)
+pub(crate) async fn handshake(stream: BoxedStream) -> std::io::Result<Sender> {
+    http2::connect(stream, HTTP2).await.map_err(std::io::Error::other)
 }
 
 /// Sends one request without a client certificate. With `ca_pem`, the server must have a
@@ -326,7 +324,7 @@ pub async fn call_without_certificate<Q: Serialize, A: DeserializeOwned>(
     let exchange = async {
         let stream =
             connect_anonymous(manager, ANY_MANAGER, ca_pem).await.map_err(|e| unreachable(&e))?;
-        let mut sender = handshake(stream).await.map_err(|e| unreachable(&e))?;
+        let mut sender = handshake(Box::new(stream)).await.map_err(|e| unreachable(&e))?;
         let body = serde_json::to_vec(request).expect("plain data becomes JSON");
         let request = Request::builder()
             .method(method)
