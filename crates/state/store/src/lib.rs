@@ -75,6 +75,7 @@ pub use integrity::{FileReport, MemberFiles, MemberHash, StateHash};
 pub use kv::{EventBatch, EventKind, KeyEvent, KeyValue, has_any_prefix, prefix_end};
 pub use leading::while_leading;
 pub use lease::{Lease, LeaseStatus};
+pub use log::write_logs_in_tasks;
 pub use member::{Leadership, MemberId, MemberStatus, StoreMember, StoreRole};
 pub use mvcc::RESPONSE_MAX;
 pub use offline::{DetachedState, store_member};

@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub(crate) use disk::is_full;
+pub use driver::write_logs_in_tasks;
 pub(crate) use entries::EntryRef;
 pub(crate) use position::Position;
 pub(crate) use record::{LogRecord, RecordKind};

@@ -2,16 +2,30 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use super::shared::SharedLog;
 use super::writer::{Turn, Writer};
+
+static RUNS_AS_TASK: AtomicBool = AtomicBool::new(false);
+
+/// Makes the stores that this process opens write their logs in a task instead of a thread. That
+/// blocks the runtime, so it is only for simulations, which need a repeatable order of events.
+pub fn write_logs_in_tasks() {
+    RUNS_AS_TASK.store(true, Ordering::Relaxed);
+}
 
 /// Starts the writer thread; a simulated host runs a task instead.
 pub(super) fn start(shared: Arc<SharedLog>, writer: Writer) -> io::Result<Option<JoinHandle<()>>> {
     #[cfg(test)]
     if crate::simulation::host::is_simulated() {
-        crate::runtime::spawn(drive_simulated(shared, writer));
+        crate::runtime::spawn(drive_simulated(shared, writer, crate::simulation::host::latency));
+        return Ok(None);
+    }
+    if RUNS_AS_TASK.load(Ordering::Relaxed) {
+        crate::runtime::spawn(drive_simulated(shared, writer, || Duration::from_millis(1)));
         return Ok(None);
     }
     let work = move || drive(&shared, writer);
@@ -31,10 +45,9 @@ fn drive(shared: &SharedLog, mut writer: Writer) {
 }
 
 /// Like [`drive`], on a simulated disk with latency.
-#[cfg(test)]
-async fn drive_simulated(shared: Arc<SharedLog>, mut writer: Writer) {
+async fn drive_simulated(shared: Arc<SharedLog>, mut writer: Writer, latency: fn() -> Duration) {
     loop {
-        tokio::time::sleep(crate::simulation::host::latency()).await;
+        tokio::time::sleep(latency()).await;
         match writer.turn() {
             Turn::More => {}
             Turn::Idle => shared.wakeup.simulated_wake.notified().await,

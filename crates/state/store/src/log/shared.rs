@@ -71,14 +71,12 @@ impl SharedLog {
 #[derive(Default)]
 pub(crate) struct WriterWakeup {
     condvar: Condvar,
-    #[cfg(test)]
     pub(crate) simulated_wake: tokio::sync::Notify,
 }
 
 impl WriterWakeup {
     pub(super) fn wake(&self) {
         self.condvar.notify_all();
-        #[cfg(test)]
         self.simulated_wake.notify_one();
     }
 
