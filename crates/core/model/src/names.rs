@@ -259,6 +259,8 @@ pub const ANNOTATION_VOLUMES_DIRECTORY: &str = "pontoon.io/volumes-directory";
 /// Who holds a PersistentVolume whose data is being moved or restored, and when that was renewed.
 /// No pod may use the volume meanwhile.
 pub const ANNOTATION_VOLUME_HOLD: &str = "pontoon.io/volume-hold";
+/// On a PersistentVolume: the IDs of the last operations that moved or replaced its data.
+pub const ANNOTATION_VOLUME_OPERATIONS: &str = "pontoon.io/volume-operations";
 /// On a PersistentVolume: its [copies](crate::replicated::Replication), and the node that is to
 /// take it over from the writer.
 pub const ANNOTATION_REPLICATION: &str = "pontoon.io/replication";
