@@ -6,4 +6,5 @@
 
 pub mod cluster;
 pub mod data;
+pub mod operations;
 pub mod services;

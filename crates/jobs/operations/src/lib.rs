@@ -1,0 +1,78 @@
+//! Operations with several steps, such as moving a volume. Any manager stores one as a record and
+//! watches it. The leader runs it, and the next leader runs it again if it hasn't finished.
+
+mod leader;
+mod records;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_store::Store;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+pub use leader::lead;
+use records::{OperationRecord, OperationRecords};
+pub use records::{PREFIX, list};
+
+/// The first protocol version in which every leader runs stored operations.
+const OPERATIONS_PROTOCOL: u32 = 10;
+
+/// Says what an operation is doing.
+pub type ReportStep = dyn Fn(String) + Send + Sync;
+
+/// A request that the leader carries out. It is stored as plain JSON, so it must hold no secret.
+pub trait StoredOperation: Serialize + DeserializeOwned + Send + Sync {
+    /// Part of the record's key.
+    const KIND: &'static str;
+    /// What it uses of a manager.
+    type Host: Sync;
+    type Output: Serialize + DeserializeOwned + Send;
+
+    /// Describes it to users, such as `move default/db to node b`.
+    fn title(&self) -> String;
+
+    /// The future can be dropped at any `await`, even after its last step. The next run must then
+    /// finish the work without repeating a step that changes user data.
+    fn run<'a>(
+        &'a self,
+        host: &'a Self::Host,
+        run: &'a OperationRun,
+    ) -> BoxFuture<'a, Result<Self::Output, RpcError>>;
+}
+
+/// One attempt to carry out an operation.
+pub struct OperationRun {
+    /// The same in every attempt.
+    pub id: String,
+    /// Whether an earlier attempt may have done some of the work.
+    pub is_resumed: bool,
+    pub report: Arc<ReportStep>,
+}
+
+/// Submits an operation and waits for its result. Dropping the future doesn't cancel it.
+///
+/// # Errors
+/// The operation's error, or that it couldn't be stored or watched.
+pub async fn perform<O: StoredOperation>(
+    store: &Store,
+    host: &O::Host,
+    operation: O,
+    report: Arc<ReportStep>,
+) -> Result<O::Output, RpcError> {
+    let id = Uuid::new_v4().simple().to_string();
+    // An older leader would ignore the record. And a full store must not prevent a backup.
+    if store.protocol() < OPERATIONS_PROTOCOL || store.status().is_over_quota() {
+        return operation.run(host, &OperationRun { id, is_resumed: false, report }).await;
+    }
+
+    let records = OperationRecords::of(store, O::KIND);
+    let request = serde_json::to_value(&operation).map_err(|error| RpcError::internal(&error))?;
+    records.create(&OperationRecord::new(&id, operation.title(), request)).await?;
+    let output = records.follow(&id, &*report).await?;
+    serde_json::from_value(output).map_err(|error| RpcError::internal(&error))
+}
