@@ -25,6 +25,7 @@ pub const JOB_CLUSTER: &str = "cluster";
 pub const JOB_IMAGES: &str = "images";
 pub const JOB_PRUNE: &str = "prune";
 pub const JOB_CHECK: &str = "check";
+pub const JOB_VERIFY: &str = "verify";
 pub const JOB_NODE_PREFIX: &str = "node.";
 
 /// The shortest and the longest time between two backups, in seconds.
