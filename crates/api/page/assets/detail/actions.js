@@ -50,7 +50,9 @@ function scale(app) {
   const { swarm, autoscale } = app;
   const { open, waits } = stackOfApp(app);
   if (waits) return undefined;
-  const service = open?.mayEdit && !autoscale && open.service;
+  // Scaling the stack would discard a failed version's settings. And an older stack may be on a cluster that can't scale it yet.
+  const hasFailed = ['Failed', 'RolledBack'].includes(open?.stack.status?.phase ?? '');
+  const service = open?.mayEdit && !autoscale && !hasFailed && open.stack.spec.version.semantics === 'compose' && open.service;
   const form = {
     label: 'Scale',
     title: `Scale ${nameOf(app)}`,
@@ -58,7 +60,7 @@ function scale(app) {
       value=${app.desired} @focus=${(/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select()}
       @input=${(/** @type {Event} */ event) => (replicas = Number(valueOf(event)))}></label>
       ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}
-      ${open && !service ? html`<p class="note">The next deploy of ${open.name} may revert this change.</p>` : ''}`,
+      ${open && !service ? html`<p class="note">The next deploy of ${open.name} may revert this change. To keep it, use <code>pontoon scale</code>.</p>` : ''}`,
   };
   if (open && service) {
     return withPlan(open, {
