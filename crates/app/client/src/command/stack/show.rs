@@ -228,7 +228,7 @@ impl<'d> HistoryEntry<'d> {
             created: metadata.creation_timestamp.as_ref(),
             finished: status.finished_at,
             commit: &spec.version.commit,
-            rollback_to: spec.rollback_to,
+            rollback_to: spec.rollback_to.filter(|_| !deployment.is_adjustment()),
             images: &status.images,
             cause: &status.cause,
             message: &spec.version.message,
