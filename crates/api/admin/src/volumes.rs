@@ -11,7 +11,9 @@ use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore_choice::Moment;
 use pontoon_volumes::{BindRestore, ClaimName, ReportStep, RestoreSource, VolumeCoordinator};
-use pontoon_volumes::{DeletedChoice, UndeleteTarget, parse_pause, parse_rate};
+use pontoon_volumes::{
+    DeletedChoice, UndeleteTarget, VolumeMove, VolumeRestore, parse_pause, parse_rate,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -54,7 +56,7 @@ pub(crate) async fn serve(
     let is_set = |name: &str| option(name).is_some_and(|value| value == "true");
     if let Some(moment) = option("backup").filter(|_| request == "restore") {
         let wanted = BackupRestore::parse(claim, &moment, query)?;
-        return Ok(stream_progress(|report| async move { wanted.run(&volumes, &*report).await }));
+        return Ok(stream_progress(|report| async move { wanted.run(&volumes, report).await }));
     }
     if is_set("nodeIsOff") {
         if request == "restore"
@@ -86,13 +88,13 @@ pub(crate) async fn serve(
                 None => RestoreSource::Copy { name: copy, only: is_set("only") },
             };
             Ok(stream_progress(|report| async move {
-                volumes.restore(&claim, from, node.as_deref(), &*report).await
+                VolumeRestore::perform(&volumes, claim, from, node, report).await
             }))
         }
         "move" => {
             let node = required("node")?;
             Ok(stream_progress(|report| async move {
-                volumes.move_volume(&claim, &node, rate, &*report).await
+                VolumeMove::perform(&volumes, claim, node, rate, report).await
             }))
         }
         "check-copy" => Ok(check_copy(volumes, claim, required("copy")?)),
@@ -226,7 +228,7 @@ impl BackupRestore {
     async fn run(
         self,
         volumes: &VolumeCoordinator,
-        report: &ReportStep,
+        report: Arc<ReportStep>,
     ) -> Result<RestoredVolume, RpcError> {
         report("reading the list of backups".to_owned());
         let mut backup = volumes.find_backup_among(&self.claim, &self.moment, self.is_dump).await?;
@@ -244,7 +246,7 @@ impl BackupRestore {
             }
             Some(_) => {
                 let wanted = BindRestore { path: name, node, overwrites: self.overwrites };
-                return volumes.restore_bind(&backup, wanted, report).await;
+                return volumes.restore_bind(&backup, wanted, &*report).await;
             }
             None if self.overwrites => {
                 return Err(RpcError::bad_request("--overwrite is only for binds"));
@@ -253,14 +255,14 @@ impl BackupRestore {
         }
 
         if name.is_some() || !volumes.has_volume(&self.claim).await? {
-            return volumes.restore_as_new(&backup, name, node, report).await;
+            return volumes.restore_as_new(&backup, name, node, &*report).await;
         }
 
         if self.is_off {
             volumes.declare_node_off(&self.claim).await?;
         }
         let from = RestoreSource::Backup { backup: Box::new(backup), only: self.only };
-        volumes.restore(&self.claim, from, node, report).await
+        VolumeRestore::perform(volumes, self.claim, from, self.node, report).await
     }
 }
 

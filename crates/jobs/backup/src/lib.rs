@@ -446,7 +446,9 @@ fn keep_only_manager(
     node.internal = node.internal.or(internal);
     let mut txn = Txn::new()
         .then(Put::new(node_key(name), encode(&node)))
-        .then(DeleteRange::key(tombstone_key(node.node_id)));
+        .then(DeleteRange::key(tombstone_key(node.node_id)))
+        // An operation that was running when the state was saved may have finished long ago.
+        .then(DeleteRange::prefix(pontoon_operations::PREFIX));
     let now = Timestamp::now().as_second();
     // A transaction may write a key only once, so do not also delete an address that changes its
     // owner.

@@ -17,6 +17,7 @@ use pontoon_gossip::GossipMember;
 use pontoon_manager::view::View;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{is_kept_by_node, only_node};
+pub use pontoon_operations::ReportStep;
 use pontoon_tree::{CopyTotals, SourceUser};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -35,9 +36,6 @@ const LIVE_PASSES_MAX: usize = 4;
 /// How often an application is paused before a copy gives up.
 const PAUSES_MAX: usize = 3;
 
-/// Says what an operation is doing.
-pub type ReportStep = dyn Fn(String) + Send + Sync;
-
 /// Copies and moves volumes, on any manager.
 #[derive(Clone)]
 pub struct VolumeCoordinator {
@@ -47,6 +45,8 @@ pub struct VolumeCoordinator {
     pub dialer: NodeDialer,
     /// All nodes, as gossip sees them.
     pub gossip_members: watch::Receiver<Arc<Vec<GossipMember>>>,
+    /// The ID of the stored operation for which it holds volumes, if any.
+    pub operation: Option<String>,
 }
 
 /// A claim with its volume, which is a directory on one node.

@@ -6,6 +6,8 @@
 //! the application continues with the data that it had. A volume that awaits its data after the
 //! restore of a cluster has none, so it stays held until it gets some.
 
+pub(crate) mod operations;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -71,6 +73,15 @@ impl VolumeHold {
         Self::take_as(objects, data, format!("{LEADER}{}", Uuid::new_v4().simple())).await
     }
 
+    /// Like [`Self::take`], for a stored operation. That can replace the data only once.
+    pub(crate) async fn take_for(
+        objects: &Objects,
+        data: &VolumeData,
+        operation: &str,
+    ) -> Result<Self, Status> {
+        Self::take_as(objects, data, operations::new_holder(operation)).await
+    }
+
     async fn take_as(objects: &Objects, data: &VolumeData, id: String) -> Result<Self, Status> {
         let (holder, expected) = (id.clone(), data.clone());
         let hold = move |volume: &mut Value| {
@@ -131,6 +142,7 @@ fn end_hold(
     check_holder(volume, name, holder)?;
     if let Some(VolumeLocation { node, path }) = location {
         follow_with_copies(volume, name, node, path)?;
+        operations::note_done(volume, holder);
         remove_annotation(volume, ANNOTATION_AWAITS_RESTORE);
         volume["spec"]["nodeAffinity"] = affinity(node);
         volume["spec"]["local"]["path"] = json!(path);
@@ -265,7 +277,7 @@ fn check_free(volume: &Value, holder: &str, expected: &VolumeData) -> Result<(),
     // The first try may have succeeded although its response was lost.
     let own = if holder.starts_with(LEADER) { LEADER } else { holder };
     let is_free = hold_text(volume).is_none_or(|text| text == AWAITING || text.starts_with(own));
-    if has_data && is_free {
+    if has_data && is_free && !operations::is_done_by(volume, holder) {
         return Ok(());
     }
     let why = "another command is moving or restoring this volume, or has just finished";

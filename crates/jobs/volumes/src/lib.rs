@@ -47,6 +47,8 @@ mod sets;
 mod stopping;
 mod stream;
 pub mod uploads;
+mod volume_move;
+mod volume_restore;
 
 pub use aside::{Proof, Verdict, VerifyRequest};
 pub use coordinator::{ReportStep, VolumeCoordinator};
@@ -63,3 +65,5 @@ pub use restore::RestoreSource;
 pub use restore_backup::VolumeBackup;
 pub use restore_bind::{AwaitedBind, BindRestore};
 pub use schedules::run as run_schedules;
+pub use volume_move::VolumeMove;
+pub use volume_restore::VolumeRestore;

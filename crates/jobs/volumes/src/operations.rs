@@ -10,17 +10,15 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::restores::UploadedArchive;
 use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{
-    FileTotals, Volume, VolumeList, VolumePlacement, VolumeReplica, VolumeSnapshot,
+    FileTotals, Volume, VolumeList, VolumeReplica, VolumeSnapshot,
 };
 use pontoon_apiserver::ListOptions;
-use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_http::{Body, full, percent};
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::{VolumeUse, is_record};
 use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::volumes::{VolumeState, only_node};
-use pontoon_store::Read;
 use pontoon_tree::{CopyTotals, SourceUser};
 use tokio::time::Instant;
 
@@ -215,37 +213,6 @@ impl VolumeCoordinator {
         let response = self.send(&node, &request, archive).await?;
         let totals: CopyTotals = read_json(response.into_body()).await?;
         Ok(UploadedArchive { node, operation, totals: describe_totals(totals) })
-    }
-
-    /// Moves a volume to another node.
-    pub async fn move_volume(
-        &self,
-        claim: &ClaimName,
-        target: &str,
-        rate: Option<u64>,
-        report: &ReportStep,
-    ) -> Result<VolumePlacement, RpcError> {
-        let volume = self.find(claim).await?;
-        if volume.node == target {
-            return Err(RpcError::conflict(format!(
-                "the volume of {claim} is on {target} already"
-            )));
-        }
-        self.records.node(target, Read::Local).await?.ok_or_else(|| no_such_node(target))?;
-        self.check_target(&volume, target)?;
-        self.check_application(&volume).await?;
-        if volume.data.is_replicated() {
-            return self.hand_over(&volume, target, report).await;
-        }
-
-        let seconds = self.move_data(&volume, target, IncomingTree::Volume, rate, report).await?;
-        self.retire_now(from_ref(&volume)).await;
-        Ok(VolumePlacement {
-            node: target.to_owned(),
-            from: Some(volume.node),
-            mirror: None,
-            stopped_seconds: Some(seconds),
-        })
     }
 
     /// Gives a volume a new place with the same data. Returns for how many seconds its application

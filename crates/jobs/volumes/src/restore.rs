@@ -34,7 +34,7 @@ pub enum RestoreSource {
 impl VolumeCoordinator {
     /// Replaces the data of a volume and of the others in its set, on `node` if that is given. The
     /// former data becomes copies.
-    pub async fn restore(
+    pub(crate) async fn restore(
         &self,
         claim: &ClaimName,
         from: RestoreSource,
@@ -43,7 +43,7 @@ impl VolumeCoordinator {
     ) -> Result<RestoredVolume, RpcError> {
         let mut volumes = vec![self.find(claim).await?];
         self.check_application(&volumes[0]).await?;
-        let (mut passed_over, mut used_backup) = (None, None);
+        let mut used_backup = None;
         let (target, operation, copy) = match from {
             RestoreSource::Archive { node, operation } => (node, operation, None),
             RestoreSource::Backup { backup, only } => {
@@ -59,9 +59,7 @@ impl VolumeCoordinator {
             }
             RestoreSource::Copy { name, only } => {
                 let (source, copy) = self.choose_copy(claim, name.as_deref(), only).await?;
-                let former = newest_former(&self.stored_volumes().await, claim).cloned();
-                passed_over =
-                    former.filter(|former| name.is_none() && former.created > copy.created);
+
                 for other in copy.set.iter().filter(|_| !only) {
                     let other = ClaimName { name: other.clone(), ..claim.clone() };
                     volumes.push(self.find(&other).await.map_err(|error| of_set(&error, claim))?);
@@ -79,8 +77,7 @@ impl VolumeCoordinator {
         self.retire_now(&volumes).await;
         let unreplicated = self.replicate_again(&volumes, report).await;
         let binds = used_backup.as_ref().and_then(|(backup, _)| backup.note_on_binds());
-        let warnings =
-            [unreplicated, uncopied, binds, self.warning(&volumes, &target, passed_over)];
+        let warnings = [unreplicated, uncopied, binds, self.warning(&volumes, &target)];
         let mut result = RestoredVolume {
             node: target,
             copy: copy.as_ref().map(|copy| copy.name.clone()).into(),
@@ -239,14 +236,8 @@ impl VolumeCoordinator {
         Ok(locations)
     }
 
-    /// What the administrator still has to do after a restore on `target`, which has not used a
-    /// newer copy of former data.
-    fn warning(
-        &self,
-        volumes: &[ClaimedVolume],
-        target: &str,
-        passed_over: Option<VolumeCopy>,
-    ) -> Option<String> {
+    /// What the administrator still has to do after a restore on `target`.
+    fn warning(&self, volumes: &[ClaimedVolume], target: &str) -> Option<String> {
         let ClaimedVolume { claim, node, .. } = &volumes[0];
         let is_tainted = node != target && self.has_off_taint(node);
         let cache = self.view.read();
@@ -254,10 +245,6 @@ impl VolumeCoordinator {
         left.retain(|name| volumes.iter().all(|volume| volume.claim.name != *name));
         let left: Vec<String> = left.into_iter().collect();
         let warnings = [
-            passed_over.map(|former| {
-                format!("a newer copy was saved during an earlier move or restore; to restore that \
-                    copy, use --copy {}", former.name)
-            }),
             why_pods_avoid(&cache, target, &claim.namespace, &claim.name)
                 .map(|why| format!("the pods cannot start on node {target} yet: {why}")),
             (!left.is_empty()).then(|| {
@@ -274,7 +261,7 @@ impl VolumeCoordinator {
     }
 }
 
-fn joined(warnings: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+pub(crate) fn joined(warnings: impl IntoIterator<Item = Option<String>>) -> Option<String> {
     warnings.into_iter().flatten().reduce(|all, warning| format!("{all}; {warning}"))
 }
 
@@ -287,7 +274,7 @@ fn of_set(error: &RpcError, claim: &ClaimName) -> RpcError {
 }
 
 /// The newest data that a move or restore of the claim has replaced.
-fn newest_former<'s>(
+pub(crate) fn newest_former<'s>(
     stored: &'s BTreeMap<String, StoredVolumes>,
     claim: &ClaimName,
 ) -> Option<&'s VolumeCopy> {

@@ -27,7 +27,7 @@ pub struct VolumeBackup {
     pub(crate) node_snapshot: Option<String>,
     pub(crate) skips_damaged: bool,
     /// Names the newer backup of files that was passed over for this dump.
-    warning: Option<String>,
+    pub(crate) warning: Option<String>,
 }
 
 impl VolumeBackup {

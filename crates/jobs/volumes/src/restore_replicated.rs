@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinator};
 use crate::copy_rules::CopyPurpose;
 use crate::replication::FormerData;
+use crate::requests::ClaimName;
 
 /// The pods are stopped, so the pause only notices one that starts nevertheless.
 const PAUSE: Duration = Duration::from_secs(20);
@@ -49,10 +50,23 @@ impl VolumeCoordinator {
         formers: &[ClaimedVolume],
         report: &ReportStep,
     ) -> Option<String> {
+        let replicated = formers.iter().filter(|former| former.data.is_replicated());
+        let claims = replicated.map(|former| &former.claim).collect();
+        self.replicate_claims(claims, report).await
+    }
+
+    pub(crate) async fn replicate_claims(
+        &self,
+        claims: Vec<&ClaimName>,
+        report: &ReportStep,
+    ) -> Option<String> {
         let mut warning = None;
-        for ClaimedVolume { claim, .. } in formers.iter().filter(|it| it.data.is_replicated()) {
+        // This moves the data a second time, which the restore's own ID doesn't allow.
+        let operation = self.operation.as_ref().map(|id| format!("{id}/replicate"));
+        let volumes = Self { operation, ..self.clone() };
+        for claim in claims {
             // The local volume's data would pass for the data that was replaced.
-            if let Err(error) = self.convert(claim, true, FormerData::Deleted, report).await {
+            if let Err(error) = volumes.convert(claim, true, FormerData::Deleted, report).await {
                 let (name, why) = (self.shown(claim), error.message);
                 warning = Some(format!(
                     "{name} has only one copy, because replication failed: {why}. To try again, \

@@ -138,7 +138,10 @@ impl VolumeCoordinator {
             }
             report("stopping the application".to_owned());
             for volume in volumes {
-                holds.push(VolumeHold::take(&self.objects, &volume.data).await?);
+                holds.push(match &self.operation {
+                    Some(id) => VolumeHold::take_for(&self.objects, &volume.data, id).await?,
+                    None => VolumeHold::take(&self.objects, &volume.data).await?,
+                });
             }
             let held = Instant::now();
             for volume in volumes {

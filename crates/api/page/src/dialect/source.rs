@@ -41,6 +41,7 @@ impl Source for ManagerSource {
             records: ClusterRecords::new(manager.store.clone()),
             dialer: manager.dialer.clone(),
             gossip_members: context.gossip.members(),
+            operation: None,
         };
         Box::pin(async move {
             let all = volumes.all_copies().await.into_iter();

@@ -22,6 +22,7 @@ impl ClusterMember {
             records: manager.records.clone(),
             dialer: manager.dialer.clone(),
             gossip_members: self.inner.gossip.members(),
+            operation: None,
         })
     }
 

@@ -32,8 +32,9 @@ const LEVEL_REPETITIONS: usize = 2;
 /// The nodes have cleaned up if the kernel's state stays the same for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// What is kept on purpose, and is removed by age or size.
-const HISTORY: [&str; 3] = [
+const HISTORY: [&str; 4] = [
     "store keys in pontoon/history",
+    "store keys in pontoon/operations",
     "store keys in registry/core/events",
     "files in data/log-archive",
 ];
