@@ -7,6 +7,7 @@ mod entry;
 mod older;
 mod plan;
 mod previews;
+mod restore;
 mod rules;
 mod semantics;
 
@@ -104,6 +105,7 @@ impl StackGuard {
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
 
         controls::settle(old.as_ref(), &mut new, &history, protocol).await?;
+        restore::admit(&caller, old.as_ref(), &mut new, &history, protocol)?;
 
         let needs = self.needs(&name, old.as_ref(), &new).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };

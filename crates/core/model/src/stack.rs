@@ -17,7 +17,9 @@ use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 use crate::stack_plan::Harm;
 use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
-pub use deployment::{DataCopy, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord};
+pub use deployment::{
+    DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord,
+};
 pub use project::{
     ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
     Takeover,
@@ -210,6 +212,9 @@ pub struct StackSpec {
     /// The deployment whose files and images the version has. It has no effect once those differ.
     #[serde(skip_serializing_if = "is_default")]
     pub rollback_to: Option<u32>,
+    /// Makes a rollback restore the data, too. It has no effect once the request is another one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restore_data: Option<DataRestore>,
     #[serde(skip_serializing_if = "is_default")]
     pub timeout_seconds: Option<u32>,
     /// After this time without a request, its tasks stop until the next one.

@@ -22,6 +22,7 @@ use serde_json::json;
 use tokio::sync::{OnceCell, watch};
 
 use crate::account::Account;
+use crate::data_rollback::{self, SnapshotRestorer};
 use crate::hosts::{self, Survey};
 use crate::keeper::{Keeper, patch_status};
 use crate::needs::{Scope, advice};
@@ -95,6 +96,8 @@ impl Run<'_> {
         let report = |event| self.report(event);
         loop {
             let phase = self.status.borrow().phase;
+            let stack = self.keeper.name.label();
+            tracing::info!(stack, number = self.deployment.spec.number, ?phase, "deployment");
             let next = match phase {
                 // A newer version waits for the steps: a migration must not be cut off.
                 DeploymentPhase::Preparing => self
@@ -139,8 +142,10 @@ impl Run<'_> {
     /// `None` if the stack asks for another deployment before the work is done.
     async fn unless_replaced<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let is_replaced = |stack: &Stack| {
-            // A takeover must end with either the stack or the originals running.
+            // A takeover must end with either the stack or the originals running. A restore needs
+            // its stop to finish.
             self.takeover().is_none()
+                && data_rollback::stops_for(&self.deployment.spec).is_none()
                 && stack.metadata.generation > self.generation
                 && !history::is_wanted(stack, &self.deployment.spec)
         };
@@ -287,6 +292,14 @@ impl Run<'_> {
         self.check_plan(&desired, &survey).await?;
         let account = &self.account();
         survey.carry_out(account, report).await?;
+        let restorer = SnapshotRestorer {
+            volumes: &host.volumes,
+            stack: &self.keeper.name,
+            deployment: self.deployment,
+            timeout: self.timeout,
+            report,
+        };
+        restorer.run(self.earlier).await.map_err(|error| error.to_string())?;
         if let Some(handoff) = self.handoff(account, report) {
             // A new leader must not plan again once there are copies.
             self.save().await.map_err(|status| format!("record the plan: {}", status.message))?;

@@ -11,6 +11,8 @@ pub(crate) use pontoon_model::stack_rollback::current;
 use pontoon_model::stack_rollback::{current_release, has_same_source, rollback_target};
 use serde_json::{Value, json};
 
+use crate::data_rollback;
+
 /// How many deployments are kept, besides those that a rollback needs.
 const KEPT: usize = 10;
 
@@ -71,10 +73,13 @@ pub(crate) fn stored_app<'d>(deployment: &'d StackDeployment, version: &StackVer
 
 /// The deployment that a stack lacks.
 pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDeployment> {
-    let (spec, last) = (&stack.spec, history.last());
+    let last = history.last();
+    let spec = &*data_rollback::next_spec(&stack.spec, history)?;
     // A change that was taken back at once has still ended its deployment.
     let is_done = |last: &StackDeployment| {
-        is_wanted(stack, &last.spec) && last.status.phase != DeploymentPhase::Superseded
+        spec.request == last.spec.request
+            && spec.version == last.spec.version
+            && last.status.phase != DeploymentPhase::Superseded
     };
     if !spec.version.has_source() || last.is_some_and(is_done) {
         return None;
@@ -102,6 +107,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             number,
             user: user.cloned().unwrap_or_default(),
             request: spec.request.clone(),
+            restore_data: spec.restore_data.clone(),
             rollback_to,
             version: spec.version.clone(),
             resolved_app: origin.map_or("", |origin| stored_app(origin, &spec.version)).to_owned(),

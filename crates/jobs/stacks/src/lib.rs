@@ -4,6 +4,7 @@
 mod account;
 mod checkout;
 mod controls;
+mod data_rollback;
 mod deployment;
 mod drift;
 mod follow;

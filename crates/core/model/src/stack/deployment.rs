@@ -24,6 +24,29 @@ pub struct DeploymentSpec {
     /// The app that the version resolved to, as JSON. Older deployments have none.
     #[serde(skip_serializing_if = "is_default")]
     pub resolved_app: String,
+    /// Set in both deployments of a rollback with data.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restore_data: Option<DataRestore>,
+}
+
+/// A rollback that also restores the snapshots from before a migration. It takes two deployments,
+/// so that neither version sees the other's data: the first stops the stack, and the second restores
+/// the snapshots and starts it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DataRestore {
+    /// The [`super::StackSpec::request`] of the rollback.
+    pub request: String,
+    /// The number of the deployment that took the snapshots.
+    pub deployment: u32,
+}
+
+impl DataRestore {
+    /// The request of the deployment that stops the stack.
+    #[must_use]
+    pub fn stop_request(&self) -> String {
+        format!("{}/stop", self.request)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

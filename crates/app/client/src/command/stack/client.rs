@@ -126,6 +126,14 @@ impl StackClient<'_> {
         Ok(stack)
     }
 
+    /// The stack as the manager would store it after a change, which is not made.
+    pub(super) async fn dry_run(
+        &self,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Stack> {
+        Ok(self.write("?dryRun=All", None, change).await?.0)
+    }
+
     /// The plan of a change, which is not made. `None` if it deploys nothing, or the manager is
     /// older than plans.
     pub(in crate::command) async fn plan(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use pontoon_admin_types::data::restores::{RestoredVolume, SnapshotCheck};
-use pontoon_model::stack::{DataCopy, DeploymentPhase, Stack, StackDeployment};
+use pontoon_model::stack::{DataCopy, DataRestore, DeploymentPhase, Stack, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_rollback::before_adjustments;
 use pontoon_units::format_size;
@@ -218,22 +218,46 @@ pub(super) async fn roll_back(
         ));
     }
 
-    let stop = |stack: &mut Stack| {
+    let restore = DataRestore { request: request.clone(), deployment: migration.spec.number };
+    let ask = |stack: &mut Stack| {
         ensure!(stack.metadata.uid.is_some(), client.not_found());
         set_rollback(stack, target, is_exact);
         stack.spec.request.clone_from(&request);
-        // A dry run shows where the rollback ends.
-        stack.spec.version.stopped |= !deployer.options.dry_run;
+        stack.spec.restore_data = Some(restore.clone());
+        Ok(())
+    };
+    let has_old_manager = client.dry_run(ask).await?.spec.restore_data.is_none();
+    let change = |stack: &mut Stack| {
+        ask(stack)?;
+        if has_old_manager {
+            stack.spec.restore_data = None;
+            // A dry run shows where the rollback ends.
+            stack.spec.version.stopped |= !deployer.options.dry_run;
+        }
         Ok(())
     };
     let amend = |plan: &mut DeploymentPlan| add_restores(plan, migration);
-    let Some(stack) = deployer.submit_amended(None, stop, amend).await? else { return Ok(()) };
-    let mut stopped = wait::until_ended(client, &stack).await?;
-    ensure!(
-        stopped.status.phase == DeploymentPhase::Succeeded,
-        "the stack failed to stop, so no data was restored: {}",
-        stopped.status.cause
+    let Some(stack) = deployer.submit_amended(None, change, amend).await? else { return Ok(()) };
+    if has_old_manager {
+        return restore_from_here(deployer, &stack, target, migration, is_exact).await;
+    }
+    wait::for_restore(client, &stack, deployer.output).await
+}
+
+/// Runs the steps for a cluster whose leader can't, before protocol 10.
+async fn restore_from_here(
+    deployer: Deployer<'_>,
+    stack: &Stack,
+    target: &StackDeployment,
+    migration: &StackDeployment,
+    is_exact: bool,
+) -> anyhow::Result<()> {
+    let client = deployer.client;
+    output::note(
+        "keep this command running, because this cluster can't finish the rollback by itself",
     );
+    let mut stopped = wait::until_ended(client, stack).await?;
+    wait::check_stopped(&stopped)?;
 
     for_each_copy::<RestoredVolume>(client, migration, "restore").await.with_context(|| {
         format!(

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use pontoon_http::percent::encode;
 use pontoon_model::grant;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
+use pontoon_model::stack::{DataRestore, DeploymentPhase, LogTail, Stack, StackDeployment};
 use pontoon_model::stack_plan::PlannedKind;
 use serde_json::json;
 #[cfg(unix)]
@@ -49,6 +49,7 @@ struct Waiter<'w> {
     progress: String,
     /// Since when the progress is the same; `None` once that is explained.
     stalled_since: Option<Instant>,
+    restore: Option<&'w DataRestore>,
 }
 
 /// Waits for the deployment of a stack that was just written, and prints the result.
@@ -86,6 +87,34 @@ pub(super) async fn until_ended(
     Waiter::new(client, "deploying")?.deployment(&stack.spec.request, stack.status.latest).await
 }
 
+/// Waits for both deployments of a rollback with data, and prints the result.
+pub(super) async fn for_restore(
+    client: StackClient<'_>,
+    stack: &Stack,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let restore = stack
+        .spec
+        .restore_data
+        .as_ref()
+        .context("the manager rolls back without restoring the data; run this command again")?;
+    let mut waiter = Waiter::new(client, "stopping")?;
+    waiter.restore = Some(restore);
+    let stop = waiter.deployment(&restore.stop_request(), stack.status.latest).await?;
+    check_stopped(&stop)?;
+    waiter.position = 0;
+    let start = waiter.deployment(&restore.request, stop.spec.number).await;
+    drop(waiter);
+    report(client, start?, output).await
+}
+
+pub(super) fn check_stopped(stop: &StackDeployment) -> anyhow::Result<()> {
+    if stop.status.phase != DeploymentPhase::Succeeded {
+        bail!("the stack failed to stop, so no data was restored: {}", stop.status.cause);
+    }
+    Ok(())
+}
+
 impl<'w> Waiter<'w> {
     fn new(client: StackClient<'w>, message: &'static str) -> anyhow::Result<Self> {
         let interrupts = Mutex::new(ctrl_c()?);
@@ -98,6 +127,7 @@ impl<'w> Waiter<'w> {
             began: Instant::now(),
             progress: String::new(),
             stalled_since: None,
+            restore: None,
         })
     }
 
@@ -111,10 +141,7 @@ impl<'w> Waiter<'w> {
                     tokio::time::sleep(pause.max(began.elapsed() / 10)).await;
                     read().await
                 } => result,
-                () = self.interrupted() => {
-                    bail!("the deployment continues in the background; cancel it with `pontoon \
-                           rollback {}`", self.client.id().argument())
-                }
+                () = self.interrupted() => bail!(self.after_interrupt()),
             };
             match result {
                 Err(error)
@@ -132,6 +159,27 @@ impl<'w> Waiter<'w> {
                     });
                 }
             }
+        }
+    }
+
+    fn after_interrupt(&self) -> String {
+        let name = self.client.id().argument();
+        match self.restore {
+            Some(_) => format!(
+                "the rollback continues in the background; see `pontoon stack history {name}`"
+            ),
+            None => format!(
+                "the deployment continues in the background; cancel it with `pontoon rollback {name}`"
+            ),
+        }
+    }
+
+    /// Whether a request that has no deployment yet will never get one.
+    fn is_replaced(&self, stack: &Stack, request: &str) -> bool {
+        match self.restore {
+            // Nothing replaces a restore once the stack has stopped for it.
+            Some(restore) => request != restore.request && stack.spec.request != restore.request,
+            None => stack.spec.request != request,
         }
     }
 
@@ -241,7 +289,7 @@ impl<'w> Waiter<'w> {
                 }
                 Ok(None) if stack.status.latest > after => after += 1,
                 Ok(None)
-                    if stack.spec.request != request
+                    if self.is_replaced(&stack, request)
                         && stack.status.phase.is_none_or(DeploymentPhase::is_final) =>
                 {
                     bail!("a newer deployment has replaced this one");
