@@ -105,11 +105,10 @@ async fn move_to(
 ) -> anyhow::Result<()> {
     let moved = claim.work("move", &[("node", Some(node)), ("rate", rate)]).await?;
     let VolumePlacement { node, from, stopped_seconds, .. } = &moved.known;
-    let message = format!(
-        "moved the volume of {claim} from {} to {node}; its pods were stopped for {} s",
-        cell(from.as_ref()),
-        cell(*stopped_seconds)
-    );
+    let mut message = format!("moved the volume of {claim} from {} to {node}", cell(from.as_ref()));
+    if let Some(seconds) = stopped_seconds {
+        message += &format!("; its pods were stopped for {seconds} s");
+    }
     output::print_result(output, moved.document(), &message)
 }
 
