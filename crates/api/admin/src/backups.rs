@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use http::{Method, Response};
 use pontoon_admin_types::data::backups::{CheckRequest, VolumeSelection};
+use pontoon_backup::offsite::ManualBackup;
 use pontoon_backup::offsite::SetupRequest;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_operations::perform;
 use pontoon_volumes::VolumeCoordinator;
 use serde_json::Value;
 
@@ -112,7 +114,8 @@ pub(crate) fn back_up(
     let (backups, VolumeSelection { namespace, volumes }) =
         (manager.with_quorum()?.backups.clone(), request);
     Ok(stream_progress(|report| async move {
-        let result = backups.back_up(&namespace, &volumes, tenant.is_none(), report).await;
+        let backup = ManualBackup { namespace, volumes, saves_state: tenant.is_none() };
+        let result = perform(backups.volumes.objects.store(), &backups, backup, report).await;
         drop(tenant);
         result
     }))

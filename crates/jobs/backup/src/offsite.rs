@@ -9,6 +9,7 @@ mod inventory;
 mod isolation;
 mod jobs;
 mod maintenance;
+mod manual;
 mod metrics;
 mod node;
 mod password;
@@ -29,6 +30,7 @@ mod verify;
 
 pub use clones::sweep::run as sweep_clones;
 pub use coordinator::BackupCoordinator;
+pub use manual::ManualBackup;
 pub use metrics::write_metrics;
 pub use node::LocalBackups;
 pub use password::PasswordRequest;
