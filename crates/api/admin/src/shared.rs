@@ -17,8 +17,8 @@ use crate::routes::{PREFIX, parse_query, segments, when_enforced};
 use crate::{channels, cluster, history, logs, pods, shared_data, status, users};
 
 /// The first segments of the paths that only this module serves.
-pub(crate) const OWN: [&str; 7] =
-    ["changes", "channels", "logs", "namespaces", "pods", "problems", "silences"];
+pub(crate) const OWN: [&str; 8] =
+    ["changes", "channels", "logs", "namespaces", "operations", "pods", "problems", "silences"];
 
 /// Serves the requests beside this Kubernetes API, until the future is dropped.
 pub fn share(daemon: Arc<dyn Daemon>, kube: &dyn KubernetesApi) -> BoxFuture<'static, ()> {
@@ -74,6 +74,12 @@ pub(crate) async fn route(
         }
         (&Method::GET, ["problems"]) => history::problems(caller, query).await?,
         (&Method::GET, ["changes"]) => history::changes(caller, query).await?,
+        (&Method::GET, ["operations"]) => {
+            caller.require_everything()?;
+            return Ok(json(
+                &pontoon_operations::list(&caller.manager.with_quorum()?.store).await?,
+            ));
+        }
         (&Method::GET, ["silences"]) => channels::silences(caller).await?,
         (&Method::PUT, ["silences"]) => channels::silence(caller, read_json(body).await?).await?,
         (method, ["channels", rest @ ..]) => {

@@ -219,6 +219,9 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon changes\n  pontoon changes cart --since 30d -n shop"
     )]
     Changes(HistoryOptions),
+    /// List running and recent backups, volume moves and volume restores
+    #[command(after_help = "Example:\n  pontoon operations")]
+    Operations(ClusterChoice),
     /// Set up alerts: email, Slack, Discord, Telegram, ntfy or webhook
     #[command(
         after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"

@@ -15,6 +15,7 @@ mod logs;
 mod namespaces;
 pub mod new_file;
 mod notify;
+mod operations;
 pub mod pod_problem;
 mod port_forward;
 mod project;
@@ -72,6 +73,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Volume(options) => volume::run(global, options).await?,
         ClientCommand::PortForward(options) => port_forward::run(global, options).await?,
         ClientCommand::Problems(options) => history::problems(global, &options).await?,
+        ClientCommand::Operations(cluster) => operations::list(global, &cluster).await?,
         ClientCommand::Changes(options) => history::changes(global, &options).await?,
         ClientCommand::Notify(options) => notify::run(global, options).await?,
     }

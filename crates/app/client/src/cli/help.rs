@@ -31,7 +31,11 @@ const GROUPS: &[Group] = &[
         everyday: &["status", "ps", "logs", "exec"],
         others: &["port-forward", "top", "problems", "changes", "notify", "ui"],
     },
-    Group { title: "Protect your data", everyday: &["backup", "volume"], others: &["store"] },
+    Group {
+        title: "Protect your data",
+        everyday: &["backup", "volume"],
+        others: &["operations", "store"],
+    },
     Group {
         title: "Manage servers",
         everyday: &[],
