@@ -1,9 +1,11 @@
 //! File operations that several crates need: removing directory trees that containers or images
-//! have filled, durable atomic writes, locks, and the check of names.
+//! have filled, durable atomic writes, spare copies, locks, and the check of names.
 
+pub mod damage;
 mod lock;
 mod name;
 mod remove;
+pub mod spare;
 mod write;
 
 pub use lock::LockedFile;

@@ -51,6 +51,8 @@ pub enum Topic {
     Paths,
     /// Whether they need a third node for that.
     Relays,
+    /// The files in the data directory.
+    Files,
 }
 
 impl Topic {
