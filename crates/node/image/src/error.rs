@@ -23,9 +23,11 @@ pub enum ImageError {
     /// Another process has this store open.
     #[error("the image store {0} is in use by another process")]
     Locked(PathBuf),
-    /// The store's index cannot be parsed.
-    #[error("the image index {path} is damaged: {reason}; move it away to start with no images")]
-    DamagedIndex {
+    /// The store's index is from a newer version.
+    #[error(
+        "cannot read the image index {path}: {reason}; install the version of Pontoon that wrote it"
+    )]
+    UnsupportedIndex {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
@@ -108,7 +110,7 @@ pub enum ImageError {
     },
     /// The image was loaded into the cluster, and no node that has it responds.
     #[error(
-        "image `{0}` was loaded by hand, and no node that answers has a copy; load it again, or let it come from its registry with `pontoon image pull {0}`"
+        "image `{0}` was loaded by hand, and no node that answers has a copy; if a stack built it, run `pontoon deploy` again. Otherwise load it again, or let it come from its registry with `pontoon image pull {0}`"
     )]
     NoCopy(ImageReference),
     /// The built-in image cannot be saved: every node creates it from its own executable, so its

@@ -9,6 +9,8 @@ mod layers;
 mod layout;
 mod names;
 mod pins;
+mod reindex;
+mod repair;
 mod uploads;
 
 use std::collections::HashSet;
@@ -19,7 +21,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
-use pontoon_tree::DeviceNodes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
 
@@ -78,7 +79,8 @@ const MAX_UNFINISHED: usize = 4096;
 
 impl ImageStore {
     /// Opens or creates the store in `dir` (mode 0700), and deletes incomplete writes of a crash.
-    /// Names without a registry are Docker Hub's. Blocking, but reads only small files.
+    /// Names without a registry are Docker Hub's. Blocking, but reads only small files unless a
+    /// layer has to be repaired.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self> {
         Self::open_for(dir, DefaultRegistry::default())
     }
@@ -566,12 +568,7 @@ impl StoreState {
             files: &self.files,
             pins: &self.pins,
             limits: self.limits,
-            devices: match naming.origin {
-                Origin::Loaded => DeviceNodes::Refused,
-                // Another node has accepted it, possibly in an earlier release.
-                Origin::Shared => DeviceNodes::LeftOut,
-                Origin::Pulled | Origin::Unknown => DeviceNodes::Created,
-            },
+            devices: layers::device_nodes(naming.origin),
             progress,
         };
         let mut lower = Vec::with_capacity(chain.len());

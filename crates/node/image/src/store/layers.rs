@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use pontoon_files::remove_tree;
+use pontoon_files::{remove_tree, write_private};
 use pontoon_tree::{DeviceNodes, TarReader, UnpackError, unpack_layer};
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,7 @@ use crate::compression::decompress;
 use crate::digest::{Digest, HashingStream};
 use crate::error::{ImageError, Result};
 use crate::headroom::{Meter, Metered};
+use crate::image::Origin;
 use crate::manifest::ChainLayer;
 use crate::progress::{Phase, Progress};
 
@@ -52,6 +53,13 @@ impl ImageStoreFiles {
         }
     }
 
+    /// Durably replaces the `layer.json` of an unpacked layer.
+    pub(super) fn write_layer_info(&self, chain: &Digest, info: LayerInfo) -> Result<()> {
+        let path = self.layer(chain).join("layer.json");
+        let bytes = serde_json::to_vec(&info).map_err(|e| ImageError::malformed("layer", e))?;
+        write_private(&path, &bytes).map_err(ImageError::io("write", &path))
+    }
+
     /// Writes `layer.json` beside the unpacked `fs`, and renames the directory from `tmp` to the
     /// layer's name.
     pub(crate) fn persist_layer(
@@ -66,10 +74,20 @@ impl ImageStoreFiles {
         self.sync_all()?;
         let target = self.layer(chain);
         if target.exists() {
-            // It has no valid `layer.json`, so another program must have changed the store.
+            // The existing layer is damaged.
             remove_tree(&target).map_err(ImageError::io("remove", &target))?;
         }
         staging.persist(&target)
+    }
+}
+
+/// What to do with the device nodes in an image of this origin.
+pub(super) fn device_nodes(origin: Origin) -> DeviceNodes {
+    match origin {
+        Origin::Loaded => DeviceNodes::Refused,
+        // Another node has accepted it, possibly in an earlier release.
+        Origin::Shared => DeviceNodes::LeftOut,
+        Origin::Pulled | Origin::Unknown => DeviceNodes::Created,
     }
 }
 
@@ -94,15 +112,21 @@ impl LayerUnpacker<'_> {
         if let Some(info) = self.files.layer_info(&layer.chain)? {
             return Ok(info);
         }
+        let (staging, size) = self.stage(layer, lower)?;
+        let info = LayerInfo { diff: layer.diff, size };
+        self.files.persist_layer(staging, &layer.chain, info)?;
+        Ok(info)
+    }
+
+    /// Unpacks a layer to `fs` in a temporary directory. Also returns the size of its files.
+    pub(super) fn stage(&self, layer: &ChainLayer, lower: &[PathBuf]) -> Result<(Temporary, u64)> {
         let staging = self.files.temporary();
         let root = staging.path.join("fs");
         fs::create_dir_all(&root).map_err(ImageError::io("create directory", &root))?;
         let size = self
             .unpack_blob(layer, &root, lower)
             .map_err(|error| self.discard_corrupt(layer, error))?;
-        let info = LayerInfo { diff: layer.diff, size };
-        self.files.persist_layer(staging, &layer.chain, info)?;
-        Ok(info)
+        Ok((staging, size))
     }
 
     fn unpack_blob(

@@ -1,13 +1,15 @@
 //! The index of image names, `images.json`, and the images they refer to.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use pontoon_files::damage;
+use pontoon_files::spare::{self, FileState};
 use serde::{Deserialize, Serialize};
 
 use super::files::ImageStoreFiles;
+use super::{reindex, repair};
 use crate::archive::unnamed_reference;
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
@@ -56,18 +58,21 @@ pub(crate) struct ImageNames {
     default: DefaultRegistry,
     /// By fully qualified name.
     images: BTreeMap<ImageReference, Arc<Image>>,
+    /// Whether `images.json` had to be rebuilt from the blobs.
+    pub(super) was_rebuilt: bool,
 }
 
 impl ImageNames {
-    /// Loads the index. Names of incomplete images are dropped with a warning.
+    /// Loads the index. Names of images that can't be repaired are dropped with a warning.
     pub(crate) fn open(files: &ImageStoreFiles, default: DefaultRegistry) -> Result<Self> {
-        let mut names = Self { default, images: BTreeMap::new() };
+        let mut names = Self { default, images: BTreeMap::new(), was_rebuilt: false };
         let path = files.file(FILE);
-        let bytes = match std::fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(names),
-            Err(error) => return Err(ImageError::io("read", path)(error)),
-        };
+        match spare::repair(&path, &is_intact).map_err(ImageError::io("repair", &path))? {
+            FileState::Missing => return Ok(names),
+            FileState::Damaged => return names.rebuild(files),
+            FileState::Intact | FileState::Restored => {}
+        }
+        let bytes = std::fs::read(&path).map_err(ImageError::io("read", &path))?;
         let document = parse(&bytes, &path)?;
         for (reference, digest) in document.images {
             let details = document.details.get(&reference).copied();
@@ -76,7 +81,11 @@ impl ImageNames {
                 index: details.and_then(|d| d.index),
                 reference,
             };
-            match assemble(files, &naming, &digest) {
+            let image = assemble(files, &naming, &digest).or_else(|_| {
+                repair::complete_layers(files, naming.origin, &digest)?;
+                assemble(files, &naming, &digest)
+            });
+            match image {
                 Ok(image) => names.add_stored(image)?,
                 Err(error) => {
                     tracing::warn!(image = %naming.reference, %error, "removing the name of an incomplete image");
@@ -84,6 +93,19 @@ impl ImageNames {
             }
         }
         Ok(names)
+    }
+
+    fn rebuild(mut self, files: &ImageStoreFiles) -> Result<Self> {
+        let path = files.file(FILE);
+        spare::keep_damaged(&path).map_err(ImageError::io("set aside", &path))?;
+        reindex::find_images(files)?.into_iter().try_for_each(|image| self.add_stored(image))?;
+        self.write(files)?;
+        damage::report(
+            &path,
+            "it was rebuilt, but images that only this node knew are now named loaded:ID. Rename \
+             them with `docker tag`, then restart the daemon",
+        );
+        Ok(Self { was_rebuilt: true, ..self })
     }
 
     /// The origin of an image that an earlier version stored without one. If Docker Hub is the
@@ -183,17 +205,29 @@ impl ImageNames {
         };
         let bytes = serde_json::to_vec_pretty(&document)
             .map_err(|e| ImageError::malformed("image index", e))?;
-        files.write_file(FILE, &bytes)
+        let path = files.file(FILE);
+        spare::write(&path, &bytes).map_err(ImageError::io("write", &path))
     }
 }
 
+/// An index from a newer version isn't damaged, whatever its structure.
+fn is_intact(bytes: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Versioned {
+        version: u32,
+    }
+    serde_json::from_slice::<ImagesDocument>(bytes).is_ok()
+        || serde_json::from_slice::<Versioned>(bytes).is_ok_and(|index| index.version > 1)
+}
+
 fn parse(bytes: &[u8], path: &Path) -> Result<ImagesDocument> {
-    let damaged_index = |reason: String| ImageError::DamagedIndex { path: path.to_owned(), reason };
+    let unsupported =
+        |reason: String| ImageError::UnsupportedIndex { path: path.to_owned(), reason };
     let document: ImagesDocument =
-        serde_json::from_slice(bytes).map_err(|e| damaged_index(e.to_string()))?;
+        serde_json::from_slice(bytes).map_err(|e| unsupported(e.to_string()))?;
     match document.version {
         1 => Ok(document),
-        other => Err(damaged_index(format!("it has version {other}, this binary knows version 1"))),
+        other => Err(unsupported(format!("it has version {other}, this binary knows version 1"))),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::samples::{Sample, gzip, not_mounted, tar_of};
 mod archives;
 mod naming;
 mod platforms;
+mod repairs;
 
 struct ImageStoreFixture {
     temp: tempfile::TempDir,
@@ -248,7 +249,8 @@ async fn after_a_crash_incomplete_files_and_images_are_removed() {
     fixture.load(Sample::small("1").docker_archive("whole:1")).await.unwrap();
     fixture.load(Sample::small("2").docker_archive("broken:1")).await.unwrap();
     let broken = fixture.store.get(&name("broken:1")).unwrap();
-    // One image lacks a layer, and two writes were interrupted.
+    // One image lacks a layer and its configuration, and two writes were interrupted.
+    fs::remove_file(fixture.path("blobs/sha256").join(broken.id.hex())).unwrap();
     fs::remove_dir_all(broken.layers[0].parent().unwrap()).unwrap();
     fs::create_dir_all(fixture.path("tmp/7/fs/half/a/layer")).unwrap();
     fs::write(fixture.path("tmp/8"), "half a blob").unwrap();
@@ -276,15 +278,13 @@ async fn a_layer_that_cannot_be_read_is_not_replaced() {
 }
 
 #[tokio::test]
-async fn a_corrupt_index_and_a_second_process_are_errors() {
+async fn a_newer_index_and_a_second_process_are_errors() {
     let Some(fixture) = fixture() else { return };
     let dir = fixture.path("");
     assert!(matches!(ImageStore::open(&dir), Err(ImageError::Locked(_))));
     drop(fixture.store);
-    fs::write(dir.join("images.json"), "{\"version\":1,\"ima").unwrap();
-    assert!(matches!(ImageStore::open(&dir), Err(ImageError::DamagedIndex { .. })));
     fs::write(dir.join("images.json"), "{\"version\":9,\"images\":{}}").unwrap();
-    assert!(matches!(ImageStore::open(&dir), Err(ImageError::DamagedIndex { .. })));
+    assert!(matches!(ImageStore::open(&dir), Err(ImageError::UnsupportedIndex { .. })));
 }
 
 #[tokio::test]
@@ -301,11 +301,10 @@ async fn a_corrupt_blob_is_detected_and_replaced() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 4;
     fs::write(&blob, bytes).unwrap();
-    // Without the unpacked layer, the next fetch reads the stored blob.
+    // Without the unpacked layer, opening the store reads the blob.
     fs::remove_dir_all(image.layers[0].parent().unwrap()).unwrap();
     let fixture = fixture.reopen();
-    let first = fixture.store.fetch(&reference, Origin::Pulled, &source, Progress::none()).await;
-    assert!(matches!(first, Err(ImageError::DigestMismatch { .. })), "{first:?}");
+    assert!(!blob.exists() && fixture.store.get(&reference).is_none());
     // The corrupt blob was deleted, and is fetched again.
     fixture.store.fetch(&reference, Origin::Pulled, &source, Progress::none()).await.unwrap();
 }
