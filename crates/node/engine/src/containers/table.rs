@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent::{Agent, ContainerDirectory};
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_files::{remove_tree, write_private};
+use pontoon_files::{damage, remove_tree, spare};
 use pontoon_metrics::maps::Counted;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, NAMESPACE_DEFAULT};
 use pontoon_mounts::NamedVolumes;
@@ -21,6 +21,8 @@ use super::ports::StartingPorts;
 use super::record::{ContainerRecord, DockerRun, RunPhase};
 
 const RECORD: &str = "container.json";
+/// Marks a container with `--rm`, whose record may be empty after a power failure.
+const AUTO_REMOVE: &str = "auto-remove";
 /// How long a container may take to start. Its image is here already.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -108,12 +110,13 @@ impl DockerContainer {
         let path = self.directory.path().join(RECORD);
         let bytes = serde_json::to_vec(&record)?;
         if record.request.host().auto_remove {
+            fs::write(path.with_file_name(AUTO_REMOVE), "")?;
             let new = path.with_extension("new");
             fs::write(&new, bytes)?;
             return fs::rename(new, path);
         }
         self.directory.sync_pod()?;
-        write_private(&path, &bytes)
+        spare::write(&path, &bytes)
     }
 
     /// Removes the record of a container that has left the table, so that the next daemon does not
@@ -181,7 +184,12 @@ impl ContainerTable {
                     containers.insert(id.clone(), Arc::new(new_container(id, directory, record)));
                 }
                 (_, Err(error)) => {
-                    tracing::warn!(path = %path.display(), %error, "skipping a damaged container");
+                    let advice = format!(
+                        "the container can't be loaded ({error}). Create it again with `docker \
+                         run`. Copy what you need from layer/upper, then delete the directory and \
+                         restart the daemon"
+                    );
+                    damage::report(&path, &advice);
                     unread.push(path);
                 }
                 _ => {
@@ -353,6 +361,11 @@ fn directories(all: &Path) -> io::Result<Vec<PathBuf>> {
 /// Reads the record in a container's directory. `None` if there is none, as while the container
 /// was created or removed.
 fn read_record(path: &Path) -> io::Result<Option<ContainerRecord>> {
+    let is_disposable = path.join(AUTO_REMOVE).exists();
+    if !is_disposable {
+        let is_intact = |bytes: &[u8]| serde_json::from_slice::<ContainerRecord>(bytes).is_ok();
+        spare::repair(&path.join(RECORD), &is_intact)?;
+    }
     match fs::read(path.join(RECORD)) {
         Err(error)
             if [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory].contains(&error.kind()) =>
@@ -360,7 +373,7 @@ fn read_record(path: &Path) -> io::Result<Option<ContainerRecord>> {
             Ok(None)
         }
         // After a power failure: only records of containers with `--rm` are not synced.
-        Ok(bytes) if bytes.is_empty() => Ok(None),
+        Ok(bytes) if bytes.is_empty() && is_disposable => Ok(None),
         bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
     }
 }
@@ -451,7 +464,9 @@ pub(super) mod tests {
         let containers = dir.path().join(DOCKER_CONTAINERS_DIRECTORY);
         // A power failure has lost the record of one, and another was being removed.
         fs::remove_file(containers.join(&ids[1]).join(RECORD)).unwrap();
-        fs::write(containers.join(&ids[2]).join(RECORD), "{").unwrap();
+        // One empty record has a spare copy, and the other has none.
+        fs::write(containers.join(&ids[0]).join(RECORD), "").unwrap();
+        spare::write(&containers.join(&ids[2]).join(RECORD), b"").unwrap();
         let again = ContainerTable::open(dir.path().to_owned());
         let found: Vec<_> =
             again.all().iter().map(|found| (found.id.clone(), found.record())).collect();
@@ -462,6 +477,7 @@ pub(super) mod tests {
         fs::remove_dir_all(containers.join(&ids[2])).unwrap();
         assert!(again.check_complete().is_ok());
         // A container with `--rm` need not survive a power failure.
+        fs::write(containers.join(&ids[0]).join(AUTO_REMOVE), "").unwrap();
         fs::write(containers.join(&ids[0]).join(RECORD), "").unwrap();
         ContainerTable::open(dir.path().to_owned()).check_complete().unwrap();
         assert!(!containers.join(&ids[0]).exists());

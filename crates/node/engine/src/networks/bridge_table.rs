@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use parking_lot::MutexGuard;
 use pontoon_agent_network::Bridge;
 use pontoon_docker_types::names::Labels;
+use pontoon_files::{damage, spare};
 use pontoon_metrics::maps::Counted;
 use pontoon_model::names::DOCKER_NETWORKS_DIRECTORY;
 use serde::{Deserialize, Serialize};
@@ -101,10 +102,18 @@ impl BridgeTable {
         let directory = data_dir.join(DOCKER_NETWORKS_DIRECTORY);
         let paths = fs::read_dir(&directory).into_iter().flatten().flatten().map(|one| one.path());
         let read = |path: PathBuf| {
-            let read = || io::Result::Ok(serde_json::from_slice(&fs::read(&path)?)?);
+            let parse = |bytes: &[u8]| serde_json::from_slice::<BridgeNetwork>(bytes);
+            let read = || {
+                spare::repair(&path, &|bytes| parse(bytes).is_ok())?;
+                io::Result::Ok(parse(&fs::read(&path)?)?)
+            };
             let network: BridgeNetwork = read()
                 .inspect_err(|error| {
-                    tracing::warn!(path = %path.display(), %error, "skipping a damaged network");
+                    let advice = format!(
+                        "the network can't be loaded ({error}). Create it again with `docker \
+                         network create`, then delete the file and restart the daemon"
+                    );
+                    damage::report(&path, &advice);
                 })
                 .ok()?;
             Some((network.id.clone(), Arc::new(network)))

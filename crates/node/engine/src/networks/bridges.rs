@@ -12,7 +12,7 @@ use pontoon_agent_network::{Bridge, LocalNetworking};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::networks::already_exists;
 use pontoon_docker_types::networks::builtin;
-use pontoon_files::write_private;
+use pontoon_files::spare;
 
 use super::addresses::{check_subnet, free_subnet};
 use super::bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID};
@@ -85,7 +85,7 @@ async fn add(engine: &Engine, network: BridgeNetwork) -> DockerResult<Arc<Bridge
                 "cannot create the bridge {device}: {why}"
             )));
         }
-        let written = tokio::task::spawn_blocking(move || write_private(&path, &bytes?)).await;
+        let written = tokio::task::spawn_blocking(move || spare::write(&path, &bytes?)).await;
         written.map_err(DockerError::internal)?.map_err(cannot_write)
     };
     if let Err(error) = create.await {
@@ -119,7 +119,7 @@ pub async fn remove_bridge(engine: &Engine, network: &Arc<BridgeNetwork>) -> Doc
             );
             return Err(DockerError::new(StatusCode::FORBIDDEN, why));
         }
-        match fs::remove_file(table.path(&network.id)) {
+        match spare::remove(&table.path(&network.id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 return Err(DockerError::internal(format!("cannot remove the network: {error}")));
             }
@@ -153,7 +153,7 @@ pub(crate) async fn restore(engine: &Engine, agent: &Agent) {
     if let (Some(default), Ok(used)) = (table.get(DEFAULT_ID), agent.bridges().used_subnets().await)
         && let Err(error) = check_subnet(default.subnet(), &used)
         && members(engine, agent, DEFAULT_ID).is_empty()
-        && fs::remove_file(table.path(DEFAULT_ID)).is_ok()
+        && spare::remove(&table.path(DEFAULT_ID)).is_ok()
     {
         tracing::warn!(%error, "the default bridge network gets another subnet");
         table.lock().remove(DEFAULT_ID);
