@@ -110,13 +110,8 @@ mod tests {
     #[test]
     fn a_serial_number_that_is_not_in_the_list_causes_a_warning() {
         let [listed, unlisted] = ["1", "2"].map(|digit| digit.repeat(SERIAL_DIGITS));
-        let certificate = AdminCertificate {
-            serial: listed.clone(),
-            manager: None,
-            user: None,
-            expires: 9,
-            revoked: None,
-        };
+        let certificate =
+            AdminCertificate { serial: listed.clone(), expires: 9, ..AdminCertificate::default() };
         let mut known = AdminCertificates::default();
         known.list.push(certificate);
         assert_eq!(unlisted_warning(&known, std::slice::from_ref(&listed)), None);

@@ -12,7 +12,8 @@ use pontoon_admin_types::services::users::{
 use pontoon_api_kube::kubeconfig;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, WriteOptions};
 use pontoon_cluster::admins::{
-    AdminCertificate, AdminCertificates, CertificateUser, Revocation, USERS_PROTOCOL,
+    AdminCertificate, AdminCertificates, CertificateUser, EXPIRED_KEPT_SECONDS, Revocation,
+    USERS_PROTOCOL,
 };
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::{self, RpcError, read_json};
@@ -217,7 +218,9 @@ async fn remove(daemon: &Arc<dyn Daemon>, name: &str) -> Result<Value, RpcError>
     let manager = member.manager()?.with_quorum()?;
     let (records, objects) = (&manager.records, &manager.objects);
     let certificates = records.admin_certificates(Read::Linearizable).await?;
-    let of_user = certificates.of_users(now).filter(|(_, user)| user.name == name);
+    // A certificate that has just expired is reported as a problem until it's revoked.
+    let recent = certificates.of_users(now - EXPIRED_KEPT_SECONDS);
+    let of_user = recent.filter(|(_, user)| user.name == name);
     let serials: Vec<String> = of_user.map(|(certificate, _)| certificate.serial.clone()).collect();
     if !serials.is_empty() {
         let revocation = Revocation::Serials(&serials);
@@ -350,7 +353,7 @@ mod tests {
             manager: None,
             user: Some(CertificateUser { name: name.to_owned(), group: group.map(str::to_owned) }),
             expires,
-            revoked: None,
+            ..AdminCertificate::default()
         };
         let mut certificates = AdminCertificates::default();
         certificates

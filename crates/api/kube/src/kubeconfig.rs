@@ -26,9 +26,15 @@ pub fn certificate(kubeconfig: &str, manager: &str, now: i64) -> Option<AdminCer
         return None;
     }
     let peer = CertifiedPeer::of(credentials.chain().ok()?.first()?).ok()?;
-    let (_, expires) = credentials.validity().ok()?;
+    let (issued, expires) = credentials.validity().ok()?;
     let manager = Some(manager.to_owned());
-    Some(AdminCertificate { serial: peer.serial, manager, user: None, expires, revoked: None })
+    Some(AdminCertificate {
+        serial: peer.serial,
+        manager,
+        issued: Some(issued),
+        expires,
+        ..AdminCertificate::default()
+    })
 }
 
 /// The value of the first line `KEY: VALUE`.

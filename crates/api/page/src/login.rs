@@ -40,10 +40,11 @@ pub(crate) async fn issue_certificate(
 
     let listed = AdminCertificate {
         serial: signed.serial,
-        manager: None,
+
         user: Some(user),
         expires: signed.expires,
-        revoked: None,
+        issued: Some(now()),
+        ..AdminCertificate::default()
     };
     records.add_admin_certificate(&listed, now()).await?;
     let add = |ledger: &mut Ledger| ledger.add_certificate(&session.id, &listed.serial, now());

@@ -1,16 +1,19 @@
 //! The client certificates of administrators and other users. Revoking one also closes its open
 //! connections.
 
+mod renewal;
+
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+pub use self::renewal::{EXPIRED_KEPT_SECONDS, NeededCertificate};
 use crate::identity::ca::ADMIN_CERTIFICATE_DAYS;
 use crate::identity::certificate::CertifiedPeer;
 use crate::rpc::RpcError;
@@ -34,7 +37,7 @@ pub struct CertificateUser {
 }
 
 /// A certificate of an administrator or another user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminCertificate {
     /// The serial number in hexadecimal.
     pub serial: String,
@@ -48,9 +51,15 @@ pub struct AdminCertificate {
     pub expires: i64,
     /// When it was revoked, in seconds since the epoch; `None` if it is valid.
     pub revoked: Option<i64>,
+    /// When it was issued. Managers before 0.6.0 drop this field and the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issued: Option<i64>,
+    /// When it was last used after being replaced, to within a day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<i64>,
 }
 
-/// The certificates that have not expired, among them the revoked ones.
+/// The certificates that have not expired or only just have, among them the revoked ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminCertificates {
     pub list: Vec<AdminCertificate>,
@@ -139,8 +148,12 @@ impl AdminCertificates {
             if !self.list.iter().any(|certificate| certificate.serial == *serial) {
                 let expires = now + ADMIN_CERTIFICATE_DAYS * 24 * 3600;
                 let (serial, revoked) = (serial.clone(), Some(now));
-                let (manager, user) = (None, None);
-                self.list.push(AdminCertificate { serial, manager, user, expires, revoked });
+                self.list.push(AdminCertificate {
+                    serial,
+                    expires,
+                    revoked,
+                    ..AdminCertificate::default()
+                });
             }
         }
     }
@@ -149,7 +162,7 @@ impl AdminCertificates {
     /// differently without an entry, so that no revoked one is accepted again, then those that
     /// expire last.
     pub(crate) fn prune(&mut self, now: i64) {
-        self.list.retain(|certificate| now <= certificate.expires);
+        self.list.retain(|certificate| now <= certificate.listed_until());
         let unlisted_revoked = self.unlisted_revoked;
         let needs_entry =
             |certificate: &AdminCertificate| certificate.revoked.is_some() != unlisted_revoked;
@@ -183,6 +196,9 @@ struct AdminsState {
     certificates: watch::Sender<Option<AdminCertificates>>,
     /// For each certificate by serial number, the token that closes its connections.
     connections: Mutex<HashMap<String, CancellationToken>>,
+    /// The serial numbers that [`Admins::unrecorded_uses`] returns next.
+    uses: Mutex<BTreeSet<String>>,
+    new_use: Notify,
     /// Serializes writes of this manager's kubeconfig.
     kubeconfig_lock: tokio::sync::Mutex<()>,
 }
@@ -194,6 +210,8 @@ impl Admins {
             stop,
             certificates: watch::Sender::default(),
             connections: Mutex::default(),
+            uses: Mutex::default(),
+            new_use: Notify::new(),
             kubeconfig_lock: tokio::sync::Mutex::default(),
         }))
     }
@@ -227,6 +245,13 @@ impl Admins {
         self.0.certificates.subscribe()
     }
 
+    /// Waits until clients connect with replaced certificates that expire soon, and returns the
+    /// serial numbers. Cancel safe.
+    pub async fn unrecorded_uses(&self) -> BTreeSet<String> {
+        self.0.new_use.notified().await;
+        std::mem::take(&mut *self.0.uses.lock())
+    }
+
     /// Registers a new connection, whose peer is `None` if it has no certificate. Returns the peer
     /// as whom to serve it, and the token that closes the connection. A peer with a revoked
     /// certificate is served as one without a certificate.
@@ -248,6 +273,11 @@ impl Admins {
         let current = certificates.borrow();
         if !current.as_ref().is_some_and(|current| current.accepts(&admin.serial)) {
             return (None, manager_stops);
+        }
+        let now = jiff::Timestamp::now().as_second();
+        if current.as_ref().is_some_and(|current| current.should_record_use(&admin.serial, now)) {
+            self.0.uses.lock().insert(admin.serial.clone());
+            self.0.new_use.notify_one();
         }
         // A clock that was ahead may have closed the connections of a valid certificate.
         if connections.get(&admin.serial).is_some_and(CancellationToken::is_cancelled) {
@@ -313,7 +343,7 @@ mod tests {
 
     fn certificate(serial: &str, expires: i64) -> AdminCertificate {
         let (serial, manager) = (serial.to_owned(), Some("a".to_owned()));
-        AdminCertificate { serial, manager, user: None, expires, revoked: None }
+        AdminCertificate { serial, manager, expires, ..AdminCertificate::default() }
     }
 
     #[test]

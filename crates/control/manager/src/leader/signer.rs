@@ -150,8 +150,13 @@ impl Signer {
             Ok(certificate) => certificate,
             Err(error) => return Ok(Err(error_chain(&error))),
         };
-        let entry =
-            AdminCertificate { serial, manager: None, user: Some(user), expires, revoked: None };
+        let entry = AdminCertificate {
+            serial,
+            user: Some(user),
+            issued: Some(now.as_second()),
+            expires,
+            ..AdminCertificate::default()
+        };
         self.records.add_admin_certificate(&entry, now.as_second()).await?;
         Ok(Ok(pem))
     }

@@ -1,5 +1,7 @@
 //! The record of the administrators' certificates that were issued or revoked.
 
+use std::collections::BTreeSet;
+
 use pontoon_store::Read;
 
 use super::{ClusterRecords, encode};
@@ -33,6 +35,25 @@ impl ClusterRecords {
         let add =
             |certificates: &mut AdminCertificates| certificates.list.push(certificate.clone());
         self.change_admin_certificates(add, now).await.map(drop)
+    }
+
+    /// Records that clients have just connected with these certificates.
+    ///
+    /// # Errors
+    /// When the store cannot be written.
+    pub async fn record_certificate_uses(
+        &self,
+        serials: &BTreeSet<String>,
+        now: i64,
+    ) -> Result<(), RpcError> {
+        let record = |certificates: &mut AdminCertificates| {
+            for certificate in &mut certificates.list {
+                if serials.contains(&certificate.serial) {
+                    certificate.used = Some(now);
+                }
+            }
+        };
+        self.change_admin_certificates(record, now).await.map(drop)
     }
 
     /// Revokes certificates on all managers. Returns the new list.
