@@ -1,8 +1,5 @@
 //! Reads blobs from packs, and verifies them. If a copy is bad, the next one is tried.
 
-use std::collections::VecDeque;
-use std::ops::Range;
-
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::Id;
@@ -11,58 +8,22 @@ use rustic_core::repofile::BlobType;
 use crate::error::{Error, Result, unless_damaged};
 use crate::index::{Index, Location};
 use crate::session::Session;
-use crate::store::Store;
+use crate::windows::{Windows, read_cached};
 
-/// Trees are small, and those of a snapshot lie together. So reads are widened to this grid.
-const WINDOW: u64 = 1 << 20;
-const CACHE_BYTES: usize = 16 << 20;
-const CACHE_WINDOWS: usize = 1000;
 /// A request fetches at most so much, and spans no larger gaps than this.
 const REQUEST_BYTES: u64 = 8 << 20;
 const GAP_BYTES: u64 = 256 << 10;
-
-/// Parts of packs with their offsets, the last used one first.
-#[derive(Default)]
-struct PackCache(Mutex<VecDeque<(Id, u64, Bytes)>>);
-
-impl PackCache {
-    fn read(&self, store: &Store, pack: Id, range: Range<u64>) -> Result<Bytes> {
-        let covers = |(id, start, content): &(Id, u64, Bytes)| {
-            *id == pack && *start <= range.start && range.end <= start + content.len() as u64
-        };
-        let mut windows = self.0.lock();
-        let cached = windows.iter().position(covers).and_then(|position| windows.remove(position));
-        let (_, start, content) = match cached {
-            Some(window) => window,
-            None => {
-                let wide = range.start / WINDOW * WINDOW..range.end.next_multiple_of(WINDOW);
-                (pack, wide.start, store.read_pack(pack, wide, range.end)?)
-            }
-        };
-
-        let wanted = content.slice((range.start - start) as usize..(range.end - start) as usize);
-        windows.push_front((pack, start, content));
-        let mut bytes = 0;
-        let fitting = windows.iter().take(CACHE_WINDOWS).take_while(|(_, _, content)| {
-            bytes += content.len();
-            bytes <= CACHE_BYTES
-        });
-        let count = fitting.count();
-        windows.truncate(count);
-        Ok(wanted)
-    }
-}
 
 /// The blobs that a repository had when its index was loaded.
 pub(crate) struct Blobs<'a> {
     pub(crate) session: &'a Session,
     pub(crate) index: Index,
-    cache: PackCache,
+    windows: Mutex<Windows>,
 }
 
 impl<'a> Blobs<'a> {
     pub(crate) fn new(session: &'a Session, index: Index) -> Self {
-        Self { session, index, cache: PackCache::default() }
+        Self { session, index, windows: Mutex::default() }
     }
 
     pub(crate) fn load(session: &'a Session) -> Result<Self> {
@@ -75,17 +36,17 @@ impl<'a> Blobs<'a> {
         let agree = copies.windows(2).all(|pair| pair[0].plain_length() == pair[1].plain_length());
         let found = match agree {
             true => copies.first().copied(),
-            false => self.first_intact(copies)?.map(|(at, _)| at),
+            false => self.first_intact(kind, copies)?.map(|(at, _)| at),
         };
         found.ok_or_else(|| self.lost(kind, id))
     }
 
     pub(crate) fn read(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
-        let found = self.first_intact(self.index.copies(kind, id))?;
+        let found = self.first_intact(kind, self.index.copies(kind, id))?;
         found.map(|(_, content)| content).ok_or_else(|| self.lost(kind, id))
     }
 
-    /// Like [`Self::read`], but past the cache, so that threads do not wait for each other.
+    /// Like [`Self::read`], but without windows, so that threads do not wait for each other.
     pub(crate) fn read_alone(&self, kind: BlobType, id: Id) -> Result<Vec<u8>> {
         let at = self.locate(kind, id)?;
         self.fetch([at])?.read(kind, &at)
@@ -94,11 +55,18 @@ impl<'a> Blobs<'a> {
     /// The first of these copies that is intact, with its content.
     pub(crate) fn first_intact<'c>(
         &self,
+        kind: BlobType,
         copies: impl IntoIterator<Item = &'c Location>,
     ) -> Result<Option<(Location, Vec<u8>)>> {
-        let Session { store, cipher, .. } = self.session;
+        let Session { cipher, cache, .. } = self.session;
+        let cache = cache.as_ref().filter(|_| kind == BlobType::Tree);
         for at in copies {
-            let read = self.cache.read(store, self.index.pack_of(at), at.start()..at.end());
+            let pack = self.index.pack_of(at);
+            let cached = cache.and_then(|cache| read_cached(cache, pack, at));
+            if let Some(content) = cached.and_then(|sealed| at.open(cipher, &sealed)) {
+                return Ok(Some((*at, content)));
+            }
+            let read = self.windows.lock().read(self.session, kind, pack, at);
             if let Some(content) = unless_damaged(read)?.and_then(|read| at.open(cipher, &read)) {
                 return Ok(Some((*at, content)));
             }

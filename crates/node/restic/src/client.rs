@@ -22,7 +22,6 @@ use tokio::process::{Child, Command};
 
 use crate::child;
 use crate::error::{Error, Reason};
-use crate::layout::NESTED;
 use crate::loan::Signer;
 use crate::protocol::{Answer, Event, Job, Task, line};
 use crate::repository::Repository;
@@ -107,12 +106,10 @@ impl Client {
         self
     }
 
-    /// Keeps encrypted copies of the index and the snapshots in this directory, so that a call
-    /// fetches only the new ones. Calls can share the directory, and it can be deleted at any time.
+    /// Caches encrypted metadata in this directory, for backups and for listing snapshots. Calls
+    /// and repositories can share the directory, and it can be deleted at any time.
     pub fn cache(mut self, directory: impl Into<PathBuf>) -> Self {
-        let mut directory = directory.into();
-        directory.extend(self.nested_name().into_iter().flat_map(|name| [NESTED, name]));
-        self.settings.cache = Some(directory);
+        self.settings.cache = Some(directory.into());
         self
     }
 

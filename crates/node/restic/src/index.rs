@@ -119,6 +119,9 @@ impl Index {
         // Of a running backup's packs, this misses at most some that no snapshot needs yet.
         let listed = session.store.list(Kind::Pack)?.into_iter();
         let (packs, sizes): (Vec<Id>, Vec<u64>) = listed.map(|(id, pack)| (id, pack.size)).unzip();
+        if let Some(cache) = &session.cache {
+            cache.retain(Kind::Pack, &packs);
+        }
         let mut index = Self { packs, ..Self::default() };
 
         session.load_all(Kind::Index, Damage::Skip, |id, file: IndexFile| {

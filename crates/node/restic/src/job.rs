@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::cache::{self, Cache};
 use crate::error::{Error, Result};
 use crate::lock::{Access, Lock};
 use crate::meter::{Caller, Meter};
@@ -48,11 +49,16 @@ pub(crate) fn run(
             value(opened)
         }
         Task::Open => value(opened(&*open()?, repository, false)?),
-        Task::Snapshots => value(list(&*open()?, repository)?),
+        Task::Snapshots => value(list(&open_cached(store, &meter, repository)?, repository)?),
         Task::Root(task) => run_on_root(&*open()?, repository, task),
         Task::Backup { backup, pauses } => {
             backup::validate(backup, *pauses)?;
-            value(backup::run(&open()?, backup, *pauses)?)
+            let session = Arc::new(open_cached(store, &meter, repository)?);
+            let saved = backup::run(&session, backup, *pauses);
+            if let Some(root) = &store.settings.cache {
+                cache::trim(root);
+            }
+            value(saved?)
         }
         Task::Restore(request) => value(restore::run(&open_for(&request.snapshot)?, request)?),
         Task::Read { snapshot, path } => {
@@ -71,6 +77,14 @@ pub(crate) fn run(
         Task::Repair(packs) => maintenance::repair(&open()?, packs).map(|()| Value::Null),
         Task::Check(data) => value(maintenance::check(&open()?, *data)?),
     }
+}
+
+/// Not for checks, prunes, repairs or restores: the cache would hide damage at the target.
+fn open_cached(store: &Store, meter: &Arc<Meter>, repository: &Repository) -> Result<Session> {
+    let session = keys::open(store, meter, repository)?;
+    let nested = repository.nested.as_ref().map(|nested| nested.name.as_str());
+    let cache = store.settings.cache.as_ref().and_then(|root| Cache::open(root, nested));
+    Ok(Session { cache, ..session })
 }
 
 fn run_on_root(root: &Session, repository: &Repository, task: &RootTask) -> Result<Value> {

@@ -45,7 +45,7 @@ pub(crate) fn open(store: &Store, meter: &Arc<Meter>, repository: &Repository) -
         let cipher = Cipher::of(&key)?;
         let config = checked_config(&cipher.open_file(&sealed)?, repository);
         let (store, meter) = (store.clone(), Arc::clone(meter));
-        Some(config.map(|config| Session { store, meter, key, cipher, config }))
+        Some(config.map(|config| Session { store, meter, key, cipher, config, cache: None }))
     };
     if repository.nested.is_some() {
         let session = repository.master_key().and_then(open_with);

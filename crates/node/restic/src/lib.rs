@@ -18,6 +18,7 @@
 mod backup;
 mod blobs;
 mod browse;
+mod cache;
 mod child;
 mod chunker;
 mod cipher;
@@ -54,7 +55,9 @@ mod store;
 mod stream;
 mod target;
 mod trees;
+mod windows;
 
+pub use crate::cache::clean_cache;
 pub use crate::child::run_if_restic;
 pub use crate::client::{Client, Pause, Paused};
 pub use crate::error::{Error, Reason};

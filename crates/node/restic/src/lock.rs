@@ -164,6 +164,9 @@ impl Fence {
         let _change = self.change.lock();
         self.check()?;
         self.session.store.write(kind, id, content)?;
+        if let Some(cache) = &self.session.cache {
+            cache.write(kind, id, content);
+        }
         self.check().inspect_err(|error| {
             if error.reason == Reason::Locked {
                 self.session.store.discard(kind, id);

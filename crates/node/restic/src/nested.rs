@@ -59,11 +59,12 @@ pub(crate) fn enter(root: &Session, name: &str) -> Result<Session> {
     }
 
     let (mut store, directory) = (root.store.clone(), format!("{NESTED}/{name}"));
-    store.settings.cache = store.settings.cache.map(|cache| cache.join(&directory));
     store.storage = Arc::new(Below { storage: store.storage, directory });
     let key = derive_key(&root.key, name);
     let cipher = Cipher::of(&key).ok_or_else(|| Error::crashed("a key has the wrong length"))?;
-    Ok(Session { store, meter: Arc::clone(&root.meter), key, cipher, config: root.config.clone() })
+    let cache = root.cache.as_ref().map(|cache| cache.nested(name));
+    let config = root.config.clone();
+    Ok(Session { store, meter: Arc::clone(&root.meter), key, cipher, config, cache })
 }
 
 /// What opens a nested repository. With `password`, it is created as far as it is missing.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
@@ -20,6 +21,7 @@ use crate::pack_header;
 use crate::session::Session;
 use crate::storage::READ_BYTES_MAX;
 use crate::store::Kind;
+use crate::windows::cache_pack;
 
 const UPLOADS_MAX: usize = 3;
 pub(crate) const PACK_BLOBS_MAX: usize = 10_000;
@@ -188,6 +190,12 @@ fn write_pack(session: &Session, Pack { mut content, blobs }: Pack) -> Result<In
     content.extend(pack_header::encode(&session.cipher, &blobs)?);
 
     let id = hash(&content);
-    session.store.write(Kind::Pack, id, &content.into())?;
+    let content = Bytes::from(content);
+    session.store.write(Kind::Pack, id, &content)?;
+    if let Some(cache) = &session.cache
+        && blobs.iter().all(|blob| blob.kind == BlobType::Tree)
+    {
+        cache_pack(cache, id, &content);
+    }
     Ok(IndexedPack { id, blobs })
 }

@@ -1,8 +1,5 @@
 //! An open repository, and its files of encrypted JSON.
 
-use std::collections::HashSet;
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,6 +8,7 @@ use rustic_core::repofile::{ConfigFile, MasterKey};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::cache::Cache;
 use crate::cipher::{Cipher, FILE_BYTES_MAX, hash};
 use crate::error::{Error, Reason, Result, unless_damaged};
 use crate::halt::Halt;
@@ -28,6 +26,8 @@ pub(crate) struct Session {
     pub(crate) key: MasterKey,
     pub(crate) cipher: Cipher,
     pub(crate) config: ConfigFile,
+    /// `None` in every job that has to see what the target really has.
+    pub(crate) cache: Option<Cache>,
 }
 
 /// What to do about a file that cannot be decrypted or understood.
@@ -60,11 +60,10 @@ impl Session {
         &self,
         kind: Kind,
         id: Id,
-        cache: Option<&Path>,
+        cache: Option<&Cache>,
     ) -> Result<Option<T>> {
         let damaged = |why: &str| Error::damaged(format!("{} {why}", kind.path(id)));
-        let copy = cache.map(|cache| cache.join(id.to_hex()));
-        let cached = copy.as_ref().and_then(|copy| fs::read(copy).ok());
+        let cached = cache.and_then(|cache| cache.read(kind, id));
         let sealed = match cached.filter(|content| hash(content) == id) {
             Some(content) => Bytes::from(content),
             None => {
@@ -72,8 +71,9 @@ impl Session {
                 if hash(&content) != id {
                     return Err(damaged("is corrupt"));
                 }
-                // A copy that is missing or incomplete is fetched again.
-                copy.and_then(|copy| fs::write(copy, &content).ok());
+                if let Some(cache) = cache {
+                    cache.write(kind, id, &content);
+                }
                 content
             }
         };
@@ -94,8 +94,11 @@ impl Session {
         for (id, file) in self.store.list(kind)? {
             if file.size <= FILE_BYTES_MAX { &mut ids } else { &mut damaged }.push(id);
         }
-        let cache = if damage == Damage::Skip { self.cache(kind, &ids) } else { None };
-        let load = |id: Id| Ok((id, unless_damaged(self.load::<T>(kind, id, cache.as_deref()))?));
+        let cache = self.cache.as_ref().filter(|_| damage == Damage::Skip);
+        if let Some(cache) = cache {
+            cache.retain(kind, &ids);
+        }
+        let load = |id: Id| Ok((id, unless_damaged(self.load::<T>(kind, id, cache))?));
 
         let threads = if kind == Kind::Snapshot { SNAPSHOT_READERS } else { INDEX_READERS };
         map_ordered(self.halt(), threads, ids.into_iter().map(Ok), load, |(id, file)| {
@@ -119,21 +122,5 @@ impl Session {
         let Some((id, _)) = listed.iter().find(|(id, _)| gone.contains(id)) else { return Ok(()) };
         let message = format!("the target lists {}, but does not deliver it", kind.path(*id));
         Err(Error::new(Reason::Unreachable, message))
-    }
-
-    /// The cache's directory for a kind, cleared of the files that the repository no longer has.
-    fn cache(&self, kind: Kind, ids: &[Id]) -> Option<PathBuf> {
-        let directory = self.store.settings.cache.as_ref()?.join(kind.directory());
-        fs::create_dir_all(&directory).ok()?;
-
-        let current: HashSet<&Id> = ids.iter().collect();
-        for copy in fs::read_dir(&directory).ok()?.flatten() {
-            let id = copy.file_name().to_str().and_then(|name| name.parse::<Id>().ok());
-            if id.is_some_and(|id| !current.contains(&id)) {
-                // Another job may have been faster.
-                fs::remove_file(copy.path()).ok();
-            }
-        }
-        Some(directory)
     }
 }

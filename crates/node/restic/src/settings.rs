@@ -29,6 +29,9 @@ pub(crate) struct Settings {
     pub(crate) settle_time: Duration,
     /// A pack is uploaded once it has this size. A backup keeps five in memory.
     pub(crate) pack_bytes: usize,
+    /// How many bytes of downloaded windows stay in memory, and where the others go.
+    pub(crate) window_memory: usize,
+    pub(crate) spill_directory: PathBuf,
     /// The parameter N of scrypt for a new key. The default takes 32 MiB, like restic's.
     pub(crate) key_cost: u32,
     pub(crate) lock_refresh: Duration,
@@ -51,6 +54,9 @@ impl Default for Settings {
             verifies_changes: false,
             settle_time: Duration::from_mins(1),
             pack_bytes: 8 << 20,
+            window_memory: 16 << 20,
+            // Unlike `/tmp`, it is normally on a disk.
+            spill_directory: "/var/tmp".into(),
             key_cost: 1 << 15,
             lock_refresh: Duration::from_mins(1),
             lock_expiry: Duration::from_mins(5),

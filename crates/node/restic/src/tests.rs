@@ -1,6 +1,7 @@
 //! Tests of whole jobs, which run in threads on a repository in a directory.
 
 mod buckets;
+mod downloads;
 mod false_responses;
 mod faults;
 mod forgeries;

@@ -4,6 +4,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use rustic_core::repofile::BlobType;
+
 use super::catalog::{Catalog, IndexSummary};
 use super::survey::Survey;
 use crate::blobs::runs;
@@ -42,7 +44,14 @@ fn rescue(survey: &Survey<'_>, kept: &[bool], number: usize, packer: &Packer<'_>
     let (blobs, pack) = (&survey.blobs, &survey.catalog.packs[number]);
     let mut needed = Vec::new();
     for blob in pack.blobs.iter().filter(|blob| survey.used.contains(&blob.key())) {
-        if !has_kept_copy(survey, kept, blob)? {
+        if has_kept_copy(survey, kept, blob)? {
+            continue;
+        }
+        if blob.kind == BlobType::Tree {
+            // The survey has already downloaded it.
+            packer.save(blob.kind, blob.id, &blobs.read(blob.kind, blob.id)?)?;
+            blobs.session.meter.add(0, blob.length.into());
+        } else {
             needed.extend(blob.location(number, pack.size).map(|at| (blob.kind, at)));
         }
     }
@@ -59,7 +68,8 @@ fn rescue(survey: &Survey<'_>, kept: &[bool], number: usize, packer: &Packer<'_>
 
 fn has_kept_copy(survey: &Survey<'_>, kept: &[bool], blob: &IndexedBlob) -> Result<bool> {
     let copies = survey.blobs.index.copies(blob.kind, blob.id).iter();
-    Ok(survey.blobs.first_intact(copies.filter(|copy| kept[copy.pack as usize]))?.is_some())
+    let copies = copies.filter(|copy| kept[copy.pack as usize]);
+    Ok(survey.blobs.first_intact(blob.kind, copies)?.is_some())
 }
 
 fn replace_index(session: &Session, fence: &Fence, catalog: &Catalog, kept: &[bool]) -> Result<()> {
