@@ -315,6 +315,8 @@ pub const ANNOTATION_DEFAULT_SNAPSHOT_CLASS: &str =
     "snapshot.storage.kubernetes.io/is-default-class";
 /// On `kube-system`: the cluster is a [rehearsal](crate::rehearsal), which allows what is listed.
 pub const ANNOTATION_REHEARSAL: &str = "pontoon.io/rehearsal";
+/// On `kube-system`: automatic deletions are on hold, because a node's disk was restored.
+pub const ANNOTATION_DELETIONS_HELD: &str = "pontoon.io/deletions-held";
 /// The paths in a pod's containers whose binds are backed up, separated by commas.
 pub const ANNOTATION_BACKUP_PATHS: &str = "pontoon.io/backup-paths";
 /// The paths in a pod's containers that need no backup.

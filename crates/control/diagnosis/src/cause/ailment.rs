@@ -21,6 +21,8 @@ pub enum Ailment {
     /// The node has lost its address, and cannot take the machine's new one.
     MoveFailed,
     Cloned,
+    /// A disk was restored from a VM snapshot, so deletions are on hold.
+    DiskRestored,
     ReportsFailing,
     PodsStopped,
     DiskUnwritable,
@@ -132,6 +134,7 @@ impl Ailment {
             Self::NotInCluster => (Local, Failing, Topic::Health),
             Self::MoveFailed => (Daemon, Failing, Topic::Membership),
             Self::Cloned => (Daemon, Warning, Topic::Membership),
+            Self::DiskRestored => (Cluster, Failing, Topic::Cleanup),
             Self::ReportsFailing => (Local, Failing, Topic::Health),
             Self::PodsStopped => (Local, Warning, Topic::Health),
             Self::DiskUnwritable => (Agent, Failing, Topic::Disk),
@@ -187,6 +190,7 @@ impl Ailment {
             Self::NotInCluster => "Not in the cluster",
             Self::MoveFailed => "Address outdated",
             Self::Cloned => "Cloned",
+            Self::DiskRestored => "Deletions on hold",
             Self::ReportsFailing => "Not reporting",
             Self::PodsStopped => "Pods stopped",
             Self::DiskUnwritable => "Disk not writable",
@@ -241,6 +245,7 @@ impl Ailment {
             Self::NotInCluster => "The node cannot take part in the cluster",
             Self::MoveFailed => "The node cannot move to its new address",
             Self::Cloned => "Two machines are using the same node identity",
+            Self::DiskRestored => "A node was restored from a VM snapshot",
             Self::ReportsFailing => "The node cannot report its status",
             Self::PodsStopped => "Pods are waiting for a manager",
             Self::DiskUnwritable => "The disk is not writable",
