@@ -60,6 +60,9 @@ pub trait RunningMember: Send + Sync {
     /// On a manager, the nodes that are outside of the cluster by accident.
     fn outsiders(&self) -> BoxFuture<'_, Conditions>;
 
+    /// Ends the hold that follows the restore of a VM snapshot. Returns whether there was one.
+    fn resume_deletions(&self) -> BoxFuture<'_, Result<bool, RpcError>>;
+
     /// What would stay on this server if it left now.
     fn remaining_data(&self) -> BoxFuture<'_, RemainingData>;
 }

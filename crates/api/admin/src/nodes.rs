@@ -7,7 +7,7 @@ use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_admin_types::cluster::nodes::{
-    ChangedRole, NodeList, NodeSummary, RemovedNode, Role, RoleOptions,
+    ChangedRole, NodeList, NodeSummary, RemovedNode, ResumedDeletions, Role, RoleOptions,
 };
 use pontoon_admin_types::data::Omittable;
 use pontoon_apiserver::ListOptions;
@@ -57,6 +57,14 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<NodeList, RpcError>
         }
     };
     Ok(NodeList { nodes: nodes.collect(), warning })
+}
+
+/// Ends the hold on deletions.
+pub(crate) async fn resume_deletions(
+    daemon: &Arc<dyn Daemon>,
+) -> Result<ResumedDeletions, RpcError> {
+    let member = daemon.member().await?;
+    Ok(ResumedDeletions { were_held: member.running.resume_deletions().await? })
 }
 
 /// A node's fields in the list, from its record, its Node object if it has one yet, and what this

@@ -187,6 +187,9 @@ async fn route_images(
         (method, ["backups", rest @ ..]) => {
             backups::serve(daemon, method, rest, query, boxed(body)).await
         }
+        (&Method::POST, ["resume-deletions"]) => {
+            nodes::resume_deletions(daemon).await.map(|v| json(&v))
+        }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
         (_, ["volumes", rest @ ..]) => {
             volumes::serve(daemon, parts, rest, query, boxed(body)).await

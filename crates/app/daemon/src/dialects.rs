@@ -69,11 +69,12 @@ pub(crate) fn annotations(config: &DaemonConfig) -> BTreeMap<String, String> {
     meta.map(|meta| (META_ANNOTATION.key.to_owned(), meta)).into_iter().collect()
 }
 
-/// The keys that all dialects store about a node. They are deleted together with its record.
+/// The dialects' keys about a node, and its disk counter. They are deleted with its record.
 pub fn keys_of_node(node: &str) -> Vec<DeleteRange> {
     [ConsulDialect::keys_of_node, EtcdDialect::keys_of_node, KubeDialect::keys_of_node]
         .into_iter()
         .flat_map(|keys_of_node| keys_of_node(node))
+        .chain([pontoon_rewind::key_of_node(node)])
         .collect()
 }
 

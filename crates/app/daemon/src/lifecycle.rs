@@ -429,6 +429,7 @@ impl Lifecycle {
             config.secrets_keys_file(),
             config.definitions_file(),
             self.clone_marker(),
+            pontoon_rewind::counter_file(&config.data_dir),
             crate::instances::file(config),
             // Last: while this file exists, an interrupted cleanup is repeated.
             config.membership_file(),

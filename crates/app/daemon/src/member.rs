@@ -33,6 +33,7 @@ mod poll_managers;
 mod raft_streams;
 mod ready;
 mod renew;
+mod rewind;
 pub(crate) mod run_agent;
 mod scrapers;
 mod stacks;
@@ -282,6 +283,7 @@ impl ClusterMember {
         self.spawn_until_stop(usage::report(self.clone()));
         self.spawn_until_stop(path_metrics::serve(inner.agent.clone()));
         self.spawn_until_stop(pod_range::follow(self.clone()));
+        self.spawn_until_stop(rewind::run(self.clone()));
         self.spawn_until_stop(tunnel::send_offers(self.clone()));
         if let Some(manager) = &inner.manager {
             inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());

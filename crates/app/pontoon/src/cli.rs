@@ -415,6 +415,9 @@ pub(crate) enum NodeCommand {
         /// Node name
         name: String,
     },
+    /// Resume automatic deletions after a node was restored from a VM snapshot
+    #[command(after_help = "Examples:\n  pontoon node resume-deletions")]
+    ResumeDeletions,
     /// Remove a node from the cluster
     #[command(after_help = "Examples:\n  pontoon node rm b --force")]
     Rm {

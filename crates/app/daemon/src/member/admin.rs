@@ -1,16 +1,24 @@
 //! The parts of a member that the admin API uses.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use pontoon_admin::{Manager, Member, RunningMember};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_deletions::State;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
+use pontoon_rewind::RewindRecords;
 use pontoon_volumes::RemainingData;
 
 use super::ClusterMember;
+
+/// How long a command waits for this manager to notice that a hold has ended.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ClusterMember {
     pub(crate) fn for_admin(&self) -> Member {
@@ -71,6 +79,18 @@ impl RunningMember for ClusterMember {
 
     fn outsiders(&self) -> BoxFuture<'_, Conditions> {
         Box::pin(ClusterMember::outsiders(self))
+    }
+
+    fn resume_deletions(&self) -> BoxFuture<'_, Result<bool, RpcError>> {
+        Box::pin(async move {
+            let objects = &self.manager()?.with_quorum()?.objects;
+            let was_held = RewindRecords::new(objects).resume_deletions().await?;
+            let mut state = pontoon_deletions::subscribe();
+            let resumed = state.wait_for(|state| *state != State::Held);
+            drop(tokio::time::timeout(RESUME_TIMEOUT, resumed).await);
+            self.publish_conditions();
+            Ok(was_held)
+        })
     }
 
     fn remaining_data(&self) -> BoxFuture<'_, RemainingData> {

@@ -13,7 +13,7 @@ use pontoon_diagnosis::node::Conditions;
 use pontoon_diagnosis::words::cut;
 use tokio::time::sleep;
 
-use super::{ClusterMember, store_conditions};
+use super::{ClusterMember, rewind, store_conditions};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
@@ -93,6 +93,8 @@ impl ClusterMember {
         conditions.add(Ailment::NotInCluster, self.problem());
         conditions.add(Ailment::MoveFailed, inner.problems.failed_move.lock().clone());
         conditions.add(Ailment::Cloned, inner.problems.copy.lock().clone());
+        let hold = rewind::hold(&inner.assignments.borrow());
+        conditions.add(Ailment::DiskRestored, hold.map(|hold| hold.message()));
         if conditions.get(Ailment::ReportsFailing).is_some() {
             conditions.add(Ailment::ReportsFailing, inner.problems.lost_managers.lock().clone());
         }

@@ -43,6 +43,7 @@ use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{NAMESPACES, NETWORKS};
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
+use pontoon_rewind::RewindRecords;
 use pontoon_store::{FIRST_PROTOCOL, Read, Store};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -193,6 +194,7 @@ impl ManagerService {
                 Ok(json(&self.records.accept_offer(&node, read_json(body).await?).await?))
             }
             (&Method::POST, instances::PATH) => self.compare_instances(&node, body).await,
+            (&Method::POST, pontoon_rewind::PATH) => self.disk_counter(&node, body).await,
             (&Method::POST, "/v1/member") => self.add_member(&node).await,
             (&Method::DELETE, "/v1/member") => self.remove_member(&node).await,
             (&Method::DELETE, "/v1/node") => self.leave(&node).await,
@@ -232,6 +234,17 @@ impl ManagerService {
         let response = self.instances.handle(node.node_id, read_json(body).await?);
         let response = self.stop.run_until_cancelled(response).await;
         Ok(json(&response.ok_or_else(|| RpcError::unavailable("this manager is stopping"))?))
+    }
+
+    /// A node finds out whether its disk or the store was restored from a VM snapshot.
+    async fn disk_counter(
+        &self,
+        node: &NodeRecord,
+        body: Incoming,
+    ) -> Result<Response<Body>, RpcError> {
+        self.leader_contact.check()?;
+        let records = RewindRecords::new(&self.reports.objects);
+        Ok(json(&Box::pin(records.handle(node, read_json(body).await?)).await?))
     }
 
     /// A node reports what it uses.

@@ -40,6 +40,10 @@ pub(super) fn create_agent(
     .map_err(|e| RpcError::internal(&e))?;
     let network = Network::new(OWNER).map_err(|e| RpcError::internal(&e))?;
     pontoon_mounts::deleted::set_erases_at_once(config.erase_deleted_volumes);
+    pontoon_deletions::set(match membership.is_some() || config.membership_file().exists() {
+        true => pontoon_rewind::state_at_start(&config.data_dir),
+        false => pontoon_deletions::State::Allowed,
+    });
     let mut agent = cluster_settings(config, membership)?;
     agent.kubelet_dir = KubeletDir::choose(&config.data_dir, config.kubelet_dir.as_deref());
     agent.public_address = config.public_address;

@@ -1,7 +1,9 @@
 //! `pontoon node`.
 
 use http::Method;
-use pontoon_admin_types::cluster::nodes::{NodeList, NodeSummary, Role, RoleOptions};
+use pontoon_admin_types::cluster::nodes::{
+    NodeList, NodeSummary, ResumedDeletions, Role, RoleOptions,
+};
 use pontoon_admin_types::data::volumes::{Volume, VolumeList};
 use pontoon_http::percent::encode;
 use pontoon_model::names::ANNOTATION_PINS;
@@ -55,12 +57,24 @@ pub(super) async fn run(
         }
         NodeCommand::Promote { name } => change_role(client, output, &name, Role::Manager).await,
         NodeCommand::Demote { name } => change_role(client, output, &name, Role::Worker).await,
+        NodeCommand::ResumeDeletions => resume_deletions(client, output).await,
         NodeCommand::Rm { name, force } => {
             let path = format!("/pontoon/v1/nodes/{}?force={force}", encode(&name));
             let response = client.call(Method::DELETE, &path, None).await?;
             output::print_result(output, &response, &format!("{name} is no longer in the cluster"))
         }
     }
+}
+
+/// `pontoon node resume-deletions`.
+async fn resume_deletions(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
+    let response = client.call(Method::POST, "/pontoon/v1/resume-deletions", None).await?;
+    let resumed: ResumedDeletions = serde_json::from_value(response.clone())?;
+    let text = match resumed.were_held {
+        true => "resumed the cleanup of volume snapshots, backups, builds and deleted volumes",
+        false => "deletions were not on hold, so nothing has changed",
+    };
+    output::print_result(output, &response, text)
 }
 
 /// Names the volumes that stay on a drained node, if the user may list them.

@@ -84,6 +84,13 @@ pub struct RemovedNode {
     pub warning: Option<String>,
 }
 
+/// The response to `POST resume-deletions`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ResumedDeletions {
+    pub were_held: bool,
+}
+
 /// The response to `GET` and `POST nodes/NAME/upgrade`.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
