@@ -316,6 +316,7 @@ impl Schedules {
                 let kept = schedule.map(|(kept, _)| *kept);
                 for change in review_copies(&copies, kept, now, pontoon_clock::expiry_time()) {
                     let changed = match &change {
+                        CopyChange::Remove(_) if !pontoon_deletions::are_allowed() => continue,
                         CopyChange::Remove(_) if self.has_lost_data(&claim, all_stored).await => {
                             continue;
                         }

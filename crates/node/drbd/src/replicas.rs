@@ -136,6 +136,10 @@ impl Replicas {
         if has_copies && let Err(error) = self.0.check_filter().await {
             warn!(%error, "cannot guard the ports of replicated volumes");
         }
+        if !pontoon_deletions::are_allowed() {
+            // There may be some, so the caller comes back.
+            return true;
+        }
         let directory = self.0.config.copies_dir();
         let expire = move || Ok(files::expire(&directory, pontoon_clock::expiry_time()));
         blocking(expire).await.unwrap_or(true)

@@ -48,12 +48,19 @@ pub(super) async fn keep(agent: &Agent) {
                     agent.report_event(event(&agent.config().node_name, message));
                 }
             }
-            _ = expiry.tick() => {
+            () = next_expiry(&mut expiry) => {
                 let deleted = DeletedVolumes::new(&agent.config().data_dir);
                 drop(spawn_blocking(move || deleted.expire(pontoon_clock::expiry_time())).await);
             }
         }
     }
+}
+
+/// Waits until the expiry is both due and allowed.
+async fn next_expiry(interval: &mut tokio::time::Interval) {
+    interval.tick().await;
+    pontoon_deletions::allowed().await;
+    interval.reset();
 }
 
 fn event(node: &str, message: String) -> NodeEvent {

@@ -65,7 +65,11 @@ impl DeletedVolumes {
         self.on_disk(disk).iter().map(|kept| kept.volume.bytes).sum()
     }
 
+    /// The volumes that may be erased to free space on a disk.
     fn on_disk(&self, disk: &Path) -> Vec<KeptVolume> {
+        if pontoon_deletions::are_held() {
+            return Vec::new();
+        }
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
         let (mut all, wanted) = (self.list(), device(disk));
         all.retain(|kept| {
