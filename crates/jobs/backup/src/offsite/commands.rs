@@ -272,6 +272,9 @@ impl BackupCoordinator {
     /// When backups are not set up, the target does not work, or the repository is damaged.
     pub async fn prune(&self, report: Arc<ReportStep>) -> Result<Pruned, RpcError> {
         let occasion = self.begin(report).await?;
+        if pontoon_deletions::are_held() {
+            return Err(RpcError::conflict(pontoon_deletions::HELD_MESSAGE));
+        }
         if self.has_found_damage() {
             return Err(RpcError::conflict(
                 "the last check has found damage in the backups; run `pontoon backup status` to \

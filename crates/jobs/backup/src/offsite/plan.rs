@@ -146,6 +146,8 @@ pub(super) struct Plan {
     check: JobRecord,
     /// When the test of a restore has last met damage.
     test_damage: Option<Timestamp>,
+    /// Whether a prune has to wait, because a node may have been restored from a VM snapshot.
+    pub is_prune_held: bool,
     /// The volumes that no node can read, with the reason.
     pub unreachable: Vec<(BackupVolume, &'static str)>,
 }
@@ -186,7 +188,14 @@ impl Plan {
         let failures = volumes.filter_map(|volume| RestoreRecord::of(volume).failure);
         let damaged = failures.filter(|failure| failure.kind == FailureKind::Damaged);
         let test_damage = damaged.map(|failure| failure.at).max();
-        Self { backups, prune: prune.record, check: check.record, test_damage, unreachable }
+        Self {
+            backups,
+            prune: prune.record,
+            check: check.record,
+            test_damage,
+            unreachable,
+            is_prune_held: false,
+        }
     }
 
     /// All jobs that save something.
@@ -245,7 +254,7 @@ impl Plan {
         let is_damaged = is_damaged(&self.check);
         let since = self.check.failure.as_ref().map_or(now, |failure| failure.since);
         let is_held = is_damaged && now.duration_since(since) < DAMAGE_HOLD_MAX;
-        if !is_held && is_due(&self.prune, PRUNE_INTERVAL) {
+        if !is_held && !self.is_prune_held && is_due(&self.prune, PRUNE_INTERVAL) {
             return vec![Job::Prune];
         }
         let check = Job::Check { reads_all: is_damaged };

@@ -105,6 +105,7 @@ impl<'a> Schedule<'a> {
             Plan::of(&cache)
         };
 
+        plan.is_prune_held = !pontoon_deletions::are_allowed();
         let unreachable = std::mem::take(&mut plan.unreachable);
         let now = Timestamp::now();
         let round = self.settings.round(now);

@@ -46,8 +46,15 @@ fn due(nodes: &[(&str, i64, JobRecord)], prune: JobRecord, check: JobRecord, now
         (node(name), vec![Subject { created: at(*created), record: record.clone() }])
     };
     let backups = nodes.iter().map(job).collect();
-    let due = Plan { backups, prune, check, test_damage: None, unreachable: Vec::new() }
-        .due(&settings(), at(now));
+    let due = Plan {
+        backups,
+        prune,
+        check,
+        test_damage: None,
+        unreachable: Vec::new(),
+        is_prune_held: false,
+    }
+    .due(&settings(), at(now));
     due.iter().flat_map(Job::subjects).collect::<Vec<_>>().join(" ")
 }
 
@@ -85,6 +92,7 @@ fn a_new_volume_is_saved_within_minutes_with_the_state_that_knows_it() {
             check: succeeded(1),
             test_damage: None,
             unreachable: Vec::new(),
+            is_prune_held: false,
         };
         let due = plan.due(&settings(), at(now));
         Vec::from_iter(due.iter().map(|job| job.subjects().pop().unwrap_or("volume".to_owned())))
