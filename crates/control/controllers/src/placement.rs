@@ -1,6 +1,8 @@
 //! The placement of Docker's tasks: constraints that nodes must also meet while tasks run, nodes
 //! that the scheduler avoids because tasks have failed there, and the spread during an update.
 
+mod disk_pressure;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,6 +22,7 @@ use pontoon_scheduler::fnv::FnvMap;
 use pontoon_scheduler::{ClusterSnapshot, NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
+pub use self::disk_pressure::pressure_exemptions;
 use crate::plan::{PatchedPart, PlanAction};
 use crate::{edit, task_history};
 
@@ -89,7 +92,7 @@ pub(crate) fn is_of_kept_stack(
 }
 
 /// Tells the scheduler about the Docker services of these pods: on which nodes their tasks have
-/// failed too often, and which tasks the pods replace.
+/// failed too often, which tasks the pods replace, and where they may start despite disk pressure.
 pub fn describe_services(
     now: Timestamp,
     cache: &Cache,
@@ -106,6 +109,7 @@ pub fn describe_services(
     }
     snapshot.set_failing_nodes(failing);
     snapshot.set_outgoing_tasks(outgoing);
+    snapshot.set_pressure_exemptions(pressure_exemptions(cache, pods));
 }
 
 /// The names of the tasks in the other revisions of a kept stack's service. Swarm counts them in

@@ -20,6 +20,7 @@
 //!   `preempts POD nothing` that it gets none
 //! - `gone POD` removes a pod, and `retry POD` makes one pending again
 //! - `failing SERVICE NODE …` says where the tasks of a Docker service have failed too often
+//! - `exempt POD NODE` lets a pod start on a node despite disk pressure
 //! - `leaves POD` and `stays POD` check whether a placed pod goes because of its image's platform
 //!
 //! The other words describe the node or pod: `name=amount` is a resource (but `owner=` the uid
@@ -165,6 +166,11 @@ impl<'a> SchedulingCase<'a> {
                 let nodes: Vec<String> = nodes.split(' ').map(str::to_owned).collect();
                 let service = ("default".to_owned(), service.to_owned());
                 self.snapshot.set_failing_nodes([(service, nodes)].into_iter().collect());
+            }
+            "exempt" => {
+                let (name, node) = arguments.split_once(' ').unwrap();
+                let exemption = (format!("uid-{name}"), [node.to_owned()].into());
+                self.snapshot.set_pressure_exemptions([exemption].into_iter().collect());
             }
             "gone" => self.snapshot.remove_pod("default", arguments),
             "retry" => self.pending.push(Arc::clone(&self.pods[arguments])),

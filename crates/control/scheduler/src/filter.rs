@@ -63,7 +63,18 @@ pub(crate) fn has_room(pod: &PodInfo, node: &NodeInfo) -> bool {
 
 /// Whether the pod tolerates all taints of the node, including the one of a cordoned node.
 pub(crate) fn tolerates_node(pod: &PodInfo, node: &NodeInfo) -> bool {
-    !node.is_cordoned_for(&pod.tolerances) && node.untolerated_taint(&pod.tolerances).is_none()
+    !node.is_cordoned_for(&pod.tolerances) && blocking_taints(pod, node).next().is_none()
+}
+
+/// The taints that keep the pod off the node.
+pub(crate) fn blocking_taints<'n>(
+    pod: &'n PodInfo,
+    node: &'n NodeInfo,
+) -> impl Iterator<Item = &'n Taint> {
+    node.taints.iter().filter(|taint| {
+        let is_exempt = taint.is_disk_pressure() && pod.pressure_exemptions.contains(&node.name);
+        !is_exempt && taint.blocks(&pod.tolerances)
+    })
 }
 
 /// The first filter that rejects the node. `spread_minimums` are those of
@@ -78,7 +89,7 @@ pub(crate) fn rejection(
         Some(Rejection::Cordoned)
     } else if pod.node_name.as_ref().is_some_and(|requested| *requested != node.name) {
         Some(Rejection::OtherNode)
-    } else if let Some(taint) = node.untolerated_taint(&pod.tolerances) {
+    } else if let Some(taint) = blocking_taints(pod, node).next() {
         Some(Rejection::Taint(taint.clone()))
     } else if !pod.matches_node(&node.name, &node.labels) {
         Some(Rejection::Selector)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Node, Pod};
 use pontoon_model::names::{
-    ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_NOT_READY, TAINT_UNREACHABLE,
-    TAINT_UNSCHEDULABLE,
+    ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_DISK_PRESSURE, TAINT_NOT_READY,
+    TAINT_UNREACHABLE, TAINT_UNSCHEDULABLE,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_resources::lasting_containers;
@@ -23,6 +23,18 @@ pub struct Taint {
     pub key: String,
     pub value: String,
     pub effect: TaintEffect,
+}
+
+impl Taint {
+    pub(crate) fn is_disk_pressure(&self) -> bool {
+        self.key == TAINT_DISK_PRESSURE && self.effect == TaintEffect::NoSchedule
+    }
+
+    /// Whether the taint keeps a new pod with these tolerations off its node.
+    pub(crate) fn blocks(&self, tolerances: &[Tolerance]) -> bool {
+        self.effect != TaintEffect::PreferNoSchedule
+            && !tolerances.iter().any(|t| t.tolerates(self))
+    }
 }
 
 /// The effect of a taint on pods that do not tolerate it.
@@ -180,10 +192,7 @@ impl NodeInfo {
 
     /// The first untolerated `NoSchedule` or `NoExecute` taint.
     pub fn untolerated_taint(&self, tolerances: &[Tolerance]) -> Option<&Taint> {
-        self.taints.iter().find(|taint| {
-            taint.effect != TaintEffect::PreferNoSchedule
-                && !tolerances.iter().any(|t| t.tolerates(taint))
-        })
+        self.taints.iter().find(|taint| taint.blocks(tolerances))
     }
 
     /// The number of untolerated `PreferNoSchedule` taints.

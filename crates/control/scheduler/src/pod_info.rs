@@ -147,6 +147,8 @@ pub struct PodInfo {
     pub volumes: Option<Box<VolumeNeeds>>,
     /// The nodes that it avoids because they cannot run its images; none once the pod is bound.
     pub(crate) foreign_nodes: BTreeSet<String>,
+    /// The nodes that take it despite disk pressure; none once the pod is bound.
+    pub(crate) pressure_exemptions: BTreeSet<String>,
     /// The rules of the Docker service that the pod belongs to.
     pub(crate) task_rules: Option<Box<TaskRules>>,
     /// The pod has settings of Docker or is in a `Network`, which nodes of the first release
@@ -190,6 +192,7 @@ impl PodInfo {
             claims: claim_names(pod).collect(),
             volumes: None,
             foreign_nodes: BTreeSet::new(),
+            pressure_exemptions: BTreeSet::new(),
             task_rules: TaskRules::of(pod).map(Box::new),
             needs_newer_node: [ANNOTATION_CONTAINER, ANNOTATION_NETWORKS]
                 .iter()

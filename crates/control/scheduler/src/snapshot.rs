@@ -97,6 +97,8 @@ pub struct ClusterSnapshot {
     failing_nodes: FnvMap<(String, String), Vec<String>>,
     /// The names of the tasks that an update replaces, by the namespace and name of their service.
     outgoing_tasks: FnvMap<(String, String), Vec<String>>,
+    /// The nodes that take a pending pod despite disk pressure, by the pod's uid.
+    pressure_exemptions: FnvMap<String, BTreeSet<String>>,
     /// The pending pods for which others were evicted, counted on their nodes.
     nominations: BTreeMap<(String, String), PlacedPod>,
     /// The requirements of the pod that was updated last. A new leader reads the pods of a workload
@@ -234,6 +236,12 @@ impl ClusterSnapshot {
         counts
     }
 
+    /// Sets which nodes take the next pods despite disk pressure, by the pods' uids. The pods still
+    /// get another node if there is one.
+    pub fn set_pressure_exemptions(&mut self, nodes: FnvMap<String, BTreeSet<String>>) {
+        self.pressure_exemptions = nodes;
+    }
+
     /// Whether the node has fewer tasks of the pod's Docker service than it may have.
     pub(crate) fn may_have_another_task(&self, pod: &PodInfo, index: usize) -> bool {
         let limit = pod.task_rules.as_ref().and_then(|rules| rules.max_per_node);
@@ -246,7 +254,13 @@ impl ClusterSnapshot {
     /// The requirements of a pending pod.
     pub(crate) fn requirements(&self, pod: &Pod) -> PodInfo {
         let needs = pod.metadata.uid.as_ref().and_then(|uid| self.volume_needs.get(uid));
-        let info = PodInfo { volumes: needs.cloned().map(Box::new), ..PodInfo::of(pod) };
+        let exemptions =
+            pod.metadata.uid.as_ref().and_then(|uid| self.pressure_exemptions.get(uid));
+        let info = PodInfo {
+            volumes: needs.cloned().map(Box::new),
+            pressure_exemptions: exemptions.cloned().unwrap_or_default(),
+            ..PodInfo::of(pod)
+        };
         PodInfo { foreign_nodes: self.foreign_nodes(pod, &info), ..info }
     }
 

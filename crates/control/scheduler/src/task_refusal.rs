@@ -13,6 +13,8 @@ use crate::topology::Topology;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskRefusal {
     Unavailable,
+    /// Swarm doesn't have this reason.
+    DiskPressure,
     Resources,
     Constraints,
     Platform,
@@ -34,6 +36,7 @@ impl TaskRefusal {
         let nodes = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
         match self {
             Self::Unavailable => format!("{nodes} not available for new tasks"),
+            Self::DiskPressure => format!("disk almost full or not writable on {nodes}"),
             Self::Resources => format!("insufficient resources on {nodes}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
             Self::Platform => format!("unsupported platform on {nodes}"),
@@ -74,8 +77,12 @@ pub(crate) fn refusal(
     let rules = pod.task_rules.as_ref();
     let meets_constraints =
         || pod.matches_node(&node.name, &node.labels) && pod.meets_constraints(node);
-    if !filter::tolerates_node(pod, node) || !pod.is_known_to(node) {
+    let is_closed = node.is_cordoned_for(&pod.tolerances)
+        || filter::blocking_taints(pod, node).any(|taint| !taint.is_disk_pressure());
+    if is_closed || !pod.is_known_to(node) {
         Some(TaskRefusal::Unavailable)
+    } else if !filter::tolerates_node(pod, node) {
+        Some(TaskRefusal::DiskPressure)
     } else if !node.allocatable.has_room(&node.requested, &pod.requests) {
         Some(TaskRefusal::Resources)
     } else if !meets_constraints() {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use pontoon_controllers::placement::pressure_exemptions;
 use pontoon_controllers::volumes::prepare_scheduling;
 use pontoon_index::row::Row;
 use pontoon_manager::view::View;
@@ -47,7 +48,9 @@ impl SharedSnapshot {
             let snapshot = inputs.snapshot();
             Made { snapshot, versions, rested: start + start.elapsed() * REST_FACTOR }
         });
-        prepare_scheduling(&view.read(), &mut made.snapshot, std::slice::from_ref(&pod));
+        let pods = std::slice::from_ref(&pod);
+        prepare_scheduling(&view.read(), &mut made.snapshot, pods);
+        made.snapshot.set_pressure_exemptions(pressure_exemptions(&view.read(), pods));
         (fit::rows(&made.snapshot, &pod), made.versions)
     }
 

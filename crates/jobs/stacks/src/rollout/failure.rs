@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
+use pontoon_cache::Cache;
 use pontoon_compose::DesiredService;
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::names::CONDITION_DISK_UNWRITABLE;
+use pontoon_model::node_state::{NodeConditionType, NodeExt};
 use pontoon_model::task_runs::UNHEALTHY_SUFFIX;
 use pontoon_services::tasks::Task;
 
@@ -13,6 +18,8 @@ use crate::StackHost;
 const LINES_OF_FAILURE: u32 = 30;
 pub(super) const LINES_OF_STEP: u32 = 100;
 const LINE_CHARS_MAX: usize = 300;
+/// How many nodes with disk problems a failure names.
+const DISKS_MAX: usize = 3;
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The task has failed, or is still starting after the `timeout`.
@@ -45,6 +52,23 @@ pub(super) async fn describe(
     }
     let subject = if service.spec.is_step() { "the pre-deploy command for" } else { "the service" };
     format!("{subject} {} {what}", service.name)
+}
+
+/// A line for each node whose disk may explain why these tasks don't run. If a task hasn't been
+/// scheduled, that can be any node.
+pub(super) fn disk_problems(cache: &Cache, tasks: &[&Task]) -> String {
+    let describe = |node: &Node| {
+        node.condition(NodeConditionType::DiskPressure).filter(|it| it.is_true())?;
+        let name = node.metadata.name.as_ref()?;
+        tasks.iter().find(|task| task.node.as_ref().is_none_or(|own| own == name))?;
+
+        let problem = match node.condition(CONDITION_DISK_UNWRITABLE) {
+            Some(condition) if condition.is_true() => "is not writable",
+            _ => "is almost full, or was in the last few minutes",
+        };
+        Some(format!("\nThe disk of node {name} {problem}. For details, run `pontoon problems`."))
+    };
+    cache.list::<Node>(None).filter_map(|node| describe(node)).take(DISKS_MAX).collect()
 }
 
 /// The end of a task's output, indented.

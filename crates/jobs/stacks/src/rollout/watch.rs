@@ -276,11 +276,18 @@ impl<'w> Watch<'w> {
 
         let crashed = tasks.iter().rfind(|(_, task)| self.is_crash(task));
         let starting = || tasks.iter().find(|(_, task)| task.status.state == TaskState::Starting);
-        match crashed.or_else(starting) {
+        let cause = match crashed.or_else(starting) {
             Some((service, task)) => {
                 failure::describe(account.host, service, task, self.rollout.timeout).await
             }
             None => why,
-        }
+        };
+
+        let stuck = Vec::from_iter(tasks.iter().map(|(_, task)| task).filter(|task| {
+            self.is_crash(task)
+                || matches!(task.status.state, TaskState::Pending | TaskState::Preparing)
+        }));
+        let disks = failure::disk_problems(&account.access.view.read(), &stuck);
+        format!("{cause}{disks}")
     }
 }

@@ -388,7 +388,8 @@ async fn report(
             format!("To find the cause, run `pontoon logs {}`.", client.id().argument())
         }
         _ => format!(
-            "The services were left as they are. To remove them, run `pontoon stack rm {}`.",
+            "The services were left as they are. Fix the cause and deploy again, or remove them \
+             with `pontoon stack rm {}`.",
             client.id().argument()
         ),
     };

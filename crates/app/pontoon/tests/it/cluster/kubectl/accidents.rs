@@ -17,6 +17,7 @@ scenario!(with_a_small_worker: set_up => [
     a_label_lets_a_task_leave_its_volume,
     the_grace_period_is_a_setting,
     only_the_pod_that_fills_the_disk_is_evicted,
+    a_task_is_replaced_under_disk_pressure,
     only_the_pod_that_takes_the_inodes_is_evicted,
     only_the_pod_that_takes_the_memory_is_evicted,
     an_import_that_does_not_fit_leaves_nothing,
@@ -190,6 +191,29 @@ fn only_the_culprit_is_evicted(kubectl: &Kubectl, script: &str, resource: &str) 
 
 fn only_the_pod_that_fills_the_disk_is_evicted(kubectl: &Kubectl) {
     only_the_culprit_is_evicted(kubectl, FILL_DISK, "ephemeral-storage");
+}
+
+fn a_task_is_replaced_under_disk_pressure(kubectl: &Kubectl) {
+    let in_data_dir = |script: &str| {
+        let script = format!("cd {} && {script}", kubectl.world.data_dir("w").display());
+        kubectl.world.run_inside("w", &["sh", "-c", &script]).expect_ok();
+    };
+    let has_pressure = || kubectl.field("node w", ".spec.taints[*].key").contains("disk-pressure");
+    let options = "--name site --stop-grace-period 0s --constraint node.hostname==w";
+    docker(kubectl, &format!("service create --detach {options} box:1 sleep 600"));
+    wait_for_tasks(kubectl, "site", "w Running");
+    in_data_dir("fallocate -l $(($(df --output=avail . | tail -1) - 30000))K large");
+    wait_until("the pressure begins", || has_pressure().then_some(()));
+
+    docker(kubectl, "service update --detach --env-add MODE=live site");
+    wait_for_tasks(kubectl, "site", "w Shutdown");
+    wait_for_tasks(kubectl, "site", "w Running");
+    docker(kubectl, "service scale --detach site=2");
+    wait_for_tasks(kubectl, "site", "disk almost full");
+
+    docker(kubectl, "service rm site");
+    in_data_dir("rm large");
+    wait_until("the pressure ends", || (!has_pressure()).then_some(()));
 }
 
 fn only_the_pod_that_takes_the_inodes_is_evicted(kubectl: &Kubectl) {
