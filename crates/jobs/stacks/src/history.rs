@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::stack::{
     ANNOTATION_CHANGED_BY, DeploymentPhase, DeploymentSpec, LABEL_STACK, Stack, StackDeployment,
@@ -12,6 +13,8 @@ use pontoon_model::stack_rollback::{current_release, has_same_source, rollback_t
 use serde_json::{Value, json};
 
 use crate::data_rollback;
+
+use crate::volumes::retention::needed_deployments;
 
 /// How many deployments are kept, besides those that a rollback needs.
 const KEPT: usize = 10;
@@ -139,6 +142,7 @@ pub(crate) fn summary(history: &[StackDeployment]) -> Option<Value> {
 /// The deployments to keep, and those to delete.
 pub(crate) fn partition(
     history: &[StackDeployment],
+    now: Timestamp,
 ) -> (Vec<&StackDeployment>, Vec<&StackDeployment>) {
     let good = history
         .iter()
@@ -150,6 +154,7 @@ pub(crate) fn partition(
         .chain(current_release(history))
         .chain(before)
         .map(|one| one.spec.number)
+        .chain(needed_deployments(history, now))
         .collect();
     history.iter().partition(|one| kept.contains(&one.spec.number))
 }
@@ -193,7 +198,7 @@ mod tests {
             one.spec.rollback_to = Some(one.spec.number - 1);
             one.spec.version.controls.adjustment = Some(Adjustment::Maintenance(true));
         }
-        let kept = Vec::from_iter(partition(&all).0.into_iter().cloned());
+        let kept = Vec::from_iter(partition(&all, Timestamp::UNIX_EPOCH).0.into_iter().cloned());
 
         for is_exact in [false, true] {
             assert_eq!(rollback_target(&kept, is_exact).unwrap().spec.number, 1);
@@ -258,9 +263,17 @@ mod tests {
     }
 
     #[test]
+    fn later_deployments_do_not_push_out_a_migration_with_a_snapshot() {
+        let mut history = history("abcdefghijklmn");
+        history[2].status.copies = Some(vec![Default::default()]);
+        let (_, expired) = partition(&history, Timestamp::UNIX_EPOCH);
+        assert_eq!(Vec::from_iter(expired.iter().map(|one| one.spec.number)), [1, 4]);
+    }
+
+    #[test]
     fn many_failures_do_not_push_out_the_good_versions() {
         let history = history("abcXYZZZZZZZZZX");
-        let (_, expired) = partition(&history);
+        let (_, expired) = partition(&history, Timestamp::UNIX_EPOCH);
         assert_eq!(Vec::from_iter(expired.iter().map(|one| one.spec.number)), [1, 4, 5]);
     }
 }

@@ -239,7 +239,7 @@ impl Keeper {
     /// Deletes old deployments with their builds, and builds that have never been deployed.
     async fn prune(&self, stack: &Stack, history: &[StackDeployment]) -> Result<(), Status> {
         let mut used = self.running_images();
-        let (kept, expired) = history::partition(history);
+        let (kept, expired) = history::partition(history, jiff::Timestamp::now());
         let versions = kept.iter().map(|one| &one.spec.version).chain([&stack.spec.version]);
         used.extend(
             versions.flat_map(|version| version.builds.values()).map(|built| built.image.clone()),

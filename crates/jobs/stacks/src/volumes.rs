@@ -7,6 +7,7 @@ mod foreign;
 mod groups;
 mod handover;
 mod harms;
+pub(crate) mod retention;
 mod splits;
 #[cfg(test)]
 mod tests;

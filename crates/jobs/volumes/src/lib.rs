@@ -57,7 +57,10 @@ pub use deleted::{DeletedChoice, UndeleteTarget};
 pub use duplicate::Original;
 pub use local::LocalVolumes;
 pub use metrics::write_metrics;
-pub use migration::{MigrationForecast, MigrationSet};
+pub use migration::{
+    DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, MigrationForecast,
+    MigrationSet, SnapshotRanking,
+};
 pub use named::shown_name;
 pub use remaining::RemainingData;
 pub use requests::{ClaimName, PREFIX};

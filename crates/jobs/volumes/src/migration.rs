@@ -1,6 +1,8 @@
 //! Copies volumes on their own nodes before a migration changes their data, and says beforehand
 //! where the pause or the room does not allow that.
 
+mod retention;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -16,6 +18,9 @@ use pontoon_mounts::disk_usage::DiskUsage;
 use pontoon_units::format_size;
 use serde::{Deserialize, Serialize};
 
+pub use self::retention::{
+    DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, SnapshotRanking,
+};
 use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinator};
 use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::local::LocalVolumes;
@@ -39,7 +44,7 @@ pub(crate) struct Measurement {
     pub bytes: u64,
     /// What would be copied during the pause.
     busy_bytes: u64,
-    /// The size of their copies from earlier migrations.
+    /// The size of their copies from earlier migrations. Only 0.5.0 managers read this.
     earlier_bytes: u64,
     /// The free bytes that copies may use.
     pub free_bytes: u64,
@@ -48,9 +53,13 @@ pub(crate) struct Measurement {
 }
 
 impl Measurement {
-    /// Returns whether the earlier copies have to go, or why there can be no copy. As much room as
-    /// the copy takes stays free: the migration may need it, and a restore does.
-    fn judge(&self, pause_seconds: u64, may_replace: bool) -> Result<bool, String> {
+    /// Returns which `earlier` snapshots have to go, or why there can be no new snapshot.
+    fn judge(
+        &self,
+        pause_seconds: u64,
+        earlier: &[VolumeCopy],
+        ranking: &SnapshotRanking,
+    ) -> Result<Vec<DisplacedSnapshot>, String> {
         let seconds = self.busy_bytes.div_ceil(BYTES_PER_SECOND);
         if pause_seconds > 0 && seconds > pause_seconds {
             return Err(format!(
@@ -58,12 +67,18 @@ impl Measurement {
             ));
         }
 
-        let (needed, free) = (self.bytes.saturating_mul(2), self.free_bytes);
-        let fits_instead = self.bytes < free && needed < free.saturating_add(self.earlier_bytes);
-        if needed < free || (may_replace && fits_instead) {
-            return Ok(needed >= free);
+        // The volumes of a set share each snapshot's name, which begins with its time.
+        let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
+        for copy in earlier {
+            let size = sizes.entry(&copy.name).or_default();
+            *size = size.saturating_add(copy.totals.bytes);
         }
-        let (needed, free) = (format_size(needed), format_size(free));
+        let sizes = Vec::from_iter(sizes);
+        if let Some(displaced) = retention::displace(sizes, ranking, self.bytes, self.free_bytes) {
+            return Ok(displaced);
+        }
+        let needed = format_size(self.bytes.saturating_mul(2));
+        let free = format_size(self.free_bytes);
         Err(format!(
             "needs {needed} of disk space to take and restore a snapshot, but its node only has \
              room for {free}"
@@ -94,8 +109,8 @@ impl LocalVolumes {
         Ok(measured)
     }
 
-    /// Once the disk has no room for copies, removes all but the newest copy from before a
-    /// migration of each claim. That comes before deleted volumes are erased. Never returns.
+    /// While the disk has no room for snapshots, deletes the oldest pre-migration snapshots. Each
+    /// claim keeps its newest. That comes before deleted volumes are erased. Never returns.
     pub async fn trim_migration_copies(self: Arc<Self>) {
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
@@ -111,11 +126,15 @@ impl LocalVolumes {
         }
         let (mut copies, mut seen) = (self.directories.list_copies(), BTreeSet::new());
         copies.retain(|copy| copy.purpose == CopyPurpose::Migration);
-        copies.sort_by_key(|copy| copy.created);
+        copies.sort_by_key(|copy| std::cmp::Reverse(copy.created));
+        copies.retain(|copy| !seen.insert(ClaimName::of(copy)));
 
         for copy in copies.into_iter().rev() {
+            if self.directories.free_bytes()? > 0 {
+                break;
+            }
             let claim = ClaimName::of(&copy);
-            if !seen.insert(claim.clone()) && !self.is_restoring(&claim) {
+            if !self.is_restoring(&claim) {
                 tracing::warn!(%claim, copy = copy.name, "removing a copy to make room on the disk");
                 self.remove(&RemoveRequest { claim, copy: copy.name })?;
             }
@@ -137,8 +156,10 @@ pub struct MigrationSet {
     pub pause_seconds: u64,
     /// `None` if the node has not measured them in time.
     pub bytes: Option<u64>,
-    /// Whether the copy takes the place of those from earlier migrations.
-    pub replaces_earlier: bool,
+    /// The earlier snapshots that make way for this one.
+    pub displaced: Vec<DisplacedSnapshot>,
+    /// All earlier pre-migration snapshots of the volumes.
+    earlier: Vec<VolumeCopy>,
 }
 
 impl MigrationSet {
@@ -157,11 +178,11 @@ pub struct MigrationForecast {
 
 impl VolumeCoordinator {
     /// Decides which of these claims get a copy. Each has the seconds for which its application may
-    /// be paused. `may_replace` says whether earlier copies give way where room is short.
+    /// be paused. The `ranking` says which earlier snapshots make way first.
     pub async fn forecast_migration(
         &self,
         pauses: &BTreeMap<ClaimName, u64>,
-        may_replace: bool,
+        ranking: &SnapshotRanking,
         patience: Duration,
     ) -> Result<MigrationForecast, RpcError> {
         let (mut forecast, mut volumes) = (MigrationForecast::default(), BTreeMap::new());
@@ -183,24 +204,26 @@ impl VolumeCoordinator {
         }
         // A large volume of uploads must not take the room of a small database.
         let mut measured = Vec::from_iter(measured.into_iter().zip(sets));
-        measured.sort_by_key(|(measurement, _)| measurement.map(|known| known.bytes));
+        measured.sort_by_key(|((measurement, _), _)| measurement.map(|known| known.bytes));
 
         let mut promised: BTreeMap<String, u64> = BTreeMap::new();
-        for (measurement, volumes) in measured {
+        for ((measurement, earlier), volumes) in measured {
             let (node, bytes) = (volumes[0].node.clone(), measurement.map(|known| known.bytes));
             let pause_seconds =
                 volumes.iter().map(|volume| pauses[&volume.claim]).max().unwrap_or(0);
             let promised = promised.entry(node.clone()).or_default();
-            let verdict = measurement.map_or(Ok(false), |known| {
-                let free_bytes = known.free_bytes.saturating_sub(*promised);
-                Measurement { free_bytes, ..known }.judge(pause_seconds, may_replace)
-            });
+            // Without a measurement, only the limit on the number of snapshots applies.
+            let known = measurement
+                .unwrap_or(Measurement { free_bytes: u64::MAX, ..Measurement::default() });
+            let free_bytes = known.free_bytes.saturating_sub(*promised);
+            let verdict =
+                Measurement { free_bytes, ..known }.judge(pause_seconds, &earlier, ranking);
 
             match verdict {
-                Ok(replaces_earlier) => {
+                Ok(displaced) => {
                     *promised = promised.saturating_add(bytes.unwrap_or(0).saturating_mul(2));
                     let set =
-                        MigrationSet { volumes, node, pause_seconds, bytes, replaces_earlier };
+                        MigrationSet { volumes, node, pause_seconds, bytes, displaced, earlier };
                     forecast.sets.push(set);
                 }
                 Err(why) => {
@@ -227,36 +250,52 @@ impl VolumeCoordinator {
             .then(|| format!("its node {node} has an older version"))
     }
 
-    async fn measure(&self, set: &[ClaimedVolume], patience: Duration) -> Option<Measurement> {
+    /// Measures a set and lists its pre-migration snapshots, as far as its node responds in time.
+    async fn measure(
+        &self,
+        set: &[ClaimedVolume],
+        patience: Duration,
+    ) -> (Option<Measurement>, Vec<VolumeCopy>) {
+        let node = &set[0].node;
         let data = Vec::from_iter(set.iter().map(|volume| volume.data.clone()));
-        tokio::time::timeout(patience, self.call(&set[0].node, "measure", &data)).await.ok()?.ok()
+        let (measured, stored) = tokio::join!(
+            tokio::time::timeout(patience, self.call(node, "measure", &data)),
+            tokio::time::timeout(patience, self.call(node, "list", &())),
+        );
+
+        let stored: Option<StoredVolumes> = stored.ok().and_then(Result::ok);
+        let mut earlier = stored.map(|stored| stored.copies).unwrap_or_default();
+        earlier.retain(|copy| data.iter().any(|data| is_earlier(copy, data)));
+        (measured.ok().and_then(Result::ok), earlier)
     }
 
-    /// Copies a set, and then removes its copies from earlier migrations, except those with the
-    /// names in `kept`.
+    /// Takes a snapshot of a set, and deletes the snapshots that it displaces.
     pub async fn copy_for_migration(
         &self,
         set: &MigrationSet,
-        kept: &BTreeSet<String>,
         report: &ReportStep,
     ) -> Result<VolumeCopy, RpcError> {
-        let StoredVolumes { mut copies, .. } = self.call(&set.node, "list", &()).await?;
-        copies.retain(|copy| {
-            set.volumes.iter().any(|volume| is_earlier(copy, &volume.data))
-                && (set.replaces_earlier || !kept.contains(&copy.name))
-        });
+        let (before, after) = set.displaced.split_at(set.displaced.len().saturating_sub(1));
+        self.remove_displaced(set, before).await;
 
         let pause = Duration::from_secs(set.pause_seconds);
         let options = CopyOptions { purpose: CopyPurpose::Migration, pause, rate: None };
         let new = self.copy(&set.volumes, &set.node, options, report).await?;
 
-        for copy in &copies {
-            if let Err(error) = self.remove_copy(&ClaimName::of(copy), &set.node, &copy.name).await
-            {
-                tracing::warn!(error = error.message, "an earlier copy stays until it expires");
+        self.remove_displaced(set, after).await;
+        Ok(new)
+    }
+
+    async fn remove_displaced(&self, set: &MigrationSet, displaced: &[DisplacedSnapshot]) {
+        for copy in &set.earlier {
+            let Some(snapshot) = displaced.iter().find(|it| it.name == copy.name) else { continue };
+            let claim = ClaimName::of(copy);
+            let reason = snapshot.reason;
+            tracing::info!(%claim, snapshot = copy.name, %reason, "deleting a snapshot early");
+            if let Err(error) = self.remove_copy(&claim, &set.node, &copy.name).await {
+                tracing::warn!(error = error.message, "an earlier snapshot stays until it expires");
             }
         }
-        Ok(new)
     }
 
     /// Returns the size of a copy with its set, and the room on its node. Fails if a restore of it
@@ -284,19 +323,15 @@ mod tests {
 
     #[test]
     fn a_copy_needs_its_pause_and_room_for_its_restore() {
-        let judge = |gibibytes: [u64; 4], pause, may_replace| {
-            let [bytes, busy_bytes, earlier_bytes, free_bytes] = gibibytes.map(|count| count << 30);
-            Measurement { bytes, busy_bytes, earlier_bytes, free_bytes, deleted_bytes: 0 }
-                .judge(pause, may_replace)
+        let judge = |gibibytes: [u64; 3], pause| {
+            let [bytes, busy_bytes, free_bytes] = gibibytes.map(|count| count << 30);
+            let measured = Measurement { bytes, busy_bytes, free_bytes, ..Measurement::default() };
+            measured.judge(pause, &[], &SnapshotRanking::default())
         };
 
-        assert_eq!(judge([10, 2, 0, 21], 10, true), Ok(false));
-        assert!(judge([10, 5, 0, 21], 10, true).unwrap_err().contains("pause of about 21 s"));
-        assert_eq!(judge([10, 5, 0, 21], 0, true), Ok(false));
-        assert!(judge([10, 0, 0, 19], 10, true).unwrap_err().contains("has room for"));
-
-        assert_eq!(judge([10, 0, 10, 11], 10, true), Ok(true));
-        assert!(judge([10, 0, 10, 11], 10, false).is_err());
-        assert!(judge([10, 0, 30, 9], 10, true).is_err());
+        assert_eq!(judge([10, 2, 21], 10), Ok(Vec::new()));
+        assert!(judge([10, 5, 21], 10).unwrap_err().contains("pause of about 21 s"));
+        assert_eq!(judge([10, 5, 21], 0), Ok(Vec::new()));
+        assert!(judge([10, 0, 19], 10).unwrap_err().contains("has room for"));
     }
 }

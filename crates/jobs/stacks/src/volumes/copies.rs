@@ -10,22 +10,24 @@ use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::{ANNOTATION_PRE_DEPLOY_COPY, NAMESPACE_DEFAULT};
+use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::settings::PRE_DEPLOY_COPIES;
-use pontoon_model::stack::{DataCopy, DeploymentPhase, StackDeployment};
+use pontoon_model::stack::{DataCopy, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
 use pontoon_model::volumes::{is_kept_by_node, volume_name};
 use pontoon_services::mounted::{Mounted, Storage};
 use pontoon_units::format_size;
 use pontoon_volumes::{ClaimName, MigrationSet, shown_name};
+use serde_json::json;
 use tokio::sync::watch;
 
+use super::retention::{ranking, snapshots};
 use crate::StackHost;
+use crate::keeper::patch_status;
 
 /// The most volumes of a stack that are copied.
 const VOLUMES_MAX: usize = 100;
-/// Of how many earlier migrations the copies stay.
-const MIGRATIONS_KEPT: usize = 2;
 
 /// The copies of one deployment.
 #[derive(Default)]
@@ -37,6 +39,8 @@ pub(crate) struct Copies {
     sets: Vec<MigrationSet>,
     /// The names of the volumes that get no copy, each with the reason.
     skipped: BTreeSet<(String, String)>,
+    /// The number of the deployment that took each earlier snapshot.
+    taken_by: BTreeMap<String, u32>,
 }
 
 impl Copies {
@@ -49,10 +53,17 @@ impl Copies {
     ) -> Result<Self, String> {
         let mut copies = Self::wanted(desired, &host.view.read());
 
-        // After a failure, only the earlier copy has the data that no step has touched.
-        let has_failed = |last: &&StackDeployment| !ends_migration(last);
-        let may_replace = !earlier.iter().rev().take_while(has_failed).any(has_copies);
-        let forecast = host.volumes.forecast_migration(&copies.pauses, may_replace, patience).await;
+        if copies.pauses.is_empty() {
+            return Ok(copies);
+        }
+        for deployment in earlier {
+            for snapshot in snapshots(deployment) {
+                copies.taken_by.insert(snapshot.name.clone(), deployment.spec.number);
+            }
+        }
+
+        let ranking = ranking(earlier);
+        let forecast = host.volumes.forecast_migration(&copies.pauses, &ranking, patience).await;
         let forecast = forecast.map_err(|error| format!("find the volumes: {}", error.message))?;
 
         for (claim, why) in forecast.skipped {
@@ -121,6 +132,20 @@ impl Copies {
         set.claims().map(|claim| self.names[claim].clone()).collect()
     }
 
+    /// The plan's lines for the earlier snapshots that a set's new snapshot displaces.
+    fn removals(&self, set: &MigrationSet) -> Vec<PlannedChange> {
+        let volumes = self.names_in(set).join(", ");
+        let lines = set.displaced.iter().map(|snapshot| {
+            let origin = match self.taken_by.get(&snapshot.name) {
+                Some(number) => format!("deployment {number}"),
+                None => "an earlier deployment".to_owned(),
+            };
+            let detail = format!("{volumes} from before {origin}: {}", snapshot.reason);
+            PlannedChange::new(PlannedAction::Remove, PlannedKind::Copy, &snapshot.name, &detail)
+        });
+        lines.collect()
+    }
+
     /// Replaces a plan's lines about copies.
     pub(crate) fn add_to(&self, plan: &mut DeploymentPlan) {
         let line = |action, name: &str, detail: &str| {
@@ -128,7 +153,8 @@ impl Copies {
         };
         let copied = |set| line(PlannedAction::Run, &self.names_in(set).join(", "), &describe(set));
         let skipped = self.skipped.iter().map(|(name, why)| line(PlannedAction::Skip, name, why));
-        let lines = self.sets.iter().map(copied).chain(skipped).collect();
+        let removed = self.sets.iter().flat_map(|set| self.removals(set));
+        let lines = self.sets.iter().map(copied).chain(skipped).chain(removed).collect();
 
         plan.changes.retain(|change| change.kind != PlannedKind::Copy);
         plan.changes.extend(crate::plan::shorten(lines));
@@ -148,12 +174,15 @@ impl Copies {
             )));
         }
 
-        let (kept, mut made) = (kept_copies(earlier), Vec::new());
+        let mut made = Vec::new();
         for set in &self.sets {
+            for PlannedChange { detail, .. } in self.removals(set) {
+                report(StackEvent::Notice(format!("deleting the snapshot of {detail}")));
+            }
             let volumes = self.names_in(set);
             let (names, (steps, mut step)) = (volumes.join(", "), watch::channel(String::new()));
             let note_step = move |text| drop(steps.send_replace(text));
-            let mut copying = Box::pin(host.volumes.copy_for_migration(set, &kept, &note_step));
+            let mut copying = Box::pin(host.volumes.copy_for_migration(set, &note_step));
             let copied = loop {
                 tokio::select! {
                     copied = &mut copying => break copied,
@@ -172,6 +201,7 @@ impl Copies {
                 )
             })?;
             report(StackEvent::Done(format!("saved a snapshot of {names} as {}", copy.name)));
+            forget_displaced(host, set, earlier).await;
             made.push(DataCopy {
                 name: copy.name,
                 claim: copy.claim,
@@ -180,6 +210,25 @@ impl Copies {
             });
         }
         Ok(made)
+    }
+}
+
+/// Clears the snapshots of each deployment that has lost one, so that a rollback neither offers
+/// them nor restores only some of the volumes.
+async fn forget_displaced(host: &StackHost, set: &MigrationSet, earlier: &[StackDeployment]) {
+    let is_gone = |snapshot: &DataCopy| set.displaced.iter().any(|it| it.name == snapshot.name);
+    for deployment in earlier {
+        if !snapshots(deployment).iter().any(is_gone) {
+            continue;
+        }
+        let namespace = deployment.metadata.namespace.as_deref().unwrap_or_default();
+        let name = deployment.metadata.name.as_deref().unwrap_or_default();
+        let status = json!({"copies": []});
+        let patched = patch_status(&host.objects, STACK_DEPLOYMENTS, namespace, name, status).await;
+        // A rollback checks that the snapshots exist before it changes anything.
+        if let Err(error) = patched {
+            tracing::warn!(name, error = error.message, "a deployment lists a deleted snapshot");
+        }
     }
 }
 
@@ -212,43 +261,5 @@ fn describe(set: &MigrationSet) -> String {
         0 => "without a pause".to_owned(),
         seconds => format!("with a pause of up to {seconds} s"),
     };
-    let replaces = if set.replaces_earlier { "; replaces the earlier snapshots" } else { "" };
-    format!("{size} on node {}, {pause}{replaces}", set.node)
-}
-
-/// Turning on maintenance mode after a failed migration doesn't repair the data.
-fn ends_migration(deployment: &StackDeployment) -> bool {
-    deployment.status.phase == DeploymentPhase::Succeeded && !deployment.is_adjustment()
-}
-
-fn has_copies(deployment: &StackDeployment) -> bool {
-    deployment.status.copies.as_ref().is_some_and(|copies| !copies.is_empty())
-}
-
-/// The names of the earlier copies that stay. Of several attempts at a migration, the first counts.
-fn kept_copies(earlier: &[StackDeployment]) -> BTreeSet<String> {
-    let migrations = earlier.split_inclusive(ends_migration);
-    let firsts =
-        migrations.filter_map(|attempts| attempts.iter().find(|attempt| has_copies(attempt)));
-    let copies = firsts.rev().take(MIGRATIONS_KEPT).flat_map(|first| &first.status.copies);
-    copies.flatten().map(|copy| copy.name.clone()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::DeploymentPhase::{RolledBack, Succeeded};
-    use super::*;
-
-    #[test]
-    fn failed_attempts_do_not_displace_the_copy_from_before_the_first() {
-        let phases = [Succeeded, Succeeded, RolledBack, RolledBack, RolledBack];
-        let history = Vec::from_iter(phases.into_iter().zip(1..).map(|(phase, number)| {
-            let mut deployment = StackDeployment::default();
-            let copy = DataCopy { name: format!("before {number}"), ..DataCopy::default() };
-            (deployment.status.phase, deployment.status.copies) = (phase, Some(vec![copy]));
-            deployment
-        }));
-
-        assert_eq!(Vec::from_iter(kept_copies(&history)), ["before 2", "before 3"]);
-    }
+    format!("{size} on node {}, {pause}", set.node)
 }

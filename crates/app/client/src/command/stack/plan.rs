@@ -178,7 +178,7 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
 pub(super) fn summary(plan: &DeploymentPlan) -> String {
     let mut changes = Vec::from_iter(plan.changes.iter().filter_map(|change| {
         let sign = match change.action {
-            _ if change.kind == PlannedKind::Source => return None,
+            _ if matches!(change.kind, PlannedKind::Source | PlannedKind::Copy) => return None,
             PlannedAction::Add => '+',
             PlannedAction::Change => '~',
             PlannedAction::Remove => '-',
