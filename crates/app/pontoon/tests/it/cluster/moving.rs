@@ -65,6 +65,8 @@ fn nodes_follow_address_changes() {
     world.wait_for_nodes("a", 2);
     world.pontoon("a", &["run", "before", "--replicas", "2"]).expect_ok();
     world.wait_for_pods("a", "before", 2);
+    let counter_of_b = world.data_dir("b").join("disk-counter.json");
+    let old_counter = wait_until("b has a disk counter", || fs::read(&counter_of_b).ok());
     // Change the address of the only manager first. The worker must find the new one.
     let new_address_of_a = with_last_byte(&address(&world, "a"), 201);
     change_address(&world, "a", &new_address_of_a);
@@ -88,11 +90,21 @@ fn nodes_follow_address_changes() {
             (responders.into_iter().collect::<BTreeSet<_>>().len() == 4).then_some(())
         });
     }
+    wait_until("the disk counter of b has advanced", || {
+        let read = |file: &[u8], field| {
+            serde_json::from_slice::<Value>(file).ok()?.pointer(field)?.as_u64()
+        };
+        let confirmed = read(&fs::read(&counter_of_b).ok()?, "/counter/confirmed/value")?;
+        (confirmed > read(&old_counter, "/counter/proposed")?).then_some(())
+    });
+    assert_eq!(world.json("a", &["node", "resume-deletions"])["wereHeld"], false);
     // Swap the addresses of both machines while they are off. Neither finds the other until
     // `pontoon join` tells b the address of a.
     for name in ["a", "b"] {
         world.kill(name);
     }
+    // b also comes back from a VM snapshot.
+    fs::write(&counter_of_b, old_counter).unwrap();
     let swapped_address_of_a = change_address_of_stopped(&world, "a", 202);
     let swapped_address_of_b = change_address_of_stopped(&world, "b", 201);
     for name in ["a", "b"] {
@@ -105,6 +117,14 @@ fn nodes_follow_address_changes() {
     });
     world.join("b", "a", "worker").expect_ok();
     wait_for_address(&world, "a", "b", &swapped_address_of_b);
+    a_restored_disk_is_reported_until_deletions_resume(&world);
+}
+
+fn a_restored_disk_is_reported_until_deletions_resume(world: &World) {
+    let is_reported = || world.pontoon("b", &["status"]).out.contains("disk of b went back");
+    wait_until("the restored disk is a problem", || is_reported().then_some(()));
+    assert_eq!(world.json("a", &["node", "resume-deletions"])["wereHeld"], true);
+    wait_until("the problem has ended", || (!is_reported()).then_some(()));
 }
 
 /// Copies the identity and the store of a node to another machine, like a cloned disk.
