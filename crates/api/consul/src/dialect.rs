@@ -95,7 +95,7 @@ impl Dialect for ConsulDialect {
         let Some(manager) = &context.manager else {
             let (client, leave) = (context.client.clone(), context.leave.clone());
             let forwarder = ManagerForwarder::new(client.clone(), leave, self.leaving.clone());
-            context.spawn_until_stop(probes::run(client));
+            context.supervise("consul-probes", client, probes::run);
             let api = ApiBackend::Relay(Relay::new(&node, Arc::new(forwarder)));
             self.sync_definitions(&api, context);
             return context.spawn(self.serve(api, context.clone()));
@@ -105,9 +105,13 @@ impl Dialect for ConsulDialect {
         let cluster = ConsulCluster::new(context, manager, &catalog, self.leaving.clone());
         let settings = ConsulSettings { datacenter: DATACENTER.to_owned(), node };
         let server = ConsulServer::new(store.clone(), Arc::new(cluster), settings);
-        context.spawn_until_stop(catalog.follow(context.stop.clone()));
-        for task in server.background_tasks(self.dns.rows.clone()) {
-            context.spawn_until_stop(task);
+        let stop = context.stop.clone();
+        context.supervise("consul-catalog", catalog, move |catalog| catalog.follow(stop.clone()));
+        for index in 0..server.background_tasks(self.dns.rows.clone()).len() {
+            let inputs = (server.clone(), self.dns.rows.clone());
+            context.supervise("consul", inputs, move |(server, rows)| {
+                Vec::from(server.background_tasks(rows)).swap_remove(index)
+            });
         }
         let leader_contact = manager.leader_contact.clone();
         self.server.send_replace(Some(ManagerServer {
@@ -240,7 +244,9 @@ impl ConsulDialect {
     fn sync_definitions(&self, api: &ApiBackend, context: &DialectContext) {
         let (dir, record_file) = (self.definitions_dir.clone(), self.definitions_record.clone());
         let problem = self.definitions_problem.clone();
-        context.spawn_until_stop(definition_files::run(dir, record_file, api.clone(), problem));
+        context.supervise("consul-definitions", api.clone(), move |api| {
+            definition_files::run(dir.clone(), record_file.clone(), api, problem.clone())
+        });
     }
 
     /// Rejects requests of other nodes once the member stops.

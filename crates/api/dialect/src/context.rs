@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt;
 use pontoon_apiserver::Objects;
 use pontoon_cluster::admins::Admins;
 use pontoon_cluster::dialer::NodeDialer;
@@ -18,6 +17,7 @@ use pontoon_manager::view::View;
 use pontoon_metrics::usage::UsageSource;
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_store::Store;
+use pontoon_supervisor::{essential, supervise, supervise_until};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -67,12 +67,35 @@ pub struct ManagerContext {
 }
 
 impl DialectContext {
-    /// Spawns a task that ends by itself when the member stops. The member waits for it.
-    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(work.boxed());
+    /// Spawns a task that is dropped when the member stops. After a panic, `run` is called again
+    /// with a new clone of `inputs`.
+    pub fn supervise<I: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
+        &self,
+        task: &'static str,
+        inputs: I,
+        run: impl Fn(I) -> F + Send + 'static,
+    ) {
+        self.spawn_until_stop(supervise(task, move || run(inputs.clone())));
     }
 
-    /// Spawns a task that is dropped when the member stops.
+    /// Like [`Self::supervise`], for a task that ends by itself when the member stops. The member
+    /// waits for it.
+    pub fn supervise_to_end<I: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
+        &self,
+        task: &'static str,
+        inputs: I,
+        run: impl Fn(I) -> F + Send + 'static,
+    ) {
+        self.spawn(supervise_until(task, self.stop.clone(), move || run(inputs.clone())));
+    }
+
+    /// Spawns a task that ends by itself when the member stops. The member waits for it. A panic
+    /// restarts the whole daemon, so only use this for a task that can't be recreated.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(essential(work));
+    }
+
+    /// Like [`Self::spawn`], but the task is dropped when the member stops.
     pub fn spawn_until_stop(&self, work: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.spawn(async move {

@@ -24,6 +24,9 @@ pub trait Dialect: Send + Sync {
 
     /// What only the leader does. After [`Self::run`], the daemon starts them in each term that
     /// this manager leads, and drops them when the term ends. The view may not be synced yet.
+    ///
+    /// The daemon calls this again to restart a task after a panic, so always return the tasks in
+    /// the same order, and do no work until they are polled.
     fn leader_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
         Vec::new()
     }

@@ -19,10 +19,11 @@ use pontoon_distribution::OWN_BINARY;
 use pontoon_files::LockedFile;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
 use pontoon_plugins::IN_DATA_DIR;
+use pontoon_supervisor::{essential, watchdog};
 use rustls::crypto::CryptoProvider;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::lifecycle::Lifecycle;
 use crate::{admin, docker, member, unix_socket};
@@ -37,6 +38,8 @@ use process_setup::{
 pub struct Daemon {
     lifecycle: Arc<Lifecycle>,
     tasks: TaskTracker,
+    /// Keeps feeding systemd's watchdog while the daemon stops.
+    _watchdog: AbortOnDropHandle<()>,
     /// Removed when this is dropped.
     _docker_symlink: Option<DockerSymlink>,
     /// The locks of its directories, held until this is dropped.
@@ -70,6 +73,7 @@ impl Daemon {
             make_private_dir(dir)?;
             locks.push(lock_dir(dir)?);
         }
+        pontoon_supervisor::install(&config.run_dir);
         pontoon_audit::start(&config.audit).map_err(DaemonStartError::AuditLog)?;
         let images = open_images(&config)?;
         // The built-in image has this binary, which may be another version than at the last start.
@@ -93,19 +97,20 @@ impl Daemon {
         let docker_symlink =
             config.docker_symlink.then(|| DockerSymlink::create(config.docker_socket()));
         let tasks = TaskTracker::new();
-        let clock = pontoon_clock::start(config.clock_file());
+        let clock = essential(pontoon_clock::start(config.clock_file()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(clock).boxed());
         let (started, stop) = docker::after_builds(stop, &tasks);
         let lifecycle = Lifecycle::start(config, images, membership, stop.clone(), &tasks).await;
         drop(started.send(lifecycle.clone()));
-        tasks.spawn(admin::serve(lifecycle.clone(), listener, stop.clone()).boxed());
-        tasks.spawn(docker::serve(lifecycle.clone(), docker_listener, stop).boxed());
+        tasks.spawn(essential(admin::serve(lifecycle.clone(), listener, stop.clone())));
+        tasks.spawn(essential(docker::serve(lifecycle.clone(), docker_listener, stop)));
         tasks.close();
         if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
             tracing::debug!(%error, "failed to notify systemd");
         }
         tracing::info!(socket = %lifecycle.config.socket().display(), "the daemon listens");
-        Ok(Self { lifecycle, tasks, _docker_symlink: docker_symlink, _locks: locks })
+        let _watchdog = AbortOnDropHandle::new(tokio::spawn(watchdog::feed().boxed()));
+        Ok(Self { lifecycle, tasks, _watchdog, _docker_symlink: docker_symlink, _locks: locks })
     }
 
     /// Waits until the daemon has been stopped. Containers keep running.

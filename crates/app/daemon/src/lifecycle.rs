@@ -34,6 +34,7 @@ use pontoon_distribution::Images;
 use pontoon_files::remove_tree;
 use pontoon_join::trial::NetworkCheck;
 use pontoon_join::{Joiner, host};
+use pontoon_supervisor::essential;
 use tokio::sync::{Notify, RwLock, TryLockError, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -123,10 +124,10 @@ impl Lifecycle {
             }
             if let Err(refusal) = lifecycle.restore_membership(membership).await {
                 tracing::error!(error = refusal.message, "this node cannot rejoin its cluster");
-                tasks.spawn(failed_membership::retry(lifecycle.clone()).boxed());
+                tasks.spawn(essential(failed_membership::retry(lifecycle.clone())));
             }
         }
-        tasks.spawn(commands::run(lifecycle.clone(), inbox).boxed());
+        tasks.spawn(essential(commands::run(lifecycle.clone(), inbox)));
         lifecycle
     }
 

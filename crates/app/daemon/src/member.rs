@@ -47,7 +47,7 @@ mod volumes;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::{Mutex, MutexGuard};
 use pontoon_agent::{Agent, RemovalScope};
@@ -264,36 +264,47 @@ impl ClusterMember {
     ) {
         let inner = &self.inner;
         let stream = follow::AssignmentStream::new(self.clone(), receiver);
-        let assignments = inner.assignments.clone();
-        let names = inner.config.names_file();
-        let domain = inner.domain.clone();
-        let saving = disk_cache::write_changes(names, assignments, domain, inner.stop.clone());
-        inner.tasks.spawn(saving.boxed());
+        inner.context.supervise_to_end("dns-cache", self.clone(), |Self { inner }| {
+            let file = inner.config.names_file();
+            let assignments = inner.assignments.clone();
+            disk_cache::write_changes(file, assignments, inner.domain.clone(), inner.stop.clone())
+        });
         let (agent, stop) = (inner.agent.clone(), inner.stop.clone());
-        inner.tasks.spawn(run_agent::run(agent, stream.agent_assignments(), stop).boxed());
-        self.keep_mirrors();
-        inner.tasks.spawn(stream.run(self.watch_for_copies()).boxed());
-        inner.tasks.spawn(renew::run(self.clone()).boxed());
-        inner.tasks.spawn(advertise::run(self.clone()).boxed());
-        inner.tasks.spawn(advertise::refresh_manager_addresses(self.clone()).boxed());
-        inner.tasks.spawn(node_api::run(self.clone(), images, node_api).boxed());
-        inner.tasks.spawn(advertise::join_gossip(self.clone()).boxed());
-        self.spawn_until_stop(self.follow_shared_images());
-        self.spawn_until_stop(self.clone().report_conditions());
-        self.spawn_until_stop(usage::report(self.clone()));
-        self.spawn_until_stop(path_metrics::serve(inner.agent.clone()));
-        self.spawn_until_stop(pod_range::follow(self.clone()));
+        inner.context.spawn(run_agent::run(agent, stream.agent_assignments(), stop));
+        self.supervise("container-mirrors", Self::keep_mirrors);
+        inner.context.spawn(stream.run(self.watch_for_copies()));
+        inner.context.supervise_to_end("certificate-renewal", self.clone(), renew::run);
+        inner.context.supervise_to_end("node-address", self.clone(), advertise::run);
+        inner.context.supervise_to_end(
+            "manager-addresses",
+            self.clone(),
+            advertise::refresh_manager_addresses,
+        );
+        inner.context.spawn(node_api::run(self.clone(), images, node_api));
+        inner.context.supervise_to_end("gossip-join", self.clone(), advertise::join_gossip);
+        self.supervise("shared-images", |member| member.follow_shared_images());
+        self.supervise("conditions", Self::report_conditions);
+        self.supervise("usage-reports", usage::report);
+        self.supervise("path-metrics", |member| path_metrics::serve(member.agent().clone()));
+        self.supervise("pod-range", pod_range::follow);
         self.spawn_until_stop(rewind::run(self.clone()));
-        self.spawn_until_stop(tunnel::send_offers(self.clone()));
+        self.supervise("tunnel-offers", tunnel::send_offers);
         if let Some(manager) = &inner.manager {
-            inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());
-            self.spawn_until_stop(self.clone().survey_regularly());
-            self.spawn_until_stop(closed_ports::run(self.clone(), manager.clone()));
-            self.spawn_until_stop(alarm::run(self.clone()));
+            let inputs = (self.clone(), manager.clone());
+            inner.context.supervise_to_end("raft-join", inputs.clone(), |(member, manager)| {
+                manager.become_raft_member(member)
+            });
+            self.supervise("cluster-survey", Self::survey_regularly);
+            inner.context.supervise("closed-ports", inputs, |(member, manager)| {
+                closed_ports::run(member, manager)
+            });
+            self.supervise("alarm", alarm::run);
             let leader_contact = manager.assignment_source.leader_contact.clone();
-            inner.tasks.spawn(partition::run(self.clone(), leader_contact).boxed());
+            self.supervise("partition", move |member| {
+                partition::run(member, leader_contact.clone())
+            });
         } else {
-            self.spawn_until_stop(self.clone().find_moved_managers());
+            self.supervise("manager-discovery", Self::find_moved_managers);
         }
         for dialect in inner.dialects.iter() {
             Arc::clone(dialect).run(&inner.context);
@@ -399,7 +410,7 @@ impl ClusterMember {
             if let Some(this_node) = membership.managers.iter().find(is_this_node)
                 && this_node.address.ip() != membership.advertise
             {
-                self.spawn_until_stop(advertise::follow_recorded_address(self.clone()));
+                self.supervise("recorded-address", advertise::follow_recorded_address);
             }
         }
     }
@@ -430,7 +441,7 @@ impl ClusterMember {
         self.save(&membership);
         drop(membership);
         // A node that missed the rotation has been isolated until now.
-        self.inner.tasks.spawn(advertise::join_gossip(self.clone()).boxed());
+        self.inner.context.supervise_to_end("gossip-join", self.clone(), advertise::join_gossip);
     }
 
     /// The problem that keeps this node from working in the cluster, if any.
@@ -462,7 +473,16 @@ impl ClusterMember {
         self.inner.context.leave.refuse(error);
     }
 
-    /// Runs a task until this member stops.
+    /// Runs a task until this member stops, and restarts it after a panic.
+    pub(crate) fn supervise<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        task: &'static str,
+        run: impl Fn(Self) -> F + Send + 'static,
+    ) {
+        self.inner.context.supervise(task, self.clone(), run);
+    }
+
+    /// Runs a task that can't be recreated until this member stops. A panic restarts the daemon.
     pub(crate) fn spawn_until_stop(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.inner.context.spawn_until_stop(work);
     }

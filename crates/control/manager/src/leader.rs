@@ -34,11 +34,11 @@ mod token_keys;
 mod traefik_hints;
 mod walk;
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use pontoon_apiserver::{
     Objects, STORAGE_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL, WriteOptions, WrittenPart,
 };
@@ -53,6 +53,7 @@ use pontoon_model::priority::SYSTEM_CLASSES;
 use pontoon_model::resource::{INGRESS_CLASSES, PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
 use pontoon_model::status::Status;
 use pontoon_store::Leadership;
+use pontoon_supervisor::supervise_until;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -70,9 +71,26 @@ const BOOTSTRAP_BACKOFF: Schedule =
 /// How often the protocol version is checked until it has all default objects.
 const PROTOCOL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// First and longest backoff before a task that panicked is restarted.
-const RESTART_BACKOFF: Schedule =
-    Schedule::new(Duration::from_millis(200), Duration::from_secs(30));
+/// Runs for one term, and returns once its token is cancelled.
+type Task = fn(Leader, CancellationToken) -> BoxFuture<'static, ()>;
+
+const TASKS: &[(&str, Task)] = &[
+    ("default-objects", |leader, stop| bootstrap(leader.objects, stop).boxed()),
+    ("liveness", |leader, stop| liveness::run(leader, stop).boxed()),
+    ("leases", |leader, stop| leases::run(leader, stop).boxed()),
+    ("gossip-keys", |leader, stop| gossip_keys::run(leader, stop).boxed()),
+    ("token-keys", |leader, stop| token_keys::run(leader, stop).boxed()),
+    ("protocol", |leader, stop| protocol::run(leader, stop).boxed()),
+    ("secrets", |leader, stop| secrets::run(leader, stop).boxed()),
+    ("reservations", |leader, stop| reservations::run(leader, stop).boxed()),
+    ("node-networks", |leader, stop| node_networks::run(leader, stop).boxed()),
+    ("certificates", |leader, stop| certificates::run(leader, stop).boxed()),
+    ("flow-schemas", |leader, stop| flow_schemas::run(leader, stop).boxed()),
+    ("signer", |leader, stop| signer::run(leader, stop).boxed()),
+    ("traefik-hints", |leader, stop| traefik_hints::run(leader, stop).boxed()),
+    ("autoscalers", |leader, stop| autoscalers::run(leader, stop).boxed()),
+    ("scheduling", |leader, stop| scheduling::run(leader, stop).boxed()),
+];
 
 impl Leader {
     /// Runs the leader's tasks whenever this manager is elected, until `stop` is cancelled.
@@ -119,49 +137,11 @@ impl Leader {
 
     /// Starts the tasks of one term. `term_end` is cancelled when the term ends, and stops them.
     fn start_tasks(&self, tasks: &TaskTracker, term_end: &CancellationToken) {
-        tasks.spawn(bootstrap(self.objects.clone(), term_end.clone()).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let check_liveness = move || liveness::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("liveness", term_end.clone(), check_liveness).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let renew_leases = move || leases::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("leases", term_end.clone(), renew_leases).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let rotate_keys = move || gossip_keys::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("gossip-keys", term_end.clone(), rotate_keys).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let keep_token_keys = move || token_keys::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("token-keys", term_end.clone(), keep_token_keys).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let raise_protocol = move || protocol::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("protocol", term_end.clone(), raise_protocol).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let encrypt = move || secrets::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("secrets", term_end.clone(), encrypt).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let release = move || reservations::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("reservations", term_end.clone(), release).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let delete_networks = move || node_networks::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("node-networks", term_end.clone(), delete_networks).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let certify = move || certificates::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("certificates", term_end.clone(), certify).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let keep_flows = move || flow_schemas::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("flow-schemas", term_end.clone(), keep_flows).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let sign = move || signer::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("signer", term_end.clone(), sign).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let hint = move || traefik_hints::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("traefik-hints", term_end.clone(), hint).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let autoscale = move || autoscalers::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("autoscalers", term_end.clone(), autoscale).boxed());
-        let (leader, stop) = (self.clone(), term_end.clone());
-        let schedule = move || scheduling::run(leader.clone(), stop.clone());
-        tasks.spawn(restart_on_panic("scheduling", term_end.clone(), schedule).boxed());
+        for &(name, run) in TASKS {
+            let (leader, stop) = (self.clone(), term_end.clone());
+            let start = move || run(leader.clone(), stop.clone());
+            tasks.spawn(supervise_until(name, term_end.clone(), start));
+        }
         // One task passes the changes to the controllers, and each controller has a task.
         let runners = Arc::new(enqueue::Runners::new());
         let (view, stop, all) = (Arc::clone(&self.view), term_end.clone(), Arc::clone(&runners));
@@ -169,7 +149,7 @@ impl Leader {
             let (view, stop, all) = (Arc::clone(&view), stop.clone(), Arc::clone(&all));
             async move { all.enqueue_changes(&view, stop).await }
         };
-        tasks.spawn(restart_on_panic("changes", term_end.clone(), enqueue).boxed());
+        tasks.spawn(supervise_until("changes", term_end.clone(), enqueue));
         for index in 0..runners.all.len() {
             let (leader, stop, runners) = (self.clone(), term_end.clone(), Arc::clone(&runners));
             let name = runners.all[index].controller.name;
@@ -177,7 +157,7 @@ impl Leader {
                 let (leader, stop, runners) = (leader.clone(), stop.clone(), Arc::clone(&runners));
                 async move { runners.all[index].run(leader, &runners.resync, stop).await }
             };
-            tasks.spawn(restart_on_panic(name, term_end.clone(), control).boxed());
+            tasks.spawn(supervise_until(name, term_end.clone(), control));
         }
     }
 }
@@ -191,23 +171,6 @@ async fn wait_for_election(
         biased;
         () = stop.cancelled() => false,
         elected = leadership.wait_for(|l| l.is_me) => elected.is_ok(),
-    }
-}
-
-/// Runs a task of the leader until it returns, and restarts it with backoff if it panics: a bug
-/// that shows once must not stop the task for the rest of the term.
-async fn restart_on_panic<F: Future<Output = ()>>(
-    task: &'static str,
-    term_end: CancellationToken,
-    start: impl Fn() -> F,
-) {
-    let mut backoff = RESTART_BACKOFF.start();
-    while AssertUnwindSafe(start()).catch_unwind().await.is_err() {
-        tracing::error!(task, "a task of the leader panicked; restarting it");
-        tokio::select! {
-            () = tokio::time::sleep(backoff.next_delay()) => {}
-            () = term_end.cancelled() => return,
-        }
     }
 }
 
@@ -308,8 +271,6 @@ async fn retry_default_objects(objects: &Objects) {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use super::*;
 
     #[tokio::test]
@@ -338,20 +299,5 @@ mod tests {
         assert_eq!(range["spec"]["cidrs"], json!([pontoon_model::names::SERVICE_CIDR]));
         assert_eq!(range["status"]["conditions"][0]["status"], "True");
         assert_eq!(ensure().await, range);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn panicking_tasks_are_restarted_until_they_end_or_the_term_does() {
-        let starts = Cell::new(0);
-        let panics_three_times = || {
-            starts.set(starts.get() + 1);
-            let panics = starts.get() < 4;
-            async move { assert!(!panics, "a bug") }
-        };
-        restart_on_panic("test", CancellationToken::new(), panics_three_times).await;
-        assert_eq!(starts.get(), 4);
-        let term_end = CancellationToken::new();
-        term_end.cancel();
-        restart_on_panic("test", term_end, || async { panic!("a bug") }).await;
     }
 }

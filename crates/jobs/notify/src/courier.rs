@@ -40,6 +40,7 @@ const LOGS_MAX: usize = 3;
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
+#[derive(Clone)]
 pub(crate) struct Courier {
     pub manager: NotifyHost,
     pub incidents: watch::Receiver<Arc<Incidents>>,

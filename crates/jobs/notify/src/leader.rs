@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_backoff::{Backoff, Schedule};
@@ -16,6 +15,7 @@ use pontoon_index::{Need, Observer};
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_store::Read;
+use pontoon_supervisor::supervise;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -172,7 +172,8 @@ impl<'m> Leader<'m> {
                 secret: stored.secret_name(),
                 channel,
             };
-            AbortOnDropHandle::new(tokio::spawn(courier.run().boxed()))
+            let delivery = supervise("alert-delivery", move || courier.clone().run());
+            AbortOnDropHandle::new(tokio::spawn(delivery))
         });
         Running { stored, _task: task }
     }

@@ -11,6 +11,7 @@ use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::resource::{AUTOSCALERS, SERVICES, STACKS};
 use pontoon_model::stack::{Stack, StackName};
 use pontoon_services::named;
+use pontoon_supervisor::supervise;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -94,17 +95,26 @@ impl Keepers {
         let builds = if stack.preview().is_some() { &self.preview_builds } else { &self.builds };
         let (sender, stack) = watch::channel(stack);
         let touched = Arc::new(Notify::new());
-        let keeper = Keeper {
-            host: Arc::clone(&self.host),
-            name: name.clone(),
-            stack,
-            touched: Arc::clone(&touched),
-            polls: Arc::clone(&self.polls),
-            builds: Arc::clone(builds),
-            sleep: SleepState::new(&self.signals),
-            unused: Default::default(),
-        };
-        let task = AbortOnDropHandle::new(tokio::spawn(keeper.run().boxed()));
+        let inputs = (Arc::clone(&self.host), name.clone(), stack, Arc::clone(&touched));
+        let polls = Arc::clone(&self.polls);
+        let builds = Arc::clone(builds);
+        let signals = Arc::clone(&self.signals);
+        // After a panic, a new keeper continues from the objects, as it would on a new leader.
+        let keeper = supervise("stack-reconciler", move || {
+            let (host, name, stack, touched) = inputs.clone();
+            let keeper = Keeper {
+                host,
+                name,
+                stack,
+                touched,
+                polls: Arc::clone(&polls),
+                builds: Arc::clone(&builds),
+                sleep: SleepState::new(&signals),
+                unused: Default::default(),
+            };
+            keeper.run()
+        });
+        let task = AbortOnDropHandle::new(tokio::spawn(keeper));
         self.running.insert(name, RunningKeeper { stack: sender, touched, _task: task });
     }
 

@@ -77,6 +77,7 @@ impl DownTimes {
 }
 
 /// The inputs of a node's own failure detection.
+#[derive(Clone)]
 pub struct FailureDetector {
     /// The name of this node.
     pub this_node: String,

@@ -58,9 +58,13 @@ impl Lifecycle {
             Ok(membership) => {
                 self.restart_member(&mut slot, membership).await?;
                 if let Some(member) = slot.as_ref() {
-                    let gossip = member.gossip().clone();
+                    let inputs = (member.gossip().clone(), managers);
                     // It retries by itself, and logs who does not respond.
-                    member.spawn_until_stop(async move { drop(gossip.join(&managers).await) });
+                    member.context().supervise(
+                        "gossip-join",
+                        inputs,
+                        |(gossip, managers)| async move { drop(gossip.join(&managers).await) },
+                    );
                 }
                 Ok(())
             }

@@ -11,6 +11,7 @@ use pontoon_agent::Agent;
 use pontoon_api_docker::DockerServer;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_engine::containers;
+use pontoon_supervisor::essential;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -70,7 +71,7 @@ impl Lifecycle {
             let (_sender, assignments) = watch::channel(Arc::default());
             run_agent::run(running, assignments, stopped).await;
         };
-        tasks.spawn(run.boxed());
+        tasks.spawn(essential(run));
         let is_served = AtomicBool::new(false);
         *standalone = Some(Arc::new(Standalone { agent: agent.clone(), is_served, stop, tasks }));
         self.agent_changed.notify_one();
@@ -83,7 +84,7 @@ impl Lifecycle {
         if let Some(own) =
             standalone.as_ref().filter(|own| !own.is_served.swap(true, Ordering::Relaxed))
         {
-            let following = containers::follow(server.engine(), own.agent.clone());
+            let following = essential(containers::follow(server.engine(), own.agent.clone()));
             own.tasks
                 .spawn(own.stop.clone().run_until_cancelled_owned(following).map(drop).boxed());
         }

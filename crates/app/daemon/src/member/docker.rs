@@ -34,11 +34,17 @@ impl ClusterMember {
             return;
         }
         self.spawn_until_stop(containers::follow(server.engine(), self.agent().clone()));
-        self.keep_volume_records(&server);
+        let inputs = (self.clone(), server.clone());
+        self.context().supervise("volume-records", inputs, |(member, server)| {
+            member.keep_volume_records(server)
+        });
         if let Some(manager) = &self.inner.manager {
-            self.spawn_until_stop(server.follow_leader(manager.store.leadership()));
-            let view = manager.view.clone();
-            self.spawn_until_stop(async move {
+            let inputs = (server.clone(), manager.store.leadership());
+            self.context().supervise("docker-events", inputs, |(server, leadership)| {
+                server.follow_leader(leadership)
+            });
+            let inputs = (server, manager.view.clone());
+            self.context().supervise("docker-events", inputs, |(server, view)| async move {
                 // Wait for the initial list: objects that exist already are not events.
                 view.wait_until_synced().await;
                 server.follow_cluster(view).await;
@@ -83,7 +89,7 @@ impl ClusterMember {
     }
 
     /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.
-    pub(super) fn keep_mirrors(&self) {
+    pub(super) async fn keep_mirrors(self) {
         let context = self.context().clone();
         let ask_manager: Box<mirrors::AskManager> = Box::new(move |request| {
             let context = context.clone();
@@ -96,11 +102,11 @@ impl ClusterMember {
         });
 
         let (agent, assignments) = (self.agent().clone(), self.inner.assignments.clone());
-        self.spawn_until_stop(mirrors::run(ask_manager, agent, assignments));
+        mirrors::run(ask_manager, agent, assignments).await;
     }
 
     /// Keeps a record in the cluster for each named volume, until this member stops.
-    fn keep_volume_records(&self, server: &DockerServer) {
+    async fn keep_volume_records(self, server: DockerServer) {
         let context = self.context().clone();
         let report: Box<volumes::ReportVolumes> = Box::new(move |reports| {
             let context = context.clone();
@@ -111,7 +117,7 @@ impl ClusterMember {
         });
 
         let (agent, assignments) = (self.agent().clone(), self.inner.assignments.clone());
-        self.spawn_until_stop(volumes::run(report, server.engine().clone(), agent, assignments));
+        volumes::run(report, server.engine().clone(), agent, assignments).await;
     }
 
     /// Handles a request for Docker's API that a manager has forwarded.

@@ -54,7 +54,7 @@ impl ClusterMember {
         if self.inner.client.managers().iter().all(|known| known.address != address) {
             self.fetch_managers(address).await?;
             tracing::info!(name, %address, "found a manager by its name");
-            self.spawn_until_stop(advertise::join_gossip(self.clone()));
+            self.supervise("gossip-join", advertise::join_gossip);
         }
         Ok(())
     }

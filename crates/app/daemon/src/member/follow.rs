@@ -65,7 +65,9 @@ impl AssignmentStream {
             },
         };
         let (filtered, assignments) = watch::channel(inner.assignments.borrow().clone());
-        self.member.spawn_until_stop(detector.run(filtered));
+        inner.context.supervise("failure-detector", detector, move |detector| {
+            detector.run(filtered.clone())
+        });
         assignments
     }
 

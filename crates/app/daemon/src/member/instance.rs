@@ -28,8 +28,11 @@ impl ClusterMember {
         instances::save(&self.inner.config, instance);
         let (has_claimed, receiver) = watch::channel(instance.admitted_at.is_some());
         let instance = watch::Sender::new(instance);
-        self.spawn_until_stop(self.clone().answer_challenges(instance.subscribe()));
-        self.spawn_until_stop(self.clone().repeat_claims(instance, has_claimed));
+        let current = instance.subscribe();
+        self.supervise("clone-challenges", move |member| member.answer_challenges(current.clone()));
+        self.supervise("clone-claims", move |member| {
+            member.repeat_claims(instance.clone(), has_claimed.clone())
+        });
         receiver
     }
 

@@ -3,32 +3,38 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use pontoon_api_kube::KubeApi;
 use pontoon_backup::offsite::{BackupCoordinator, run_schedule, sweep_clones};
 use pontoon_backup::restore_cluster::finish_restores;
 use pontoon_notify::NotifyHost;
 use pontoon_stacks::StackHost;
 use pontoon_store::while_leading;
+use pontoon_supervisor::supervise;
 use pontoon_volumes::{VolumeCoordinator, run_schedules};
 use tokio::task::JoinSet;
 
 use super::{ClusterMember, tunnel};
 
-/// The work of one term. It is dropped when the term ends.
+/// The work of one term. It is dropped when the term ends, and restarted after a panic.
 type Job = fn(&JobParts) -> BoxFuture<'_, ()>;
 
-const JOBS: &[Job] = &[
-    |parts| parts.once_synced(pontoon_stacks::run(Arc::clone(&parts.stacks)).boxed()),
-    |parts| parts.once_synced(pontoon_notify::run(&parts.notify).boxed()),
-    |parts| parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed()),
-    |parts| parts.once_synced(run_schedule(&parts.backups).boxed()),
-    |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed()),
-    |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed()),
-    |parts| parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed()),
+/// The names appear in the log, the metrics and the problem after a panic.
+const JOBS: &[(&str, Job)] = &[
+    ("stacks", |parts| parts.once_synced(pontoon_stacks::run(Arc::clone(&parts.stacks)).boxed())),
+    ("alerts", |parts| parts.once_synced(pontoon_notify::run(&parts.notify).boxed())),
+    ("copy-schedules", |parts| {
+        parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed())
+    }),
+    ("backup-schedule", |parts| parts.once_synced(run_schedule(&parts.backups).boxed())),
+    ("backup-clones", |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed())),
+    ("cluster-restore", |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed())),
+    ("tunnel-sightings", |parts| {
+        parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
+    }),
     // These read the store, so Consul's locks expire even if the view cannot be synced.
-    |parts| parts.kube.lead(),
-    |parts| lead_dialects(&parts.member).boxed(),
+    ("kubernetes-api", |parts| parts.kube.lead()),
+    ("dialects", |parts| lead_dialects(&parts.member).boxed()),
 ];
 
 /// What the jobs use of a manager.
@@ -62,10 +68,11 @@ impl ClusterMember {
         let (member, kube) = (self.clone(), manager.kube.clone());
         let parts = Arc::new(JobParts { member, stacks, notify, volumes, backups, kube });
 
-        for &job in JOBS {
+        for &(name, job) in JOBS {
             let parts = Arc::clone(&parts);
             self.spawn_until_stop(while_leading(manager.store.leadership(), move || {
-                run(job, Arc::clone(&parts))
+                let parts = Arc::clone(&parts);
+                supervise(name, move || run(job, Arc::clone(&parts)))
             }));
         }
     }
@@ -75,8 +82,12 @@ impl ClusterMember {
 async fn lead_dialects(member: &ClusterMember) {
     let mut running = JoinSet::new();
     for dialect in member.inner.dialects.iter() {
-        for task in dialect.leader_tasks() {
-            running.spawn(task);
+        for index in 0..dialect.leader_tasks().len() {
+            let dialect = Arc::clone(dialect);
+            running.spawn(supervise("dialects", move || {
+                // A dialect that is stopping has no tasks.
+                OptionFuture::from(dialect.leader_tasks().into_iter().nth(index)).map(drop)
+            }));
         }
     }
     while running.join_next().await.is_some() {}

@@ -5,7 +5,6 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_api_kube::{KubeApi, NodeApiProxy};
 use pontoon_apiserver::Objects;
@@ -44,6 +43,7 @@ use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
 use pontoon_model::tunnel::{TUNNEL_PROTOCOL, is_public};
 use pontoon_store::{Store, StoreConfig, StoreMember, StoreTuning};
+use pontoon_supervisor::essential;
 use pontoon_tokens::TokenKeys;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
@@ -188,26 +188,24 @@ impl Manager {
         senders: RecordSenders,
         leader_contact: watch::Sender<bool>,
     ) {
-        let DialectContext { stop, tasks, .. } = context;
-        context.spawn_until_stop(self.secrets_keys.clone().run(context.client.clone()));
-        tasks.spawn(self.view.clone().run(self.objects.clone(), stop.clone()).boxed());
-        tasks.spawn(
-            pontoon_manager::quotas::follow(
-                self.objects.clone(),
-                self.recorder.clone(),
-                stop.clone(),
-            )
-            .boxed(),
-        );
-        tasks.spawn(self.records.clone().publish_changes(senders, stop.clone()).boxed());
-        let contact = self.records.clone().monitor_leader_contact(leader_contact, stop.clone());
-        tasks.spawn(contact.boxed());
-        context.spawn_until_stop(self.quorum.clone().detect_stalls());
+        let stop = &context.stop;
+        let inputs = (self.secrets_keys.clone(), context.client.clone());
+        context.supervise("secrets-keys", inputs, |(keys, client)| keys.run(client));
+        context.spawn(self.view.clone().run(self.objects.clone(), stop.clone()));
+        let inputs = (self.objects.clone(), self.recorder.clone(), stop.clone());
+        context.supervise_to_end("quotas", inputs, |(objects, recorder, stop)| {
+            pontoon_manager::quotas::follow(objects, recorder, stop)
+        });
+        context.spawn(self.records.clone().publish_changes(senders, stop.clone()));
+        context.spawn(self.records.clone().monitor_leader_contact(leader_contact, stop.clone()));
+        context.supervise("store-stalls", self.quorum.clone(), |quorum| quorum.detect_stalls());
         self.kube.set_usage(self.usage.clone());
-        context.spawn_until_stop(self.usage.clone().run());
+        context.supervise("usage", self.usage.clone(), |usage| usage.run());
         let contact = self.assignment_source.leader_contact.clone();
         let (store, view) = (self.store.clone(), self.view.clone());
-        context.spawn_until_stop(self.snapshots.clone().run(store, view, contact));
+        context.supervise("store-snapshots", self.snapshots.clone(), move |snapshots| {
+            snapshots.run(store.clone(), view.clone(), contact.clone())
+        });
     }
 
     /// The certificates of administrators and users, and their connections.
@@ -317,7 +315,7 @@ impl Manager {
             })
             .await;
         };
-        tasks.spawn(server.boxed());
+        tasks.spawn(essential(server));
     }
 
     /// Signs this node's own certificate request, as every manager can: it has the CA's key. Used

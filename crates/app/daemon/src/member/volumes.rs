@@ -35,8 +35,12 @@ impl ClusterMember {
             images.peers.clone(),
             self.inner.stop.clone(),
         );
-        self.spawn_until_stop(volumes.clone().clean_up());
-        self.spawn_until_stop(volumes.clone().trim_migration_copies());
+        self.context().supervise("volume-cleanup", volumes.clone(), LocalVolumes::clean_up);
+        self.context().supervise(
+            "migration-snapshots",
+            volumes.clone(),
+            LocalVolumes::trim_migration_copies,
+        );
         volumes
     }
 }

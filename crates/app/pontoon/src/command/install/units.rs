@@ -72,6 +72,7 @@ pub(super) fn daemon(binary: &Path) -> String {
          Restart=always\n\
          RestartSec=1\n\
          TimeoutStartSec=5min\n\
+         # The daemon turns on the watchdog itself, so a rollback to an older version is safe.\n\
          # Pods keep running while the daemon restarts.\n\
          KillMode=process\n\
          Delegate=yes\n\
@@ -133,6 +134,7 @@ mod tests {
             let (name, _) = setting.split_once('=').unwrap();
             assert!(!daemon.contains(name), "containers would inherit {name}");
         }
+        assert!(!daemon.contains("WatchdogSec"), "it would kill 0.5.0 after a rollback");
         for setting in ["DevicePolicy=closed", "MemorySwapMax=0"] {
             assert!(daemon.lines().any(|line| line == setting), "{setting}");
         }
