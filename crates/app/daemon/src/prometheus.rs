@@ -19,6 +19,7 @@ impl Dialect for Prometheus {
         context.spawn_until_stop(async move {
             let _node = register(Endpoint::Node, "node", move |out| {
                 write_identity(out, role, &tls);
+                write_panics(out);
                 pontoon_metrics::process::write(out);
                 gossip.write_metrics(out);
                 pontoon_network::write_metrics(out);
@@ -48,6 +49,14 @@ impl Dialect for Prometheus {
             std::future::pending::<()>().await;
         });
     }
+}
+
+fn write_panics(out: &mut Output<'_>) {
+    out.counters("pontoon_task_panics_total", "Panics in the daemon, by task.", |family| {
+        for (task, count) in pontoon_supervisor::panics::counts() {
+            family.add(&[("task", task)], count);
+        }
+    });
 }
 
 fn write_identity(out: &mut Output<'_>, role: &str, tls: &Tls) {

@@ -122,6 +122,7 @@ pub(crate) fn of_daemon(agent: Option<&Agent>) -> Conditions {
     let mut conditions = Conditions::default();
     conditions.add(Ailment::ClockJumped, pontoon_clock::warning());
     conditions.add(Ailment::AuditLogFailing, pontoon_audit::problem());
+    conditions.add(Ailment::TaskPanicked, pontoon_supervisor::panics::problem());
     conditions.add(Ailment::FilesDamaged, pontoon_files::damage::problems());
 
     if let Some(agent) = agent {
