@@ -24,6 +24,7 @@ mod member;
 mod network_problems;
 mod nodes;
 mod paths;
+mod periodic_jobs;
 mod pods;
 #[cfg(test)]
 mod reader_tests;

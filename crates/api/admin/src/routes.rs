@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::daemon::Daemon;
 use crate::{
     backups, ca, certificates, cluster, counts, encryption, images, ingress, listeners, nodes,
-    paths, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
+    paths, periodic_jobs, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -111,6 +111,7 @@ async fn route(
         }
         (&Method::GET, ["status"]) => status::show(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["debug", "counts"]) => counts::show(daemon).await.map(|v| json(&v)),
+        (&Method::POST, ["debug", "jobs", name, verb]) => periodic_jobs::serve(name, verb).await,
         (&Method::POST, ["init"]) => cluster::init(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["join"]) => cluster::join(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["leave"]) => cluster::leave(daemon, body).await.map(|v| json(&v)),

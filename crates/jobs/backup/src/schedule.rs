@@ -15,6 +15,7 @@ use pontoon_image::headroom;
 use pontoon_manager::view::View;
 use pontoon_model::settings::{SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION};
 use pontoon_store::Store;
+use pontoon_supervisor::PeriodicJob;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
@@ -51,8 +52,9 @@ impl SnapshotSchedule {
     pub async fn run(self, store: Store, view: Arc<View>, contact: watch::Receiver<bool>) {
         view.wait_until_synced().await;
         let (started, mut retry_at) = (Instant::now(), Instant::now());
+        let mut job = PeriodicJob::register("store-snapshots");
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            job.sleep(CHECK_INTERVAL).await;
             let [interval, retention] =
                 [SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION].map(|setting| view.read().setting(setting));
             let (interval, now) = (SignedDuration::from_secs(interval), Timestamp::now());

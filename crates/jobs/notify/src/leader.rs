@@ -15,7 +15,7 @@ use pontoon_index::{Need, Observer};
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_store::Read;
-use pontoon_supervisor::supervise;
+use pontoon_supervisor::{PeriodicJob, supervise};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -119,6 +119,7 @@ impl<'m> Leader<'m> {
 
     async fn run(mut self) -> Result<std::convert::Infallible, RpcError> {
         let mut tick = 0_u64;
+        let mut job = PeriodicJob::register("alerts");
         loop {
             let (now, retention) =
                 (Timestamp::now(), self.manager.view.read().setting(HISTORY_RETENTION));
@@ -133,7 +134,7 @@ impl<'m> Leader<'m> {
             if tick.is_multiple_of(TICKS_PER_EXPIRY) {
                 self.expire(now.as_second(), retention).await?;
             }
-            sleep(TICK).await;
+            job.sleep(TICK).await;
         }
     }
 

@@ -17,6 +17,7 @@ use pontoon_distribution::Peers;
 use pontoon_metrics::maps::Counted;
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_restic::RemoteSigner;
+use pontoon_supervisor::PeriodicJob;
 use pontoon_tree::{
     BasisTree, CopyJob, CopyTotals, FileTree, LocalSource, SourceUser, TreeSource, copy_tree,
     missing_bytes, unpack_volume,
@@ -142,6 +143,7 @@ impl LocalVolumes {
 
     /// Deletes removed copies, expired tickets, and interrupted transfers that were not continued.
     pub async fn clean_up(self: Arc<Self>) {
+        let mut job = PeriodicJob::register("volume-cleanup");
         loop {
             self.tickets.lock().retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
             let volumes = Arc::clone(&self);
@@ -154,8 +156,10 @@ impl LocalVolumes {
             });
             // A panic was logged, and is not a reason to stop.
             drop(work.await);
+            job.mark_idle();
             tokio::select! {
                 () = self.has_removals.notified() => {}
+                () = job.requested() => {}
                 () = tokio::time::sleep(CLEANUP_INTERVAL) => {}
             }
         }

@@ -13,6 +13,7 @@ use pontoon_controllers::EventType;
 use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_manager::events::{EventDetails, Recorder};
 use pontoon_model::volumes::hold;
+use pontoon_supervisor::PeriodicJob;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -116,14 +117,21 @@ impl Schedules {
     async fn run(mut self) {
         let mut interval = tokio::time::interval(CHECK_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut job = PeriodicJob::register("copy-schedules");
+        let mut needs_review = false;
         loop {
+            if self.running.is_empty() && !needs_review {
+                job.mark_idle();
+            }
             tokio::select! {
-                _ = interval.tick() => {}
+                _ = interval.tick() => needs_review = false,
+                () = job.requested() => self.reviewed_at = None,
                 Some(ended) = self.running.join_next() => {
                     if let Ok((key, reference, result)) = ended {
                         if result.is_ok() {
                             // The oldest copy is one too many now.
                             interval.reset_immediately();
+                            needs_review = true;
                         }
                         self.finish(key, &reference, result);
                     }

@@ -11,6 +11,7 @@ use pontoon_diagnosis::cause::{Ailment, Reach};
 use pontoon_diagnosis::host::overdue_certificate;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_diagnosis::words::cut;
+use pontoon_supervisor::PeriodicJob;
 use tokio::time::sleep;
 
 use super::{ClusterMember, rewind, store_conditions};
@@ -25,8 +26,9 @@ const ROTATION: &str = "the cluster's former certificate authority is still acce
 impl ClusterMember {
     /// Never returns.
     pub(super) async fn report_conditions(self) {
+        let mut job = PeriodicJob::register("conditions");
         loop {
-            sleep(CHECK_INTERVAL).await;
+            job.sleep(CHECK_INTERVAL).await;
             self.publish_conditions();
         }
     }

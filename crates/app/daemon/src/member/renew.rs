@@ -14,6 +14,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::signing::{RenewRequest, RenewResponse};
 use pontoon_model::names;
+use pontoon_supervisor::PeriodicJob;
 use tokio::sync::watch;
 
 use super::ClusterMember;
@@ -30,6 +31,7 @@ const AGE_MAX: i64 = 61 * 24 * 3600;
 
 /// Renews the certificate when it is due, until the member stops.
 pub(super) async fn run(member: ClusterMember) {
+    let mut job = PeriodicJob::register("certificate-renewal");
     let mut backoff = URGENT_BACKOFF.start();
     // On a manager: the certificate in its kubeconfig may be among those that are revoked.
     let mut admin_certificates =
@@ -44,7 +46,9 @@ pub(super) async fn run(member: ClusterMember) {
             } else {
                 backoff.next_delay()
             };
+            job.mark_idle();
             tokio::select! {
+                () = job.requested() => {}
                 () = tokio::time::sleep(delay) => {}
                 () = changed(&mut admin_certificates) => {}
                 () = member.inner.ca_bundle_changed.notified() => backoff.reset(),

@@ -12,6 +12,7 @@ use pontoon_model::backups::BackupSettings;
 use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_store::WatchRequest;
+use pontoon_supervisor::PeriodicJob;
 use pontoon_volumes::backup_access::read_settings;
 use pontoon_volumes::backup_sets::BackupSet;
 use tokio::task::{AbortHandle, Id, JoinSet};
@@ -72,6 +73,7 @@ impl<'a> Schedule<'a> {
     }
 
     async fn run(mut self) {
+        let mut job = PeriodicJob::register("backup-schedule");
         let (mut next_record, mut last_asked) = (Instant::now(), String::new());
         loop {
             if Instant::now() >= next_record && !is_restoring(&self.coordinator.volumes.view.read())
@@ -80,7 +82,11 @@ impl<'a> Schedule<'a> {
                 next_record = Instant::now() + RECORD_INTERVAL;
             }
             self.start_due().await;
+            if self.tasks.is_empty() {
+                job.mark_idle();
+            }
             tokio::select! {
+                () = job.requested() => next_record = Instant::now(),
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
                 Some(ended) = self.tasks.join_next_with_id() => match ended {
                     Ok((id, ())) => drop(self.running.remove(&id)),

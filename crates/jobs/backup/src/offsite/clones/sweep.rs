@@ -9,8 +9,10 @@ use pontoon_apiserver::{DeleteOptions, Objects, Patch, WriteOptions, WrittenPart
 use pontoon_cache::{Cache, Key};
 use pontoon_model::names::LABEL_BACKUP_CLONE;
 use pontoon_model::resource::{LEASES, PERSISTENT_VOLUMES};
+use pontoon_supervisor::PeriodicJob;
 use pontoon_volumes::VolumeCoordinator;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::objects::PREFIX;
 
@@ -20,21 +22,27 @@ const INTERVAL: Duration = Duration::from_mins(1);
 /// Runs while this manager leads, also when backups are off. Never returns.
 pub async fn run(volumes: &VolumeCoordinator) {
     let mut before = BTreeMap::new();
+    let mut next_comparison = Instant::now();
+    let mut job = PeriodicJob::register("backup-clones");
     loop {
-        let leases = leases(&volumes.view.read());
-        for (key, version) in &leases {
-            if before.get(key) == Some(version) {
-                delete(&volumes.objects, key, *version).await;
+        // A pass that was requested early must not mistake a live Lease for an abandoned one.
+        if Instant::now() >= next_comparison {
+            let leases = leases(&volumes.view.read());
+            for (key, version) in &leases {
+                if before.get(key) == Some(version) {
+                    delete(&volumes.objects, key, *version).await;
+                }
             }
+            before = leases;
+            next_comparison = Instant::now() + INTERVAL;
         }
-        before = leases;
 
         let retained = retained_clones(&volumes.view.read());
         for key in retained {
             let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}});
             merge(volumes, &key, patch).await;
         }
-        tokio::time::sleep(INTERVAL).await;
+        job.sleep(INTERVAL).await;
     }
 }
 
