@@ -4,6 +4,7 @@
 //! A local machine (`pontoon machine create`) is a set of namespaces with its own init, daemon and
 //! address. All machines share the file system of the host, so a path is valid on each of them.
 
+mod jobs;
 mod panics;
 mod pod_connection;
 mod wait;

@@ -42,6 +42,7 @@ scenario!(scraping: start => [
     the_state_of_objects_has_a_right_of_its_own_and_no_secrets,
     requests_are_counted_once_through_a_restart_of_the_proxy,
     the_page_has_the_history_of_a_host,
+    a_job_that_panics_on_a_worker_is_restarted_and_reported,
     a_manager_without_a_quorum_shows_no_objects,
 ]);
 
@@ -228,6 +229,20 @@ fn promtool_accepts_the_rules_and_each_endpoint(cluster: &Monitored) {
         assert!(text.contains("# TYPE"), "{path}: {text}");
         run_with_input(check(&["metrics"]), &text).expect_ok();
     }
+}
+
+fn a_job_that_panics_on_a_worker_is_restarted_and_reported(cluster: &Monitored) {
+    let world = &cluster.world;
+    world.panic_job("c", "certificate-renewal");
+    world.run_job("c", "certificate-renewal");
+
+    let cause = "panicked at";
+    let status = world.pontoon("c", &["status", "-o", "json"]).out;
+    assert!(status.contains(cause), "{status}");
+    wait_until("the managers list the problem", || {
+        world.pontoon("a", &["problems", "-o", "json"]).out.contains(cause).then_some(())
+    });
+    cluster.wait_for_value(r#"max(pontoon_task_panics_total{task="certificate-renewal"})"#, 1.0);
 }
 
 fn the_state_of_objects_has_a_right_of_its_own_and_no_secrets(cluster: &Monitored) {

@@ -19,6 +19,7 @@ impl World {
                 panics.push(format!("{}: {line} {message}", machine.file_name().display()));
             }
         }
+        panics.retain(|panic| !panic.contains("requested through the debug API"));
         panics
     }
 }

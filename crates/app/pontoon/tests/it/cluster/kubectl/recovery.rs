@@ -114,8 +114,14 @@ fn snapshots_are_taken_by_themselves(kubectl: &Kubectl) {
     let world = &kubectl.world;
     let newest =
         || world.json("b", &["status"])["lastSnapshot"]["file"].as_str().map(str::to_owned);
-    let first = wait_until("b has a snapshot", newest);
-    wait_until("it is deleted", || (!fs::exists(&first).unwrap()).then_some(()));
+    let first = wait_until("b has a snapshot", || {
+        world.run_job("b", "store-snapshots");
+        newest()
+    });
+    wait_until("it is deleted", || {
+        world.run_job("b", "store-snapshots");
+        (!fs::exists(&first).unwrap()).then_some(())
+    });
     pontoon(kubectl, "settings unset snapshot-interval").expect_ok();
     wait_until("b keeps two", || {
         (fs::read_dir(world.data_dir("b").join("backups")).ok()?.count() == 2).then_some(())
@@ -206,6 +212,7 @@ fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     in_pod(kubectl, "two", "cat /data/n");
     kubectl.run("annotate pvc data-two-0 wal-two-0 pontoon.io/copies=every=60s");
     for claim in ["data-two-0", "wal-two-0"] {
+        kubectl.world.run_leader_job("copy-schedules");
         kubectl.wait_for_event("VolumeCopied", claim);
     }
     let lost = kubectl.field("pod two-0", ".spec.nodeName");

@@ -129,6 +129,8 @@ fn a_full_store_a_full_disk_and_failing_snapshots_are_told(cluster: &Cluster) {
         cluster.world.create_config_map_of_size("a", &format!("large-{number}"), 300_000).unwrap();
     }
     cluster.pontoon("settings set snapshot-interval=10s store-quota=2Mi");
+    cluster.world.run_job("a", "store-snapshots");
+    cluster.world.run_job("a", "conditions");
 
     let faults = [
         ("", "quota", "refuses new data"),
@@ -141,6 +143,8 @@ fn a_full_store_a_full_disk_and_failing_snapshots_are_told(cluster: &Cluster) {
 
     cluster.in_data_dir("rm backups volumes/ballast");
     cluster.pontoon("settings set store-quota=1Gi");
+    cluster.world.run_job("a", "store-snapshots");
+    cluster.world.run_job("a", "conditions");
     for (name, topic, _) in faults {
         cluster.wait_for("resolved", name, topic);
         assert_eq!(cluster.heard("firing", name, topic).len(), 1, "{topic}");

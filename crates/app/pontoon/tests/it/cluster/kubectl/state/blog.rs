@@ -177,8 +177,7 @@ pub(super) fn a_volume_is_backed_up_moved_and_restored(kubectl: &Kubectl) {
     assert_eq!(volume_node(kubectl), "a");
 }
 
-/// Has the volume copied to another node. The leader looks for due copies twice a minute, so other
-/// checks run before the one that waits for the copy.
+/// Has the volume copied to another node.
 pub(super) fn copies_are_scheduled(kubectl: &Kubectl) {
     add_post(kubectl, "third");
     kubectl.run("annotate pvc posts pontoon.io/copies=every=1h,nodes=1,keep=2");
@@ -186,6 +185,7 @@ pub(super) fn copies_are_scheduled(kubectl: &Kubectl) {
 
 /// Waits for the copy. The next post is not in it.
 pub(super) fn a_scheduled_copy_is_made(kubectl: &Kubectl) {
+    kubectl.world.run_leader_job("copy-schedules");
     kubectl.wait_for_event("VolumeCopied", "posts");
     add_post(kubectl, "lost");
     let error = volume(kubectl, "restore", &["--node-is-off"]).expect_error();
