@@ -3,6 +3,7 @@
 
 mod error;
 mod process_setup;
+mod repair;
 mod socket_group;
 
 use std::path::{Path, PathBuf};
@@ -68,6 +69,7 @@ impl Daemon {
         }
         raise_open_files_limit();
         lower_oom_score();
+        let has_booted = repair::is_first_start_since_boot(&config);
         let mut locks = Vec::new();
         for dir in [&config.data_dir, &config.run_dir] {
             make_private_dir(dir)?;
@@ -76,11 +78,13 @@ impl Daemon {
         pontoon_supervisor::install(&config.run_dir);
         pontoon_audit::start(&config.audit).map_err(DaemonStartError::AuditLog)?;
         let images = open_images(&config)?;
+        repair::images(&config, &images.store, has_booted).await;
+        repair::volumes(&config.data_dir);
         // The built-in image has this binary, which may be another version than at the last start.
         pontoon_image::builtin::ensure(&images.store, Path::new(OWN_BINARY))
             .await
             .map_err(DaemonStartError::Images)?;
-        let membership = Membership::load(&config.membership_file())?;
+        let membership = repair::membership(&config)?;
         // Open the socket before anything is started: without it the daemon cannot be controlled.
         let listener = listen(config.socket())?;
         let docker_listener = listen(config.docker_socket())?;

@@ -64,6 +64,29 @@ pub fn load(path: &Path) -> Result<Vec<SecretsKey>, RpcError> {
     }
 }
 
+/// Like [`load`], but for the manager's own file, which is repaired first.
+///
+/// # Errors
+/// See [`load`].
+pub fn open(path: &Path) -> Result<Vec<SecretsKey>, RpcError> {
+    repair(path);
+    load(path)
+}
+
+/// Restores a manager's damaged key file from its spare copy, or updates the spare copy. If both
+/// are damaged, [`load`] reports it.
+fn repair(path: &Path) {
+    let is_intact = |bytes: &[u8]| {
+        let file = text::decode(bytes).ok().and_then(|text| serde_json::from_str(text).ok());
+        file.is_some_and(|file: KeyFile| {
+            file.format > FORMAT || file.keys.iter().all(SecretsKey::is_intact)
+        })
+    };
+    if let Err(error) = pontoon_files::spare::repair(path, &is_intact) {
+        tracing::warn!(file = %path.display(), %error, "cannot repair the key file");
+    }
+}
+
 /// Writes the keys; durable when this returns.
 ///
 /// # Errors
@@ -138,6 +161,8 @@ impl SecretsKeys {
         change(&mut changed);
         if changed != saved {
             save(&self.file, &changed)?;
+            // `save` also writes backups, so it makes no spare copy.
+            repair(&self.file);
         }
         if changed != *keys {
             self.objects.key_rotation().keyring().set(&changed);

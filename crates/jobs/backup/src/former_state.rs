@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{membership_in, secrets_keys_in, store_in};
-use pontoon_files::sync_dir;
+use pontoon_files::{spare, sync_dir};
 
 use crate::{LOST_AND_FOUND, io_error, is_empty};
 
@@ -33,6 +33,7 @@ fn move_state(data_dir: &Path, aside: &Path) -> io::Result<()> {
     // First: a daemon must not start as the same member with a part of its log.
     if membership_in(data_dir).exists() {
         move_tree(&membership_in(data_dir), &membership_in(aside))?;
+        spare::remove(&membership_in(data_dir))?;
     }
     [aside, data_dir].into_iter().try_for_each(sync_dir)?;
     // The directory itself stays, because it may be a mount point.

@@ -6,6 +6,7 @@ pub mod former_state;
 mod mounted;
 pub mod offsite;
 mod options;
+pub mod recovery;
 mod replicated;
 pub mod restore_cluster;
 pub mod schedule;

@@ -114,7 +114,7 @@ impl SnapshotSchedule {
     }
 
     /// The snapshots, oldest first. Those from the future count as the oldest: the clock was wrong.
-    fn list(&self, now: Timestamp) -> Vec<(Timestamp, PathBuf)> {
+    pub(crate) fn list(&self, now: Timestamp) -> Vec<(Timestamp, PathBuf)> {
         let time_of = |path: &Path| {
             let time = path.file_name()?.to_str()?.strip_prefix(&self.prefix)?;
             TimeZone::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, time).ok()?).ok()

@@ -342,7 +342,10 @@ async fn an_interrupted_restore_can_be_repeated() {
     assert_eq!(restored(&data_dir).0.node, "a");
     let entries = fs::read_dir(&data_dir).unwrap();
     let names: BTreeSet<OsString> = entries.map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(names, BTreeSet::from(["lock", "node.json", "store"].map(OsString::from)));
+    assert_eq!(
+        names,
+        BTreeSet::from([".node.json.spare", "lock", "node.json", "store"].map(OsString::from))
+    );
     assert!(!restore_marker.exists());
     // A store without the marker is not changed.
     fs::remove_file(membership_in(&data_dir)).unwrap();

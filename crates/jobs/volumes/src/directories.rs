@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use pontoon_container::quota;
-use pontoon_files::{remove_tree, write_private};
+use pontoon_files::{remove_tree, spare};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::replicated::{DATA_DIRECTORY, MOUNT_POINT, copy_directory, data_path};
@@ -450,7 +450,7 @@ fn describe(copy: &Path) -> Option<VolumeCopy> {
 /// Durably writes the description of a copy into its directory.
 fn write_description(directory: &Path, copy: &VolumeCopy) -> io::Result<()> {
     let description = serde_json::to_vec(copy).map_err(io::Error::other)?;
-    write_private(&directory.join(DESCRIPTION), &description)
+    spare::write(&directory.join(DESCRIPTION), &description)
 }
 
 /// Whether a directory is certainly not a copy. If its description exists but cannot be read, it

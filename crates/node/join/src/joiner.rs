@@ -126,6 +126,7 @@ impl Joiner<'_> {
             cluster_cidr: response.cluster_cidr,
             service_cidr: response.service_cidr,
             leaving: false,
+            cluster_survives: false,
             ca_bundle_revision: 0,
             manager_name: None,
         };

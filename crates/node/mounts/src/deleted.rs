@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use pontoon_files::{is_safe_file_name, sync_dir, write_private};
+use pontoon_files::{is_safe_file_name, spare, sync_dir};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::replicated::{COPIES_DIRECTORY, MOUNT_POINT};
 use tracing::{info, warn};
@@ -57,7 +57,7 @@ fn erases_at_once() -> bool {
 /// # Errors
 /// If the disk cannot be written.
 pub fn describe(directory: &Path, volume: &DeletedVolume) -> io::Result<()> {
-    write_private(&directory.join(DESCRIPTION), &serde_json::to_vec(volume)?)
+    spare::write(&directory.join(DESCRIPTION), &serde_json::to_vec(volume)?)
 }
 
 /// Prepares a volume's directory for being kept, and returns the path to rename it to. `None` if
@@ -223,7 +223,7 @@ impl DeletedVolumes {
         rename: impl FnOnce(&KeptVolume) -> io::Result<PathBuf>,
     ) -> io::Result<()> {
         let _lock = CHANGING.lock();
-        fs::remove_file(rename(&self.find_untaken(id)?)?.join(DESCRIPTION))
+        spare::remove(&rename(&self.find_untaken(id)?)?.join(DESCRIPTION))
     }
 
     /// Moves the files to a directory of a PersistentVolume, and returns its path. The description

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
-use pontoon_files::{sync_dir, write_private};
+use pontoon_files::{spare, sync_dir};
 use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, LABEL_ANONYMOUS_VOLUME};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -93,7 +93,10 @@ impl Description {
             }),
             // Without its options, a volume on a server would be an empty directory.
             bytes => serde_json::from_slice(&bytes?).map_err(|error| {
-                let text = format!("{} is damaged: {error}", path.display());
+                let text = format!(
+                    "{} is damaged: {error}; restart the daemon to repair it",
+                    path.display()
+                );
                 io::Error::new(io::ErrorKind::InvalidData, text)
             }),
         }
@@ -109,6 +112,12 @@ impl NamedVolumes {
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         Self(data_dir.join(DOCKER_VOLUMES_DIRECTORY))
+    }
+
+    /// Whether this is the content of an undamaged `volume.json`.
+    #[must_use]
+    pub fn is_description(bytes: &[u8]) -> bool {
+        serde_json::from_slice::<Description>(bytes).is_ok()
     }
 
     /// Changes when this process has created, changed or removed a volume, or one of its users.
@@ -144,7 +153,7 @@ impl NamedVolumes {
         let _lock = lock_directories();
         let path = self.directory(name).join(DESCRIPTION);
         let description = Description { labels: labels.clone(), ..Description::read(&path)? };
-        write_private(&path, &serde_json::to_vec(&description)?)?;
+        spare::write(&path, &serde_json::to_vec(&description)?)?;
         Self::note_change();
         Ok(())
     }
@@ -174,7 +183,7 @@ impl NamedVolumes {
         let (options, labels) = (options.clone(), labels.clone());
         let description = Description { created_at: Timestamp::now(), options, labels };
         // Durable: without its options, a volume on a server would be an empty directory.
-        write_private(&new.join(DESCRIPTION), &serde_json::to_vec(&description)?)?;
+        spare::write(&new.join(DESCRIPTION), &serde_json::to_vec(&description)?)?;
         if let Err(error) = fs::rename(&new, self.0.join(name)) {
             remove_tree(&new)?;
             // Another request may have created it meanwhile.

@@ -134,9 +134,11 @@ impl NamedVolumes {
         let marked = records.iter().find(|(_, place)| is_marked(place));
         let (record, place) =
             marked.or_else(|| records.iter().find(|(_, place)| arrives(place))).unwrap_or(first);
+        // Even a damaged mark shows that this isn't a new volume with the same name.
+        let has_mark = self.directory(name).join(MARK).try_exists()?;
         Ok(if arrives(place) {
             Standing::Arriving(record)
-        } else if volume.is_some() && (mark.is_some() || !is_worth_restoring(record)) {
+        } else if volume.is_some() && (has_mark || !is_worth_restoring(record)) {
             // The mark names another record after the restore of an older store.
             Standing::InPlace(record)
         } else {

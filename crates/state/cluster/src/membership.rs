@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use http::Method;
-use pontoon_files::write_private;
+use pontoon_files::spare;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip_keys::GossipKey;
@@ -80,6 +80,10 @@ pub struct Membership {
     /// Whether the node has left the cluster, and only the cleanup of this machine remains.
     #[serde(default)]
     pub leaving: bool,
+    /// Whether the cluster is known to continue without this node. Only then may a manager that is
+    /// leaving erase its copy of the cluster state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster_survives: bool,
     /// The revision of the cluster's record that listed the CAs in `credentials`; 0 if they are not
     /// from a manager's list yet. Older lists are ignored: a manager that has just started may send
     /// one.
@@ -94,7 +98,7 @@ pub enum MembershipError {
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("read {}: a newer version of Pontoon wrote it (format {version}; this one reads {FORMAT}): install that version", path.display())]
     Newer { path: PathBuf, version: u64 },
-    #[error("read {}: it is damaged; restore it from a backup, or move this file away, start the daemon, and join with --force", path.display())]
+    #[error("read {}: it is damaged", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
 }
 
@@ -161,13 +165,19 @@ impl Membership {
         }
     }
 
+    /// Whether this is the content of an undamaged file, possibly from a newer version.
+    #[must_use]
+    pub fn is_intact(bytes: &[u8]) -> bool {
+        !matches!(parse(Path::new(""), bytes), Err(MembershipError::Damaged { .. }))
+    }
+
     /// Writes the membership; durable when this returns.
     ///
     /// # Errors
     /// When the file cannot be written.
     pub fn save(&self, path: &Path) -> Result<(), MembershipError> {
         let bytes = serde_json::to_vec_pretty(self).expect("plain data becomes JSON");
-        write_private(path, &bytes).map_err(|source| MembershipError::File {
+        spare::write(path, &bytes).map_err(|source| MembershipError::File {
             action: "write",
             path: path.to_owned(),
             source,
@@ -217,6 +227,7 @@ pub fn sole_manager_membership(
         cluster_cidr: cluster.cluster_cidr,
         service_cidr: cluster.service_cidr,
         leaving: false,
+        cluster_survives: false,
         ca_bundle_revision: 0,
     })
 }
@@ -247,7 +258,7 @@ mod tests {
         let path = dir.path().join("node.json");
         for (text, expected) in [
             (r#"{"format": 2, "cluster": ["other"]}"#, ["newer version", "install"]),
-            (r#"{"cluster": ["other"]}"#, ["damaged", "join with --force"]),
+            (r#"{"cluster": ["other"]}"#, ["damaged", "node.json"]),
         ] {
             fs::write(&path, text).unwrap();
             let error = Membership::load(&path).err().unwrap().to_string();

@@ -24,8 +24,7 @@ pub enum OpenError {
     },
     /// A file is corrupt: its content is not what was written.
     #[error(
-        "{} is damaged at byte {offset}: {reason}; if the other managers have a quorum, let this one \
-         leave and join again", path.display()
+        "{} is damaged at byte {offset}: {reason}", path.display()
     )]
     Damaged {
         /// The file.
@@ -57,8 +56,7 @@ pub enum OpenError {
         known: u32,
     },
     /// There is a gap between the restored snapshot and the log.
-    #[error("the log in {} begins at entry {log_start}, but {reason}; if the other managers have a quorum, let this one \
-             leave and join again", dir.display())]
+    #[error("the log in {} begins at entry {log_start}, but {reason}", dir.display())]
     Gap {
         /// The store's directory.
         dir: PathBuf,

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use pontoon_backup::recovery::Recovery;
+
 /// The longest path of a Unix socket: 108 bytes including the final zero (unix(7)).
 pub(super) const SOCKET_PATH_MAX: usize = 107;
 
@@ -25,6 +27,8 @@ pub enum DaemonStartError {
     Registries(#[from] pontoon_config::registries::RegistriesError),
     #[error("{0}")]
     CleanUp(String),
+    #[error("read {}: it is damaged, and has no intact spare copy. Move the file away, so that the daemon can start. {recovery}", path.display())]
+    IdentityDamaged { path: PathBuf, recovery: Box<Recovery> },
     #[error("read this node's membership")]
     Membership(#[from] pontoon_cluster::membership::MembershipError),
 }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use pontoon_api_kube::{KubeApi, NodeApiProxy};
 use pontoon_apiserver::Objects;
 use pontoon_assignments::dispatch::AssignmentSource;
+use pontoon_backup::recovery::Recovery;
 use pontoon_backup::schedule::SnapshotSchedule;
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::admins::Admins;
@@ -42,7 +43,7 @@ use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
 use pontoon_model::tunnel::{TUNNEL_PROTOCOL, is_public};
-use pontoon_store::{Store, StoreConfig, StoreMember, StoreTuning};
+use pontoon_store::{OpenError, Store, StoreConfig, StoreMember, StoreTuning};
 use pontoon_supervisor::essential;
 use pontoon_tokens::TokenKeys;
 use tokio::net::TcpListener;
@@ -112,7 +113,7 @@ impl Manager {
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, .. } = context;
         let socket = bind_manager_port(config, membership).await?;
-        let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
+        let encryption_keys = secrets_keys::open(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);
         let store = open_store(config, membership, tls, gossip.members(), &threads).await?;
         let records = ClusterRecords::new(store.clone());
@@ -406,6 +407,13 @@ async fn open_store(
     // Opened on the store's runtime, which then runs all of its tasks.
     let opened = threads.handle().spawn(Store::open(store, transport)).await;
     let opened = opened.map_err(|e| RpcError::internal(&e))?;
+    if let Err(damage @ (OpenError::Damaged { .. } | OpenError::Gap { .. })) = &opened {
+        let (config, membership) = (config.clone(), membership.clone());
+        let recovery =
+            tokio::task::spawn_blocking(move || Recovery::of_store(&config, &membership));
+        let recovery = recovery.await.map_err(|e| RpcError::internal(&e))?;
+        return Err(RpcError::unavailable(format!("{damage}. {recovery}")));
+    }
     opened.map_err(|e| RpcError::unavailable(error_chain(&e)))
 }
 

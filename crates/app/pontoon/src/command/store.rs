@@ -267,5 +267,8 @@ fn verdict(is_good: bool, problems: &[String]) -> anyhow::Result<ExitCode> {
     if is_good {
         return Ok(ExitCode::SUCCESS);
     }
-    bail!("the verification found problems:\n  {}", problems.join("\n  "))
+    bail!(
+        "the verification found problems:\n  {}\nTo recover, see docs/reference/data-directory.md",
+        problems.join("\n  ")
+    )
 }

@@ -44,6 +44,17 @@ fn read(directory: &Path) -> String {
 }
 
 #[test]
+fn a_damaged_mark_does_not_hide_the_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let named = recorded(dir.path());
+    let record = record("old", &[ANNOTATION_BACKUP_STATUS]);
+    fs::write(named.directory("db").join(MARK), "").unwrap();
+    assert_eq!(standing(&named, &record), Standing::InPlace(&record));
+    fs::remove_file(named.directory("db").join(MARK)).unwrap();
+    assert_eq!(standing(&named, &record), Standing::Missing(&record));
+}
+
+#[test]
 fn new_data_arrives_whatever_step_a_crash_has_ended() {
     for steps in 0..=4 {
         let dir = tempfile::tempdir().unwrap();

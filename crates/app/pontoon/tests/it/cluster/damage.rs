@@ -147,6 +147,8 @@ fn a_damaged_log_is_kept_until_it_is_repaired(world: &World) {
     let problem = wait_for_problem(world, "a");
     let path = segment.to_str().unwrap();
     assert!(problem.contains(path) && problem.contains("at byte"), "{problem}");
+    assert!(problem.contains("only manager") && problem.contains(" restore "), "{problem}");
+    assert!(!problem.contains("leave"), "{problem}");
     let leave_error = world.pontoon("a", &["leave"]).expect_error();
     assert!(leave_error.contains("--force"), "{leave_error}");
     let init_error = world.pontoon("a", &["init"]).expect_error();
@@ -184,7 +186,7 @@ fn daemon_log(world: &World) -> String {
     fs::read_to_string(world.machine_dir("a").join("machine.log")).unwrap()
 }
 
-/// With a truncated `node.json`, the daemon exits with an error, and is started again and again.
+/// The daemon exits while both copies of `node.json` are damaged. An intact spare copy is enough.
 fn a_damaged_membership_is_reported(world: &World) {
     // A daemon that runs could write the file again.
     world.keep_daemon_down("a");
@@ -192,11 +194,14 @@ fn a_damaged_membership_is_reported(world: &World) {
     let path = world.data_dir("a").join("node.json");
     let valid_bytes = fs::read(&path).unwrap();
     fs::write(&path, &valid_bytes[..valid_bytes.len() / 2]).unwrap();
+    let spare = path.with_file_name(".node.json.spare");
+    fs::write(&spare, "").unwrap();
+    fs::write(world.data_dir("a").join("images/images.json"), "").unwrap();
     world.let_daemon_restart("a");
     wait_until("the daemon reports the problem", || {
         daemon_log(world).contains("node.json: it is damaged").then_some(())
     });
-    fs::write(&path, &valid_bytes).unwrap();
+    fs::write(&spare, &valid_bytes).unwrap();
     wait_until("the daemon recovers", || {
         world.json_or_null("a", &["status"])["cluster"].is_string().then_some(())
     });
