@@ -90,7 +90,16 @@ pub(crate) async fn leave(
         Ok(member) => Some(member.running.remaining_data().await),
         Err(_) => None,
     };
-    daemon.leave(options.force).await?;
+    let kept = daemon.leave(options.force).await?.map(|dir| {
+        format!(
+            "this may be the last copy of the cluster state, so it was kept in {}, and its \
+             automatic snapshots in {}. They contain the cluster's keys: delete them when you no \
+             longer need them",
+            dir.display(),
+            dir.with_file_name("backups").display()
+        )
+    });
+    let warning = kept.or(warning);
     Ok(LeftCluster { left: true, remaining, warning })
 }
 

@@ -42,7 +42,8 @@ pub trait Daemon: Send + Sync {
     fn join(&self, parameters: JoinParameters) -> BoxFuture<'_, Result<JoinOutcome, RpcError>>;
 
     /// Leaves the cluster. With `force`, also if it would lose its quorum or is unreachable.
-    fn leave(&self, force: bool) -> BoxFuture<'_, Result<(), RpcError>>;
+    /// Returns where the cluster state was kept, if it may be the last copy.
+    fn leave(&self, force: bool) -> BoxFuture<'_, Result<Option<PathBuf>, RpcError>>;
 
     /// Makes this manager the only one, and waits until it is a full member.
     fn force_new_cluster(&self) -> BoxFuture<'_, Result<Membership, RpcError>>;

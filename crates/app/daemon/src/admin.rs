@@ -1,6 +1,7 @@
 //! Serves the admin API on the daemon's Unix socket, and gives it what it needs from the daemon.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -89,7 +90,7 @@ impl Daemon for AdminBackend {
         Box::pin(self.0.run_to_completion(join(self.0.clone(), parameters)))
     }
 
-    fn leave(&self, force: bool) -> BoxFuture<'_, Result<(), RpcError>> {
+    fn leave(&self, force: bool) -> BoxFuture<'_, Result<Option<PathBuf>, RpcError>> {
         let (lifecycle, grace) = (self.0.clone(), self.0.config.shutdown_grace_period);
         Box::pin(self.0.run_to_completion(async move { lifecycle.leave(force, grace).await }))
     }

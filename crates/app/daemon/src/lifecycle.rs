@@ -8,6 +8,7 @@ mod commands;
 mod failed_membership;
 mod forced;
 mod images;
+mod leftovers;
 mod rejoin;
 mod removal;
 mod restored;
@@ -31,7 +32,7 @@ use pontoon_cluster::records::{ClusterRecord, ClusterRecords};
 use pontoon_cluster::rpc::{RpcError, RpcReason, error_chain};
 use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_distribution::Images;
-use pontoon_files::remove_tree;
+use pontoon_files::{remove_tree, spare};
 use pontoon_join::trial::NetworkCheck;
 use pontoon_join::{Joiner, host};
 use pontoon_supervisor::essential;
@@ -282,7 +283,7 @@ impl Lifecycle {
 
     /// Leaves the cluster, and removes what the member created on this machine. With `force`, also
     /// if the cluster would lose its quorum or is unreachable. `grace` limits the pods' grace
-    /// periods.
+    /// periods. Returns where the cluster state was kept, if it may be the last copy.
     ///
     /// # Errors
     /// When the cluster would lose its quorum or is unreachable, unless `force` is set, or when
@@ -291,7 +292,7 @@ impl Lifecycle {
         &self,
         force: bool,
         grace: Duration,
-    ) -> BoxFuture<'_, Result<(), RpcError>> {
+    ) -> BoxFuture<'_, Result<Option<PathBuf>, RpcError>> {
         Box::pin(async move {
             let mut slot = self.member.write().await;
             let Some(member) = slot.as_ref().cloned() else {
@@ -308,6 +309,7 @@ impl Lifecycle {
                 Err(refusal) if !force => Err(refusal),
                 _ => member.leave_cluster().await,
             };
+            let cluster_survives = left.is_ok();
             if let Err(refusal) = left
                 && !force
             {
@@ -315,7 +317,7 @@ impl Lifecycle {
                 return Err(with_advice(refusal));
             }
             // From now on the node must not rejoin by itself, not even after a restart.
-            let membership = Membership { leaving: true, ..member.membership() };
+            let membership = Membership { leaving: true, cluster_survives, ..member.membership() };
             if let Err(error) = membership.save(&self.config.membership_file()) {
                 tracing::warn!(
                     error = error_chain(&error),
@@ -415,31 +417,6 @@ impl Lifecycle {
         member::remove(&self.config, Some(membership), &self.images, RemovalScope::Cluster).await
     }
 
-    /// Deletes the membership's files. Images stay.
-    fn delete_files(&self) -> Result<(), RpcError> {
-        let config = &self.config;
-        if let Ok(Some(membership)) = Membership::load(&config.membership_file()) {
-            SnapshotSchedule::new(config, &membership.cluster).delete_all()?;
-        }
-        remove_if_exists(&config.store_dir(), |p| remove_dir(p))?;
-        for path in [
-            config.join_attempt_file(),
-            config.names_file(),
-            config.bootstrap_file(),
-            config.kubeconfig(),
-            config.secrets_keys_file(),
-            config.definitions_file(),
-            self.clone_marker(),
-            pontoon_rewind::counter_file(&config.data_dir),
-            crate::instances::file(config),
-            // Last: while this file exists, an interrupted cleanup is repeated.
-            config.membership_file(),
-        ] {
-            remove_if_exists(&path, |p| fs::remove_file(p))?;
-        }
-        Ok(())
-    }
-
     /// Changes the node's role to the role in its record: gets a new certificate and restarts the
     /// member. Pods keep running.
     async fn change_role(&self, role: NodeRole) -> Result<(), RpcError> {
@@ -481,7 +458,7 @@ impl Lifecycle {
         }
         if membership.role == NodeRole::Worker {
             remove_if_exists(&self.config.kubeconfig(), |p| fs::remove_file(p))?;
-            remove_if_exists(&self.config.secrets_keys_file(), |p| fs::remove_file(p))?;
+            remove_if_exists(&self.config.secrets_keys_file(), |p| spare::remove(p))?;
             SnapshotSchedule::new(&self.config, &membership.cluster).delete_all()?;
         }
         self.restart_member(slot, membership).await

@@ -525,7 +525,7 @@ impl ClusterMember {
         }
         if is_last_manager(self.membership().raft_id, &raft_members) {
             return Err(RpcError::conflict(
-                "this is the last manager: if it leaves, the cluster and all its state are lost",
+                "this is the last manager: if it leaves, the cluster ends",
             ));
         }
         Ok(())

@@ -96,7 +96,7 @@ impl SwarmHost for DockerNode {
             let lifecycle = self.lifecycle.clone();
             // Docker always kills the containers at once.
             let grace = if force { Duration::ZERO } else { lifecycle.config.shutdown_grace_period };
-            let change = async move { lifecycle.leave(force, grace).await };
+            let change = async move { lifecycle.leave(force, grace).await.map(drop) };
             self.lifecycle.run_to_completion(change).await.map_err(docker_error)
         })
     }

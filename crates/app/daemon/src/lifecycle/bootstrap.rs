@@ -8,7 +8,7 @@ use pontoon_backup::{is_empty, is_half_restored};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_config::{ClusterRanges, DaemonConfig, membership_in};
-use pontoon_files::write_private;
+use pontoon_files::{spare, write_private};
 use pontoon_join::{bootstrap_cluster, host};
 use pontoon_store::OpenError;
 use serde::{Deserialize, Serialize};
@@ -184,7 +184,7 @@ fn roll_back(config: &DaemonConfig, raft_id: u64) -> Result<(), RpcError> {
         remove_if_exists(&dir, |p| remove_dir(p))?;
     }
     if has_membership(config, raft_id) {
-        remove_if_exists(&config.membership_file(), |p| fs::remove_file(p))?;
+        remove_if_exists(&config.membership_file(), |p| spare::remove(p))?;
     }
     for path in [config.names_file(), config.kubeconfig(), config.bootstrap_file()] {
         remove_if_exists(&path, |p| fs::remove_file(p))?;

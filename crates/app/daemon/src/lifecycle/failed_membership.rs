@@ -1,6 +1,7 @@
 //! Handles a membership whose member cannot start, such as with a damaged log or an occupied port.
 //! The daemon keeps running, reports the problem, retries, and lets the node leave.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,8 +33,7 @@ impl Lifecycle {
         match self.failed_membership() {
             None => not_a_member(),
             Some(failed_membership) => RpcError::unavailable(format!(
-                "this node belongs to a cluster but cannot rejoin it: {}; \
-                 it rejoins by itself once that is fixed, or `pontoon leave` gives the membership up",
+                "this node belongs to a cluster but cannot rejoin it: {}. The node keeps retrying",
                 failed_membership.problem
             )),
         }
@@ -51,7 +51,7 @@ impl Lifecycle {
         }
         if membership.leaving {
             let cleanup = self.remove_member(&membership).await;
-            return self.finish_leave(membership, cleanup);
+            return self.finish_leave(membership, cleanup).map(drop);
         }
         self.restart_member(&mut slot, membership).await
     }
@@ -62,11 +62,11 @@ impl Lifecycle {
         &self,
         membership: Membership,
         cleanup: Result<(), RpcError>,
-    ) -> Result<(), RpcError> {
-        match cleanup.and_then(|()| self.delete_files()) {
-            Ok(()) => {
+    ) -> Result<Option<PathBuf>, RpcError> {
+        match cleanup.and_then(|()| self.retire_files(&membership)) {
+            Ok(kept) => {
                 self.set_failed_membership(None);
-                Ok(())
+                Ok(kept)
             }
             Err(error) => {
                 let problem =
@@ -109,17 +109,23 @@ impl Lifecycle {
         &self,
         failed_membership: FailedMembership,
         force: bool,
-    ) -> Result<(), RpcError> {
-        // A copy would remove the original.
-        if !failed_membership.membership.leaving
-            && !self.is_clone(&failed_membership.membership).await
-            && let Err(refusal) = failed_membership.membership.deregister_node().await
-            && !force
-        {
-            let effect_of_force = "leaves anyway, and loses the data that only this node has";
-            return Err(refusal.with_force_advice(effect_of_force));
-        }
-        let membership = Membership { leaving: true, ..failed_membership.membership };
+    ) -> Result<Option<PathBuf>, RpcError> {
+        let FailedMembership { membership, problem } = failed_membership;
+        let cluster_survives = if membership.leaving {
+            membership.cluster_survives
+        } else if self.is_clone(&membership).await {
+            // Deregistering would remove the original, which has the cluster state.
+            true
+        } else {
+            match membership.deregister_node().await {
+                Err(mut refusal) if !force => {
+                    refusal.message = format!("{problem}. Leaving failed: {}", refusal.message);
+                    return Err(refusal.with_force_advice("leaves anyway, but recovers nothing"));
+                }
+                result => result.is_ok(),
+            }
+        };
+        let membership = Membership { leaving: true, cluster_survives, ..membership };
         if let Err(error) = membership.save(&self.config.membership_file()) {
             tracing::warn!(error = error_chain(&error), "failed to save that this node is leaving");
         }

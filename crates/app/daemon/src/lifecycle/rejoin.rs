@@ -1,13 +1,13 @@
 //! `join --force`: a node gives up a membership that the cluster no longer has, as a former manager
 //! does after a restore. Its volumes and images stay, and its state is set aside.
 
-use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use pontoon_backup::former_state;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_files::spare;
 use pontoon_join::trial::NetworkCheck;
 use pontoon_join::{Joiner, host};
 
@@ -64,7 +64,7 @@ impl Lifecycle {
         let moved = moved.map_err(|e| RpcError::internal(&e))??;
         self.set_failed_membership(None);
         for file in [config.names_file(), config.kubeconfig(), config.secrets_keys_file()] {
-            remove_if_exists(&file, |path| fs::remove_file(path))?;
+            remove_if_exists(&file, |path| spare::remove(path))?;
         }
         Ok((moved, warnings))
     }

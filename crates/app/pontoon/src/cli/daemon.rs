@@ -304,7 +304,7 @@ pub(crate) struct DoctorOptions {
 /// Options of `leave`.
 #[derive(Args, Clone)]
 pub(crate) struct LeaveOptions {
-    /// Leave even if no manager responds. If this is the last manager, the cluster state is lost
+    /// Leave even if no manager responds. The last manager keeps a copy of the cluster state
     #[arg(long)]
     pub force: bool,
 }

@@ -112,6 +112,11 @@ fn assert_rejoins(world: &World, damaged_file: &Path) {
     // The other two may have to elect a leader first.
     wait_for_write(world, "a", &written_without_c);
     world.pontoon("c", &["leave"]).expect_ok();
+    // The cluster works, so c keeps none of its keys.
+    for entry in fs::read_dir(world.data_dir("c")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        assert!(!name.contains("former-state") && !name.contains("node.json"), "{name}");
+    }
     world.join("c", "a", "manager").expect_ok();
     world.wait_for_nodes("a", 3);
     let names = wait_until("c responds", || world.config_map_names("c"));

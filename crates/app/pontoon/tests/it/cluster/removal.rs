@@ -100,7 +100,12 @@ fn a_worker_that_leaves_cleans_up(Cluster { world, clean_state_of_b, .. }: &Clus
 fn the_last_manager_leaves_by_force(Cluster { world, clean_state_of_a, .. }: &Cluster) {
     let last_manager_error = world.pontoon("a", &["leave"]).expect_error();
     assert!(last_manager_error.contains("last manager"), "{last_manager_error}");
-    world.pontoon("a", &["leave", "--force"]).expect_ok();
+    let cluster = world.json("a", &["status"])["cluster"].as_str().unwrap().to_owned();
+    let snapshot = world.data_dir("a").join(format!("backups/a-{cluster}-20200101T000000Z.snap"));
+    fs::create_dir_all(snapshot.parent().unwrap()).unwrap();
+    fs::write(&snapshot, "").unwrap();
+    let left = world.pontoon("a", &["leave", "--force"]).expect_ok();
+    assert!(left.err.contains("former-state-") && snapshot.exists(), "{left:?}");
     assert_clean_host(world, "a", clean_state_of_a);
 }
 
