@@ -41,8 +41,8 @@ pub use served::{
 };
 pub(crate) use served::{owner_of, port_problem, port_problems, proxy_problem};
 pub use summary::{
-    CertificateSummary, HostSummary, RouteSummary, certificates, hosts, hosts_of, is_admitted,
-    unserved,
+    ANNOTATION_CERT_MANAGER, CertificateSummary, HostSummary, RouteSummary, certificates, hosts,
+    hosts_of, is_admitted, unserved,
 };
 
 /// The most addresses in a status. All nodes serve, whether they are listed or not.

@@ -22,7 +22,7 @@ use crate::words::{created, cut, pairs, quote};
 const PROBLEMS_MAX: usize = 3;
 /// How long a new Ingress may wait for endpoints and its certificate.
 const SETTLING_SECONDS: i64 = 60;
-/// An overdue certificate is about to expire this long before its end.
+/// A certificate that should renew automatically becomes a problem this long before its end.
 const EXPIRY_SECONDS: i64 = 14 * 86_400;
 
 /// How near a certificate is to its end.
@@ -30,7 +30,7 @@ const EXPIRY_SECONDS: i64 = 14 * 86_400;
 pub enum Expiry {
     /// Less than a quarter of its life is left. The cluster renews its own with a third left.
     Overdue,
-    /// It is overdue, and has had less than two weeks left since this time.
+    /// It is overdue, and has been a problem since this time.
     Imminent {
         since: i64,
     },
@@ -167,7 +167,10 @@ fn mistake(cache: &Cache, service: &Service, port: &ServicePort) -> Option<Backe
 pub fn expiry(certificate: &CertificateSummary, clock: &Clock) -> Option<Expiry> {
     let (start, end) = (certificate.not_before.as_second(), certificate.not_after.as_second());
     let quarter = (end - start) / 4;
-    let notice = EXPIRY_SECONDS.min(quarter);
+    let notice = match certificate.is_managed {
+        true => EXPIRY_SECONDS.min(quarter),
+        false => crate::expiry::notice(Some(start), end),
+    };
 
     if clock.has_passed(Some(end), 0) {
         Some(Expiry::Expired)
@@ -194,12 +197,15 @@ pub fn overdue_certificate(cache: &Cache, clock: &Clock) -> Option<String> {
 }
 
 fn of_certificate(certificate: &CertificateSummary, clock: &Clock) -> Option<Finding> {
-    let (end, problem) = (certificate.not_after, quote(&certificate.problem));
+    let end = certificate.not_after;
+    let problem = quote(&certificate.problem);
     let (state, cause, since) = match expiry(certificate, clock) {
         Some(Expiry::Expired) => {
+            let problem = renewal_advice(certificate).unwrap_or(problem);
             (State::Failing, HostCause::Expired { end, problem }, Some(end.as_second()))
         }
         Some(Expiry::Imminent { since }) => {
+            let problem = renewal_advice(certificate).unwrap_or(problem);
             (State::Warning, HostCause::Expires { end, problem }, Some(since))
         }
         _ if is_self_signed_by_choice(certificate) => {
@@ -211,6 +217,17 @@ fn of_certificate(certificate: &CertificateSummary, clock: &Clock) -> Option<Fin
         _ => return None,
     };
     Some(finding(state, Show::Events, cause).since(since))
+}
+
+/// `None` unless a person has to renew the certificate.
+fn renewal_advice(certificate: &CertificateSummary) -> Option<String> {
+    let (namespace, name) = certificate.secret.split_once('/')?;
+    (!certificate.is_managed).then(|| {
+        format!(
+            "replace it with `kubectl -n {namespace} create secret tls {name} --cert FILE --key \
+             FILE --dry-run=client -o yaml | kubectl apply -f -`"
+        )
+    })
 }
 
 /// Whether no CA was meant to be asked. That is the default, so it is assumed during an upgrade,
@@ -292,6 +309,7 @@ mod tests {
                 not_after: Timestamp::from_second(life * DAY).unwrap(),
                 problem: None,
                 problem_kind: None,
+                is_managed: life < 365,
             };
             expiry(&certificate, &Clock::new(day * DAY))
         };
@@ -301,5 +319,6 @@ mod tests {
             [None, Some(Expiry::Overdue), imminent(86), Some(Expiry::Expired)]
         );
         assert_eq!([5, 6].map(|day| on_day(day, 8)), [None, imminent(6)]);
+        assert_eq!(on_day(335, 365), imminent(335), "a person needs more notice");
     }
 }

@@ -15,6 +15,7 @@ pub mod cause;
 pub mod claim;
 mod clock;
 pub mod custom;
+pub mod expiry;
 mod finding;
 pub mod fit;
 pub mod host;

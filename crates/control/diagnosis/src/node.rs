@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use pontoon_model::conditions::ConditionExt;
+use pontoon_model::names::LABEL_CONTROL_PLANE;
 use pontoon_model::node_state::NodeExt;
 
 use crate::cause::{Ailment, Cause, NodeCause, Reach};
 use crate::clock::{Clock, LONG_SECONDS};
+use crate::expiry::{Credential, Expiring};
 use crate::finding::{Finding, Show, State};
 use crate::words::{cut, quote, seconds, text};
+
+/// A running node's certificate has at least 30 days left, and can be renewed for 30 more.
+const RENEWABLE_SECONDS: i64 = 60 * 86_400;
 
 /// What a node finds wrong with itself or the cluster at one moment, with a message for each ailment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +58,20 @@ pub fn findings(node: &Node, clock: &Clock) -> Vec<Finding> {
         let since = seconds(&condition.last_transition_time);
         of_ailment(ailment, text(&condition.message)).since(since)
     });
-    not_ready(node, clock).into_iter().chain(ailing).collect()
+    let expiry = offline_certificate(node).and_then(|certificate| certificate.finding(clock));
+    not_ready(node, clock).into_iter().chain(ailing).chain(expiry).collect()
+}
+
+/// `None` for a manager, which signs its own certificate after any outage.
+fn offline_certificate(node: &Node) -> Option<Expiring> {
+    let labels = node.metadata.labels.as_ref();
+    if node.is_ready() || labels.is_some_and(|labels| labels.contains_key(LABEL_CONTROL_PLANE)) {
+        return None;
+    }
+    let heartbeats = node.conditions().iter().filter_map(|it| seconds(&it.last_heartbeat_time));
+    let end = heartbeats.max()? + RENEWABLE_SECONDS;
+    let credential = Credential::OfflineNode { name: node.metadata.name.clone()? };
+    Some(Expiring { credential, issued: None, end, until: None })
 }
 
 pub fn of_ailment(ailment: Ailment, message: &str) -> Finding {

@@ -10,6 +10,7 @@ use pontoon_diagnosis::cause::{
     Ailment, AppCause, BackupCause, Cause, ChannelCause, ClaimCause, ContainerCause, CustomCause,
     Exit, ExitKind, HostCause, Misfit, NodeCause, PodCause, Saved, ServiceCause,
 };
+use pontoon_diagnosis::expiry::{Credential, ExpiryCause};
 use pontoon_model::backups::FailureKind;
 use pontoon_model::ingress_problem::ProblemKind;
 use pontoon_model::waiting_reason::WaitingReason;
@@ -113,6 +114,11 @@ fn of_nodes() -> impl Iterator<Item = NodeCause> {
         NodeCause::NotReady(text()),
         NodeCause::Silent,
         NodeCause::WasLost,
+        NodeCause::Expiry(Box::new(ExpiryCause {
+            credential: Credential::Authority,
+            end: Timestamp::UNIX_EPOCH,
+            has_expired: false,
+        })),
         NodeCause::Ailing(Ailment::DiskPressure, text()),
         NodeCause::Paths(Arc::default()),
     ])

@@ -1,5 +1,7 @@
 //! What a manager gives its index of problems.
 
+mod expiries;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,12 +20,15 @@ use pontoon_model::resource::{EVENTS, NODES};
 use pontoon_model::selector::FieldSelector;
 use tokio::sync::watch;
 
+pub(super) use self::expiries::Expiries;
+
 pub(super) struct IndexSource {
     pub node: String,
     pub objects: Objects,
     pub view: Arc<View>,
     pub usage: Arc<ClusterUsage>,
     pub conditions: watch::Receiver<Conditions>,
+    pub expiries: Expiries,
 }
 
 async fn next_event(mut watch: ObjectWatch) -> Option<(Bytes, ObjectWatch)> {
@@ -60,10 +65,12 @@ impl Source for IndexSource {
         Box::pin(async move {
             let mut objects =
                 pontoon_notify::channel_findings(self.objects.store(), &self.view).await;
+            let mut cluster = self.expiries.findings().await;
 
             let conditions = self.conditions.borrow();
             objects.insert(Key::new(NODES, None, &self.node), conditions.findings(Reach::Daemon));
-            Reports { cluster: conditions.findings(Reach::Cluster), objects }
+            cluster.extend(conditions.findings(Reach::Cluster));
+            Reports { cluster, objects }
         })
     }
 }

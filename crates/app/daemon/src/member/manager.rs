@@ -51,7 +51,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::access::Access;
-use super::index_source::IndexSource;
+use super::index_source::{Expiries, IndexSource};
 use super::listeners::listeners;
 use super::manager_api::{JOINS_MAX, ManagerService};
 use super::raft_streams::RaftStreams;
@@ -246,6 +246,7 @@ impl Manager {
             view: self.view.clone(),
             usage: self.usage.clone(),
             conditions: self.conditions.subscribe(),
+            expiries: Expiries::new(self.records.clone(), self.admins()),
         };
         ManagerContext {
             index: SharedIndex::new(Arc::new(source), stop.clone()),

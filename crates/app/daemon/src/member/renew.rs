@@ -3,6 +3,7 @@
 //! valid yet. On a manager, also renews what API clients need: the certificate in the
 //! administrator's kubeconfig, and during a CA rotation the manager's second server certificate.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http::Method;
@@ -22,6 +23,7 @@ use super::manager::Manager;
 
 /// How often the certificate is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+const RECORD_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// First and longest backoff before a retry while a peer or a client may reject this node's
 /// certificate, see [`renew_if_due`].
 const URGENT_BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -52,6 +54,7 @@ pub(super) async fn run(member: ClusterMember) {
                 () = tokio::time::sleep(delay) => {}
                 () = changed(&mut admin_certificates) => {}
                 () = member.inner.ca_bundle_changed.notified() => backoff.reset(),
+                serials = unrecorded_uses(&member) => record_uses(&member, &serials).await,
                 () = clock_jumped => backoff.reset(),
             }
         };
@@ -59,6 +62,27 @@ pub(super) async fn run(member: ClusterMember) {
             () = check => {}
             () = member.inner.stop.cancelled() => return,
         }
+    }
+}
+
+/// Waits until clients connect with replaced certificates. Never returns on a worker.
+async fn unrecorded_uses(member: &ClusterMember) -> BTreeSet<String> {
+    match &member.inner.manager {
+        Some(manager) => manager.admins().unrecorded_uses().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Lets the leader warn about these certificates. After a failure, the next connection retries.
+async fn record_uses(member: &ClusterMember, serials: &BTreeSet<String>) {
+    let Some(manager) = member.inner.manager.as_ref().filter(|_| !serials.is_empty()) else {
+        return;
+    };
+    tracing::info!(?serials, "clients still use replaced certificates that expire soon");
+    let now = Timestamp::now().as_second();
+    if let Err(error) = manager.records.record_certificate_uses(serials, now).await {
+        tracing::warn!(error = error.message, "failed to record the use of old certificates");
+        tokio::time::sleep(RECORD_RETRY_DELAY).await;
     }
 }
 

@@ -10,6 +10,7 @@ use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
 use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemKind};
 use pontoon_model::ingress_problem::Problem;
+use pontoon_model::names::LABEL_MANAGED_CERTIFICATE;
 use pontoon_routes::certificate::describe;
 use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
 use pontoon_routes::table::{ANY_HOST, Certificate};
@@ -18,6 +19,9 @@ use serde::Serialize;
 use super::backends::{BackendPod, ready_endpoints, sample_pods};
 use super::served::{is_served, secret, served, site};
 use super::{gateway_summary, problems};
+
+/// cert-manager puts it on the Secrets that it has issued.
+pub const ANNOTATION_CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 use crate::gateway_routes::oldest_claim;
 
 #[derive(Debug, Serialize)]
@@ -61,6 +65,9 @@ pub struct CertificateSummary {
     pub problem: Option<String>,
     #[serde(skip)]
     pub problem_kind: Option<CertificateProblemKind>,
+    /// Whether Pontoon or cert-manager renews it.
+    #[serde(skip)]
+    pub is_managed: bool,
 }
 
 /// All hosts, by name.
@@ -179,7 +186,12 @@ fn certificate(cache: &Cache, namespace: &str, name: &str) -> Option<Certificate
     let secret = secret(cache, namespace, name)?;
     let info = describe(&Certificate::of(&secret)?).ok()?;
     let problem = secret.metadata.annotations.as_ref().and_then(CertificateProblem::read);
+    let label = secret.metadata.labels.as_ref().and_then(|all| all.get(LABEL_MANAGED_CERTIFICATE));
+    let annotations = secret.metadata.annotations.as_ref();
+    let is_managed = label.is_some_and(|value| value == "true")
+        || annotations.is_some_and(|all| all.contains_key(ANNOTATION_CERT_MANAGER));
     Some(CertificateSummary {
+        is_managed,
         secret: format!("{namespace}/{name}"),
         names: info.names,
         issuer: info.issuer,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Ailment, PathCause};
+use crate::expiry::ExpiryCause;
 use crate::words::{because, sentence};
 
 /// A text is the message of the node's condition, and may be empty.
@@ -15,6 +16,7 @@ pub enum NodeCause {
     WasLost,
     Ailing(Ailment, String),
     Paths(Arc<PathCause>),
+    Expiry(Box<ExpiryCause>),
 }
 
 impl NodeCause {
@@ -27,6 +29,7 @@ impl NodeCause {
             Self::WasLost => "The node stopped responding".to_owned(),
             Self::Ailing(ailment, why) => format!("{}{}", ailment.meaning(), because(why)),
             Self::Paths(cause) => cause.sentence(),
+            Self::Expiry(cause) => cause.sentence(),
         }
     }
 }

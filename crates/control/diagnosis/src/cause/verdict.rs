@@ -70,7 +70,8 @@ impl Cause {
             Self::Channel(..) => Topic::Notifications,
             Self::Host(
                 NoCertificate { .. } | Expired { .. } | Expires { .. } | NotIssued { .. },
-            ) => Topic::Certificate,
+            )
+            | Self::Node(NodeCause::Expiry(_)) => Topic::Certificate,
             Self::Backup(BackupCause::CopiesStopped(_))
             | Self::Claim(ClaimCause::Unreplicated(_)) => Topic::Copies,
             Self::Backup(_) => Topic::Backup,
@@ -188,6 +189,8 @@ fn of_node(cause: &NodeCause) -> &'static str {
         NodeCause::Silent | NodeCause::WasLost => "Not responding",
         NodeCause::Ailing(ailment, _) => ailment.verdict(),
         NodeCause::Paths(cause) => cause.verdict(),
+        NodeCause::Expiry(cause) if cause.has_expired => "Certificate expired",
+        NodeCause::Expiry(_) => "Certificate expiring",
     }
 }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use pontoon_cache::Key;
-use pontoon_diagnosis::Finding;
+use pontoon_diagnosis::cause::NodeCause;
+use pontoon_diagnosis::{Cause, Finding};
 use pontoon_model::resource::NODES;
 
 use crate::fields::Fields;
@@ -21,5 +22,10 @@ pub(crate) fn row(finding: &Finding) -> Arc<Row> {
 
     let mut row = Row::new(List::Problems, &key(), "", fields).titled(Some(title));
     row.kind = kind.into();
+    if let Cause::Node(NodeCause::Expiry(expiry)) = &finding.cause {
+        let title = expiry.credential.title();
+        row = row.part(&title).titled(Some(title));
+        row.needs = row.needs | finding.needs;
+    }
     row.part(finding.cause.topic().into()).finish(vec![finding.clone()])
 }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 use pontoon_acme::{Certificate, Issued, STATE_KEY, SecretState, Stored, certificate_id};
 use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_controllers::ingress::ANNOTATION_CERT_MANAGER;
 use pontoon_model::certificate_problem::CertificateProblem;
 use pontoon_model::names::{
     ANNOTATION_CERTIFICATE_PROBLEM, LABEL_MANAGED_CERTIFICATE, NAMESPACE_SYSTEM,
@@ -25,8 +26,6 @@ const CHAIN: &str = "tls.crt";
 const PRIVATE_KEY: &str = "tls.key";
 /// What was ordered, from which CA and when: an [`Issued`] in JSON.
 const ANNOTATION_ISSUED: &str = "pontoon.io/issued";
-/// cert-manager puts it on the Secrets that it has issued.
-const ANNOTATION_CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 
 /// A Secret as it was last read or written.
 pub(super) struct Slot {
