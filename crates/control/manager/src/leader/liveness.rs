@@ -151,7 +151,9 @@ impl LivenessCheck<'_> {
                         unverified.push(node);
                     }
                 }
-                None if self.started_at.elapsed() < UNKNOWN_GRACE => {
+                None if self.started_at.elapsed() < UNKNOWN_GRACE
+                    && !(node.was_lost() && self.heartbeats.may_have_expired(&node.name)) =>
+                {
                     set_liveness(self.view, &node.name, Liveness::Alive);
                 }
                 // Failed, left, or missing in gossip. A node that leaves gracefully deletes its
@@ -194,7 +196,7 @@ impl LivenessCheck<'_> {
                 }
                 Some(liveness) => set_liveness(self.view, &node, liveness),
                 None => {
-                    if verified.give_up(&node) {
+                    if verified.give_up(&node) && !self.heartbeats.may_have_expired(&node) {
                         self.set_responding(&node);
                     }
                 }

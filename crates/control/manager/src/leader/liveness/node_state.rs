@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::Liveness;
 use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 /// An agent counts as silent after this long without a new heartbeat. One is stored every minute.
 const SILENT_AFTER: Duration = Duration::from_secs(90);
+/// The certificate of a running node is valid for at least this long.
+const CERTIFICATE_LEFT_MIN: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// A node's state before the check.
 #[derive(Default)]
@@ -70,6 +72,13 @@ impl Heartbeats {
             updated.insert(node.name.clone(), (node.heartbeat, first_seen));
         }
         self.0 = updated;
+    }
+
+    /// Whether the node's certificate may have expired since its last report. Gossip works without
+    /// a certificate, so it doesn't show that such a node can run pods.
+    pub(super) fn may_have_expired(&self, node: &str) -> bool {
+        let heartbeat = self.0.get(node).and_then(|(heartbeat, _)| *heartbeat);
+        heartbeat.is_some_and(|at| Timestamp::now().duration_since(at) > CERTIFICATE_LEFT_MIN)
     }
 
     pub(super) fn is_silent(&self, node: &str, now: Instant) -> bool {
