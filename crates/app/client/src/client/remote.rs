@@ -1,5 +1,7 @@
 //! A remote cluster: the one connection that a command shares, and its replacement when it is lost.
 
+mod expiry;
+
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use pontoon_http::{Body, BoxedStream, full};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+use self::expiry::expiry_before;
 use super::connection::Connection;
 use super::kubeconfig::ClusterContext;
 use super::route::{CONNECT_TIMEOUT, Route};
@@ -45,7 +48,10 @@ pub(crate) struct RemoteCluster {
 impl RemoteCluster {
     /// Connects by the first route that leads to Pontoon.
     pub(crate) async fn connect(mut context: ClusterContext) -> anyhow::Result<Self> {
-        if let Some((end, advice)) = expiry_before(&context, Timestamp::now()) {
+        // Other kubeconfigs are tried anyway, in case the local clock is wrong.
+        if context.login.is_some()
+            && let Some((end, advice)) = expiry_before(&context, Timestamp::now())
+        {
             bail!("the login to {} expired at {end}; {advice}", context.name);
         }
 
@@ -145,13 +151,6 @@ impl RemoteCluster {
     }
 }
 
-/// When a login expires and what to do then, if that is before this time.
-fn expiry_before(context: &ClusterContext, time: Timestamp) -> Option<(Timestamp, String)> {
-    let login = context.login.as_ref()?;
-    let end = login.expires.filter(|end| *end < time)?;
-    Some((end, login.renewal_advice(&context.name)))
-}
-
 /// Tries each route once.
 async fn establish(context: &Arc<ClusterContext>) -> anyhow::Result<Connection> {
     let turns = Route::turns(context);
@@ -190,6 +189,9 @@ fn unreachable_error(
         failures.iter().any(|(_, error)| error.downcast_ref().is_some_and(is_unknown_ca));
     if let Some(login) = context.login.as_ref().filter(|_| has_other_ca) {
         lines.push(format!("If the cluster has a new CA, {}", login.renewal_advice(name)));
+    }
+    if let Some((end, advice)) = expiry_before(context, Timestamp::now()) {
+        lines.push(format!("Your certificate expired at {end}; {advice}"));
     }
 
     match lines.as_slice() {
