@@ -73,9 +73,20 @@ impl BackupCoordinator {
 
     /// Asks all nodes to delete their caches. A node that misses this does so at its next start.
     pub(super) async fn remove_caches(&self) {
+        self.send_to_all("remove-cache", &[]).await;
+    }
+
+    /// Asks all nodes to drop unused metadata, and the nested repositories other than `existing`.
+    /// Nodes before 0.6.0 don't know this request.
+    pub(super) async fn clean_caches(&self, existing: &[String]) {
+        let body = serde_json::to_vec(existing).expect("plain data becomes JSON");
+        self.send_to_all("clean-cache", &body).await;
+    }
+
+    async fn send_to_all(&self, request: &str, body: &[u8]) {
         let (nodes, mut requests) = (self.live_nodes(), Vec::new());
         for node in &nodes {
-            requests.push(self.send(node, "remove-cache", Vec::new()));
+            requests.push(self.send(node, request, body.to_vec()));
         }
         futures::future::join_all(requests).await;
     }

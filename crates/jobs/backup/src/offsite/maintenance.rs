@@ -44,7 +44,9 @@ impl BackupCoordinator {
         let target = repository.target.to_string();
         let mut total = Pruned { forgotten, freed: 0, size: 0, target };
         let mut failure = None;
+        let mut existing = Vec::new();
         for repository in client.repositories().await? {
+            existing.extend(repository.nested_name().map(str::to_owned));
             let repository = repository.accept_damage(damage.ids());
             match prune_repository(repository, &inventory, occasion).await? {
                 Ok(pruned) => {
@@ -58,6 +60,7 @@ impl BackupCoordinator {
 
         let required = Vec::from_iter(inventory.snapshots().await?);
         client.require_snapshots(required).remove_empty_nested().await?;
+        self.clean_caches(&existing).await;
         failure.map_or(Ok(total), |error| Err(error.into()))
     }
 

@@ -9,6 +9,7 @@ mod slots;
 mod standstill;
 mod volumes;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use pontoon_cluster::rpc::{RpcError, json, lines, read_json};
 use pontoon_http::Body;
 use pontoon_image::ImageStore;
 use pontoon_model::backups::FailureKind;
-use pontoon_restic::{Client, Reason, Repository, Target};
+use pontoon_restic::{Client, Reason, Repository, Target, clean_cache};
 use pontoon_volumes::{LocalVolumes, ReportStep};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -75,6 +76,7 @@ impl LocalBackups {
             "paths" => {
                 self.writable_paths().await.map(|paths| json(&paths)).map_err(RpcError::from)
             }
+            "clean-cache" => self.clean_cache(request.into_body()).await,
             "remove-cache" => {
                 let data_dir = self.data_dir.clone();
                 let removed = tokio::task::spawn_blocking(move || staging::remove_cache(&data_dir));
@@ -83,6 +85,14 @@ impl LocalBackups {
             _ => Err(RpcError::not_found(format!("request {path:?} not found"))),
         };
         response.unwrap_or_else(RpcError::into_response)
+    }
+
+    /// The body has the names of the nested repositories that still exist.
+    async fn clean_cache(&self, body: Incoming) -> Result<Response<Body>, RpcError> {
+        let existing: BTreeSet<String> = read_json(body).await?;
+        let cache = staging::cache_in(&self.data_dir);
+        let cleaned = tokio::task::spawn_blocking(move || clean_cache(&cache, &existing));
+        Ok(json(&cleaned.await.is_ok()))
     }
 
     /// Runs a job until it ends, the manager disconnects or the daemon stops.
