@@ -22,9 +22,10 @@ use super::requests::{JobError, client};
 use super::vanished::{Listing, describe_missing};
 use crate::restore_cluster::is_rehearsal;
 
-/// A regular check reads one of so many parts of the data, and another one each week.
+/// A regular check reads one of so many parts of the data, and the next check another one.
 const CHECK_PARTS: u32 = 12;
-const WEEK_SECONDS: i64 = 7 * 86_400;
+/// The ConfigMap with the time at which each part was last read.
+const PARTS_NAME: &str = "pontoon-backup-checked";
 /// The ConfigMap with [`KnownDamage`], and the most snapshots that fit into it.
 const DAMAGE_NAME: &str = "pontoon-backup-damaged";
 const DAMAGED_MAX: usize = 8_000;
@@ -139,14 +140,16 @@ impl BackupCoordinator {
         occasion: &Occasion,
     ) -> Result<Findings, JobError> {
         let (before, now) = (self.read_times(SUSPECTS_NAME).await?, Timestamp::now());
-        let week = u32::try_from(now.as_second() / WEEK_SECONDS).unwrap_or(0);
+        let mut parts = self.read_times(PARTS_NAME).await?;
+        let part = next_part(&parts, now);
+        let mut is_outage = false;
         let is_follow_up = !occasion.is_awaited && self.has_found_damage() && !before.is_empty();
 
         let (mut findings, mut suspects) = (Findings::default(), before.clone());
         for repository in root.repositories().await? {
             let name = repository.nested_name().unwrap_or_default().to_owned();
             let is_whole = reads_all && (!is_follow_up || before.contains_key(&name));
-            let data = if is_whole { Subset::ALL } else { Subset { part: week, of: CHECK_PARTS } };
+            let data = if is_whole { Subset::ALL } else { Subset { part, of: CHECK_PARTS } };
             let result = findings.add(&repository, data, repairs).await;
             if result != Ok(true) {
                 suspects.entry(name).or_insert(now);
@@ -155,13 +158,17 @@ impl BackupCoordinator {
             }
 
             let Err(error) = result else { continue };
-            let is_outage = error.is_outage();
+            is_outage = error.is_outage();
             findings.failure.get_or_insert(error.into());
             if is_outage {
                 break;
             }
         }
 
+        if !is_outage {
+            parts.insert(part.to_string(), now);
+            self.write_times(PARTS_NAME, &parts).await?;
+        }
         if suspects != before {
             self.write_times(SUSPECTS_NAME, &suspects).await?;
         }
@@ -318,6 +325,12 @@ fn subjects(saved: &TaggedSnapshot, paths: &[String]) -> Vec<String> {
     }
 }
 
+/// The part that has gone unread the longest. A time in the future is from a wrong clock.
+fn next_part(read: &BTreeMap<String, Timestamp>, now: Timestamp) -> u32 {
+    let last_read = |part: &u32| read.get(&part.to_string()).copied().filter(|at| *at <= now);
+    (0..CHECK_PARTS).min_by_key(last_read).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use pontoon_restic::Snapshot;
@@ -342,6 +355,18 @@ mod tests {
 
     fn damaged(id: &str) -> DamagedSnapshot {
         DamagedSnapshot { id: id.to_owned(), paths: vec!["/volumes/shop/db-wal".to_owned()] }
+    }
+
+    #[test]
+    fn checks_read_every_part_in_turn_at_any_interval() {
+        let mut read = BTreeMap::from([("3".to_owned(), Timestamp::MAX)]);
+        let mut now = Timestamp::UNIX_EPOCH;
+        for check in 0..2 * CHECK_PARTS {
+            let part = next_part(&read, now);
+            assert_eq!(part, check % CHECK_PARTS);
+            read.insert(part.to_string(), now);
+            now += SignedDuration::from_hours(14 * 24);
+        }
     }
 
     #[test]
