@@ -6,6 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use pontoon_cluster::admins::AdminCertificates;
 use pontoon_store::{BoxedStream, Range, Read, Store, StoreConfig, StoreMember, Transport};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
@@ -22,6 +23,7 @@ scenario!(two_nodes: set_up => [
     a_leap_of_the_clock_is_named_and_deletes_nothing,
     a_leap_of_the_clock_locks_no_worker_out,
     a_worker_joins_again_long_after_the_expiry,
+    an_expiring_user_certificate_is_reported_until_it_is_replaced,
 ]);
 
 /// The store's connections to other managers, when a test opens the store itself: there are none.
@@ -202,6 +204,33 @@ fn a_worker_joins_again_long_after_the_expiry(Cluster { world, ca }: &Cluster) {
     switch_off(world);
 }
 
+fn an_expiring_user_certificate_is_reported_until_it_is_replaced(Cluster { world, .. }: &Cluster) {
+    let old = world.machine_dir("a").join("ci.yaml").display().to_string();
+    let add = ["user", "add", "ci", "--role", "view", "--file", old.as_str()];
+    world.start("a");
+    wait_until("ci is added", || world.pontoon("a", &add).ok.then_some(()));
+    world.kill("a");
+    with_store(world, "a", async |store| {
+        let key = "/pontoon/admin-certificates";
+        let found = store.range(Range::key(key), Read::Linearizable).await.unwrap();
+        let mut all: AdminCertificates = serde_json::from_slice(&found.kvs[0].value).unwrap();
+        for certificate in all.list.iter_mut().filter(|it| it.user.is_some()) {
+            certificate.issued = Some(certificate.issued.unwrap() - 350 * 86_400);
+            certificate.expires -= 350 * 86_400;
+        }
+        store.put(key, serde_json::to_vec(&all).unwrap()).await.unwrap();
+    });
+
+    world.start("a");
+    let warns = |part: &str| world.json_or_null("a", &["status"]).to_string().contains(part);
+    wait_until("the expiry is reported", || warns("pontoon user add ci").then_some(()));
+    wait_until("ci is renewed", || world.pontoon("a", &add[..3]).ok.then_some(()));
+    wait_until("the warning ends", || (!warns("user ci")).then_some(()));
+    world.pontoon("a", &["ps", "--kubeconfig", &old]).expect_ok();
+    wait_until("the old file is reported", || warns("old certificate of user ci").then_some(()));
+    world.kill("a");
+}
+
 /// Waits until a node has another certificate than this.
 fn wait_for_renewal(world: &World, machine: &str, old_certificate: &str) {
     wait_until(&format!("{machine}'s certificate is renewed"), || {
@@ -218,16 +247,22 @@ fn membership(world: &World, machine: &str) -> Value {
 
 /// The cluster's CA with its key, read from the store of a stopped manager.
 fn read_ca(world: &World, machine: &str) -> Value {
+    with_store(world, machine, async |store| {
+        let found = store.range(Range::key("/pontoon/cluster"), Read::Linearizable).await.unwrap();
+        serde_json::from_slice::<Value>(&found.kvs[0].value).unwrap()["authority"].take()
+    })
+}
+
+/// Opens the store of a stopped manager.
+fn with_store<T>(world: &World, machine: &str, work: impl AsyncFnOnce(&Store) -> T) -> T {
     let raft_id = membership(world, machine)["store"].as_u64().unwrap();
     let config = StoreConfig::new(world.data_dir(machine).join("store"), raft_id);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let store = Store::open(config, Arc::new(NoPeers)).await.unwrap();
-        let response =
-            store.range(Range::key("/pontoon/cluster"), Read::Linearizable).await.unwrap();
-        let cluster: Value = serde_json::from_slice(&response.kvs[0].value).unwrap();
+        let result = work(&store).await;
         store.shutdown().await;
-        cluster["authority"].clone()
+        result
     })
 }
 
