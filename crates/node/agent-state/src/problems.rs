@@ -80,6 +80,8 @@ pub enum ProblemKind {
     /// The same two for the other disks that hold volumes.
     VolumeDiskPressure,
     VolumeDiskUnwritable,
+    /// Most of the disk is taken by data that the garbage collector can't free.
+    DiskFilling,
 }
 
 impl ProblemKind {
@@ -93,6 +95,7 @@ impl ProblemKind {
                     | Self::Routes
                     | Self::NarrowPath
                     | Self::WorkerRelay
+                    | Self::DiskFilling
             )
             || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(

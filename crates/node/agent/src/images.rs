@@ -9,8 +9,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_container::Rootfs;
 use pontoon_image::{
-    Digest, Image, ImageError, ImageHealthcheck, ImageReference, ImageStore, Keychain, MAX_LAYERS,
-    Origin, builtin,
+    Digest, Image, ImageError, ImageHealthcheck, ImageNeeds, ImageReference, ImageStore, Keychain,
+    MAX_LAYERS, Origin, builtin,
 };
 use pontoon_model::docker::Healthcheck;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,17 @@ pub trait ImageSource: Send + Sync + 'static {
         fresh: bool,
         keychain: &'a Keychain,
     ) -> BoxFuture<'a, Result<Arc<Image>, ImageError>>;
+
+    /// Which images the cluster needs right now, or `None` if no manager can tell.
+    fn needs(&self) -> BoxFuture<'_, Option<ImageNeeds>> {
+        Box::pin(async { None })
+    }
+
+    /// Asks to delete this node's copy of an old build, or of a pulled image that the cluster
+    /// requires. Returns whether the node may do so.
+    fn release<'a>(&'a self, _image: &'a Image) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
 }
 
 /// An image in the node's store, with what a container needs of it.

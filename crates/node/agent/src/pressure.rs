@@ -4,18 +4,20 @@
 
 mod deleted_volumes;
 mod eviction;
+mod filling;
 mod images;
 mod limits;
+mod losses;
 mod signals;
 
 use std::time::{Duration, Instant};
 
+use pontoon_image::headroom;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::agent::Agent;
-use crate::node::facts::Facts;
 use images::ImageGc;
 use signals::{Conditions, Resource};
 
@@ -67,6 +69,7 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
         () = report => {}
         () = relieve(memory) => {}
         () = relieve(disk) => {}
+        () = serve_writers(&agent, &images) => {}
         () = keep_house(&agent, &images) => {}
         () = shutdown.cancelled() => {}
     }
@@ -74,17 +77,30 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
 
 /// Makes room on the disks, and evicts pods that exceed their limits. Never returns.
 async fn keep_house(agent: &Agent, images: &Mutex<ImageGc>) {
+    let mut warning = filling::FillingWarning::default();
     loop {
         collect_images(agent, images).await;
         limits::enforce(agent).await;
         deleted_volumes::relieve(agent).await;
+        warning.update(agent).await;
         tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
     }
 }
 
+/// Frees space for the builds, pulls and snapshots that wait for it. Never returns.
+async fn serve_writers(agent: &Agent, images: &Mutex<ImageGc>) {
+    let mut requests = headroom::space_requests();
+    while let Some(request) = requests.recv().await {
+        if let Err(error) = images.lock().await.make_room(agent, &request.goal).await {
+            warn!(%error, "cannot free disk space");
+        }
+    }
+    // A newer agent in this process has taken over.
+    std::future::pending().await
+}
+
 async fn collect_images(agent: &Agent, images: &Mutex<ImageGc>) {
-    let facts = Facts::read(&agent.config().data_dir);
-    if let Err(error) = images.lock().await.collect(agent, &facts).await {
+    if let Err(error) = images.lock().await.collect(agent).await {
         warn!(%error, "cannot remove unused images");
     }
 }

@@ -1,9 +1,15 @@
 //! What images leave free on their disk, which also has the cluster's store. With less than that
-//! the node has disk pressure.
+//! the node has disk pressure. A writer that is about to run out of space asks the node's garbage
+//! collector for more, and only fails if that doesn't help.
 
 use std::io::{self, Read};
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::mpsc;
 
 /// How many bytes may be written between two checks.
 const STEP_BYTES: u64 = 1 << 20;
@@ -12,12 +18,82 @@ const STEP_BYTES: u64 = 1 << 20;
 const MARGIN_BYTES: u64 = 16 << 20;
 const MARGIN_INODES: u64 = 2_048;
 
-/// See [`take_refusal`]. A process has one data directory.
-static HAS_REFUSED: AtomicBool = AtomicBool::new(false);
+/// How many writers can wait for the garbage collector, and for how long.
+const REQUESTS_MAX: usize = 256;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Whether [`check`] has failed since the last call, so that room should be made.
-pub fn take_refusal() -> bool {
-    HAS_REFUSED.swap(false, Ordering::Relaxed)
+/// A process has one data directory, and so one garbage collector.
+static COLLECTOR: Mutex<Option<mpsc::Sender<SpaceRequest>>> = Mutex::new(None);
+
+/// Why space is needed. This decides what the garbage collector may delete for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// Nothing is about to fail.
+    Routine,
+    /// A write fails unless the whole goal is met.
+    Write,
+    /// Pods or user data are next to go, so every byte helps.
+    Emergency,
+}
+
+/// How much should be free on the disk of a path.
+#[derive(Clone, Debug)]
+pub struct SpaceGoal {
+    pub path: PathBuf,
+    pub bytes: u64,
+    pub inodes: u64,
+    pub urgency: Urgency,
+}
+
+impl SpaceGoal {
+    /// The bytes that are still missing. Zero if the disk can't be measured.
+    #[must_use]
+    pub fn missing_bytes(&self) -> u64 {
+        let disk = rustix::fs::statvfs(&self.path).ok().filter(|disk| disk.f_blocks > 0);
+        disk.map_or(0, |disk| {
+            self.bytes.saturating_sub(disk.f_bavail.saturating_mul(disk.f_frsize))
+        })
+    }
+
+    #[must_use]
+    pub fn is_met(&self) -> bool {
+        let lacks_inodes = rustix::fs::statvfs(&self.path)
+            .is_ok_and(|disk| disk.f_files > 0 && disk.f_favail < self.inodes);
+        !lacks_inodes && self.missing_bytes() == 0
+    }
+
+    /// Has the garbage collector free what is missing, and returns whether the goal is met. Blocks
+    /// only if space is short, and is safe to call from an async task.
+    pub fn request(&self) -> bool {
+        if self.is_met() {
+            return true;
+        }
+        let (done, finished) = sync_channel(0);
+        let request = SpaceRequest { goal: self.clone(), _done: done };
+        let collector = COLLECTOR.lock().clone();
+        if collector.is_some_and(|collector| collector.try_send(request).is_ok()) {
+            let wait = || finished.recv_timeout(REQUEST_TIMEOUT).unwrap_or_default();
+            match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+                Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
+                _ => wait(),
+            }
+        }
+        self.is_met()
+    }
+}
+
+/// A writer that waits for space. It continues when this is dropped.
+pub struct SpaceRequest {
+    pub goal: SpaceGoal,
+    _done: SyncSender<()>,
+}
+
+/// Makes the caller the garbage collector of this process.
+#[must_use]
+pub fn space_requests() -> mpsc::Receiver<SpaceRequest> {
+    let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+    *COLLECTOR.lock() = Some(sender);
+    requests
 }
 
 /// The bytes that must stay free on a disk of this size.
@@ -32,23 +108,29 @@ pub fn inodes(disk_inodes: u64) -> u64 {
     disk_inodes / 20
 }
 
-/// Fails if the disk of `dir` has no room for this many more bytes.
+/// Makes sure that the disk of `dir` has space for this many more bytes, freeing it if necessary.
 ///
 /// # Errors
 /// `StorageFull`, with what must stay free.
 pub fn check(dir: &Path, more: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(dir)?;
-    let [size, free] = [disk.f_blocks, disk.f_bavail].map(|n| n.saturating_mul(disk.f_frsize));
-    let kept = if size > 0 && free < (bytes(size) + MARGIN_BYTES).saturating_add(more) {
-        format!("{} MiB", bytes(size) >> 20)
-    } else if disk.f_files > 0 && disk.f_favail < inodes(disk.f_files) + MARGIN_INODES {
-        format!("{} inodes", inodes(disk.f_files))
-    } else {
-        return Ok(());
+    let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+    let goal = SpaceGoal {
+        path: dir.to_owned(),
+        bytes: (bytes(size) + MARGIN_BYTES).saturating_add(more),
+        inodes: inodes(disk.f_files) + MARGIN_INODES,
+        urgency: Urgency::Write,
     };
-    HAS_REFUSED.store(true, Ordering::Relaxed);
-    let message =
-        format!("no space left: the disk must keep {kept} free; remove images or other files");
+    if goal.request() {
+        return Ok(());
+    }
+    let kept = match goal.missing_bytes() {
+        0 => format!("{} inodes", inodes(disk.f_files)),
+        _ => format!("{} MiB", bytes(size) >> 20),
+    };
+    let message = format!(
+        "no space left: the disk must keep {kept} free; run `pontoon node df` to see what uses it"
+    );
     Err(io::Error::new(io::ErrorKind::StorageFull, message))
 }
 

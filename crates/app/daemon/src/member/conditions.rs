@@ -173,6 +173,7 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         Kind::NamedVolumes => Ailment::VolumesNotRecorded,
         Kind::MemoryPressure => Ailment::MemoryPressure,
         Kind::DiskPressure => Ailment::DiskPressure,
+        Kind::DiskFilling => Ailment::DiskFilling,
         Kind::DiskUnwritable => Ailment::DiskUnwritable,
         Kind::VolumeDiskPressure => Ailment::VolumeDiskPressure,
         Kind::VolumeDiskUnwritable => Ailment::VolumeDiskUnwritable,

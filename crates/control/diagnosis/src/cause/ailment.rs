@@ -31,6 +31,7 @@ pub enum Ailment {
     PidPressure,
     VolumeDiskUnwritable,
     VolumeDiskPressure,
+    DiskFilling,
     VolumesNotRecorded,
     VolumesNotReleased,
     /// The node has copies of replicated volumes, and its next boot brings another DRBD.
@@ -143,7 +144,7 @@ impl Ailment {
             Self::MemoryPressure => (Agent, Warning, Topic::Memory),
             Self::PidPressure => (Agent, Warning, Topic::Processes),
             Self::VolumeDiskUnwritable => (Daemon, Failing, Topic::Space),
-            Self::VolumeDiskPressure => (Daemon, Warning, Topic::Space),
+            Self::VolumeDiskPressure | Self::DiskFilling => (Daemon, Warning, Topic::Space),
             Self::VolumesNotRecorded => (Daemon, Warning, Topic::Backup),
             Self::VolumesNotReleased => (Daemon, Warning, Topic::Volumes),
             Self::ReplicationAtRisk => (Daemon, Warning, Topic::Volumes),
@@ -201,6 +202,7 @@ impl Ailment {
             Self::PidPressure => "Low on processes",
             Self::VolumeDiskUnwritable => "Disk not writable",
             Self::VolumeDiskPressure => "Disk almost full",
+            Self::DiskFilling => "Disk filling up",
             Self::VolumesNotRecorded => "Volumes not backed up",
             Self::VolumesNotReleased => "Volume stuck",
             Self::ReplicationAtRisk => "Unsupported DRBD",
@@ -257,6 +259,7 @@ impl Ailment {
             Self::PidPressure => "The node is low on process IDs",
             Self::VolumeDiskUnwritable => "A disk with volumes is not writable",
             Self::VolumeDiskPressure => "A disk with volumes is almost full",
+            Self::DiskFilling => "The disk is filling up",
             Self::VolumesNotRecorded => "Some volumes have no snapshots or backups",
             Self::VolumesNotReleased => "A storage driver is not releasing a volume",
             Self::ReplicationAtRisk => {

@@ -45,7 +45,7 @@ pub(super) async fn keep(agent: &Agent) {
         tokio::select! {
             message = erasures.recv() => {
                 if let Ok(message) = message {
-                    agent.report_event(event(&agent.config().node_name, message));
+                    agent.report_event(event(&agent.config().node_name, "DeletedVolumeErased", message));
                 }
             }
             () = next_expiry(&mut expiry) => {
@@ -63,7 +63,7 @@ async fn next_expiry(interval: &mut tokio::time::Interval) {
     interval.reset();
 }
 
-fn event(node: &str, message: String) -> NodeEvent {
+pub(super) fn event(node: &str, reason: &'static str, message: String) -> NodeEvent {
     let regarding = ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Node".to_owned()),
@@ -71,6 +71,6 @@ fn event(node: &str, message: String) -> NodeEvent {
         uid: Some(node.to_owned()),
         ..ObjectReference::default()
     };
-    let (reason, at) = ("DeletedVolumeErased".into(), Timestamp::now());
+    let (reason, at) = (reason.into(), Timestamp::now());
     NodeEvent { regarding, warning: true, reason, message, cause: None, at }
 }

@@ -1,12 +1,19 @@
-//! Image garbage collection: removes unreferenced layers regularly, and the build cache and unused
-//! images when the disk is nearly full.
+//! The node's garbage collector. [`ImageGc::make_room`] frees space, cheapest loss first:
+//! unreferenced layers, the build and backup caches, then images in the order of [`Loss`].
 
 use std::collections::{BTreeMap, HashSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
-use pontoon_image::{CacheRecord, ImageError, ImageReference, headroom};
+use pontoon_image::headroom::{self, SpaceGoal, Urgency};
+use pontoon_image::{CacheRecord, Image, ImageError, ImageReference, Origin};
+use pontoon_model::stack::build_namespace;
 
+use super::deleted_volumes::event;
+use super::losses::{LocalNeeds, Loss, Provenance, loss};
 use crate::agent::Agent;
 use crate::node::facts::Facts;
 
@@ -17,6 +24,10 @@ const LOW_PERCENT: u64 = 80;
 const MIN_AGE: SignedDuration = SignedDuration::from_mins(2);
 /// Interval at which unreferenced layers are removed.
 const LAYER_GC_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
+/// The pause after a background collection has missed its goal. Each one queries a manager.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The build cache is pruned in this many parts, so that its newest entries can survive.
+const CACHE_PARTS: u64 = 4;
 
 /// The garbage collector of images. As in kubelet, a restart forgets when images were last used.
 #[derive(Default)]
@@ -25,16 +36,17 @@ pub(super) struct ImageGc {
     last_used: BTreeMap<ImageReference, Timestamp>,
     /// When unreferenced layers were last removed.
     layers_collected_at: Option<Timestamp>,
+    /// When a background collection last missed its goal.
+    missed: Option<(Instant, Urgency)>,
 }
 
 impl ImageGc {
     /// Records which images are in use, and removes layers and images that are due.
-    pub(super) async fn collect(&mut self, agent: &Agent, facts: &Facts) -> Result<(), ImageError> {
+    pub(super) async fn collect(&mut self, agent: &Agent) -> Result<(), ImageError> {
         // Nothing is removed before all pods are recovered.
         let Ok(in_use) = agent.layers_in_use() else { return Ok(()) };
         let now = Timestamp::now();
         let store = agent.images();
-        // Images that were loaded from archives cannot be pulled again, so they are kept.
         let images: Vec<_> = store.images().into_iter().filter(|i| i.can_be_pulled()).collect();
         self.record_usage(images.iter().map(|i| (&i.reference, i.layers.as_slice())), &in_use, now);
         if self
@@ -44,22 +56,57 @@ impl ImageGc {
             self.layers_collected_at = Some(now);
             store.collect_garbage(layers_to_keep(agent)).await?;
         }
-        // What did not fit has left nothing, so the disk may look empty enough.
-        let needs_all_room = headroom::take_refusal();
-        if disk_percent(facts) <= HIGH_PERCENT && !needs_all_room {
+
+        let Some(goal) = background_goal(image_dir(agent)) else {
+            self.missed = None;
+            return Ok(());
+        };
+        if self
+            .missed
+            .is_none_or(|(at, urgency)| urgency < goal.urgency || at.elapsed() >= RETRY_DELAY)
+        {
+            self.make_room(agent, &goal).await?;
+            self.missed = (!goal.is_met()).then(|| (Instant::now(), goal.urgency));
+        }
+        Ok(())
+    }
+
+    /// Deletes what the goal's urgency allows, and stops as soon as the goal is met.
+    pub(super) async fn make_room(
+        &self,
+        agent: &Agent,
+        goal: &SpaceGoal,
+    ) -> Result<(), ImageError> {
+        if goal.is_met() || !has_images(agent, &goal.path) {
             return Ok(());
         }
-        prune_build_cache(agent, if needs_all_room { SignedDuration::ZERO } else { MIN_AGE })
-            .await?;
-        for reference in self.unused(now) {
-            if !needs_all_room
-                && disk_percent(&Facts::read(&agent.config().data_dir)) <= LOW_PERCENT
-            {
+        agent.images().collect_garbage(layers_to_keep(agent)).await?;
+        prune_build_cache(agent, goal).await?;
+        if goal.urgency > Urgency::Routine && !goal.is_met() {
+            remove_backup_cache(agent).await;
+        }
+        if goal.is_met() {
+            return Ok(());
+        }
+
+        let mut victims = victims(agent).await;
+        let unused = self.unused(Timestamp::now());
+        victims.retain(|(loss, image)| {
+            loss.urgency() <= goal.urgency
+                && (matches!(loss, Loss::OldBuild(_) | Loss::OldPull(_))
+                    || unused.contains(&image.reference))
+        });
+        victims.sort_by_key(|(loss, image)| (*loss, self.last_used.get(&image.reference)));
+        let reclaimable = reclaimable(agent, &victims).await?;
+        if goal.urgency == Urgency::Write && reclaimable < goal.missing_bytes() {
+            // Don't give up rollbacks for a write that fails anyway.
+            victims.retain(|(loss, _)| loss.urgency() == Urgency::Routine);
+        }
+        for (loss, image) in victims {
+            if goal.is_met() {
                 break;
             }
-            let removed = store.remove(&reference, layers_to_keep(agent)).await?;
-            tracing::info!(%reference, layers = removed.layers, "removed an unused image");
-            self.last_used.remove(&reference);
+            remove(agent, loss, &image).await?;
         }
         Ok(())
     }
@@ -74,7 +121,7 @@ impl ImageGc {
     ) {
         let before = std::mem::take(&mut self.last_used);
         for (reference, layers) in images {
-            let is_used = !layers.is_empty() && layers.iter().all(|layer| in_use.contains(layer));
+            let is_used = is_used(layers, in_use);
             let last_used = before.get(reference).copied().filter(|_| !is_used).unwrap_or(now);
             self.last_used.insert(reference.clone(), last_used);
         }
@@ -94,18 +141,137 @@ impl ImageGc {
     }
 }
 
-/// Removes what builds have cached, and have not used for this long.
-async fn prune_build_cache(agent: &Agent, unused: SignedDuration) -> Result<(), ImageError> {
-    let cache = agent.images().build_cache();
-    let is_old = move |record: &CacheRecord| {
-        record.last_used.elapsed().is_ok_and(|age| age >= unused.unsigned_abs())
-    };
-    let pruning = tokio::task::spawn_blocking(move || cache.prune(&is_old, None));
-    let entries = pruning.await.map_err(|_| ImageError::Interrupted)??.len();
+impl Agent {
+    /// The bytes that the garbage collector could free on the disk of the data directory.
+    pub async fn reclaimable_bytes(&self) -> u64 {
+        if !has_images(self, &self.config().data_dir) {
+            return 0;
+        }
+        reclaimable(self, &victims(self).await).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot measure the unused images");
+            0
+        })
+    }
+}
 
-    if entries > 0 {
-        agent.images().collect_garbage(layers_to_keep(agent)).await?;
-        tracing::info!(entries, "removed the build cache to make room on the disk");
+fn image_dir(agent: &Agent) -> PathBuf {
+    agent.config().data_dir.join("images")
+}
+
+/// Whether the images are on the same disk as this path.
+fn has_images(agent: &Agent, path: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+    device(path) == device(&image_dir(agent))
+}
+
+fn is_used(layers: &[PathBuf], in_use: &HashSet<PathBuf>) -> bool {
+    !layers.is_empty() && layers.iter().all(|layer| in_use.contains(layer))
+}
+
+/// What to free although no writer has asked. An emergency starts where deleted volumes would be
+/// erased, a little before disk pressure.
+fn background_goal(path: PathBuf) -> Option<SpaceGoal> {
+    let facts = Facts::read(&path);
+    let emergency = SpaceGoal {
+        path,
+        bytes: headroom::bytes(facts.disk_bytes) * 5 / 4,
+        inodes: headroom::inodes(facts.inodes) * 5 / 4,
+        urgency: Urgency::Emergency,
+    };
+    if !emergency.is_met() {
+        return Some(emergency);
+    }
+    (disk_percent(&facts) > HIGH_PERCENT).then_some(SpaceGoal {
+        path: emergency.path,
+        bytes: facts.disk_bytes / 100 * (100 - LOW_PERCENT),
+        inodes: facts.inodes / 100 * (100 - LOW_PERCENT),
+        urgency: Urgency::Routine,
+    })
+}
+
+/// The images that this node could delete, each with its cost.
+async fn victims(agent: &Agent) -> Vec<(Loss, Arc<Image>)> {
+    let store = agent.images();
+    // Listed first, so that no image is newer than the manager's response.
+    let images = store.images();
+    let needs = agent.node_images().source.needs().await;
+    let needs = needs
+        .map(|needs| LocalNeeds::new(&needs, |name| Some(store.get_any_platform(name)?.digest)));
+    let Ok(in_use) = agent.layers_in_use() else { return Vec::new() };
+
+    let idle = images.into_iter().filter(|image| !is_used(&image.layers, &in_use));
+    idle.filter_map(|image| Some((loss(provenance(&image), &image.digest, needs.as_ref())?, image)))
+        .collect()
+}
+
+fn provenance(image: &Image) -> Provenance {
+    match build_namespace(&image.reference.to_string()) {
+        // While deletions are held, the cluster's history may be outdated.
+        Some(_) if image.origin == Origin::Shared && !pontoon_deletions::are_held() => {
+            Provenance::StackBuild
+        }
+        _ if image.can_be_pulled() => Provenance::Registry,
+        _ => Provenance::User,
+    }
+}
+
+/// The bytes in the build cache, and in the victims that a writer can count on.
+async fn reclaimable(agent: &Agent, victims: &[(Loss, Arc<Image>)]) -> Result<u64, ImageError> {
+    let Ok(in_use) = agent.layers_in_use() else { return Ok(0) };
+    let mut kept = agent.images().images();
+    kept.retain(|image| {
+        !victims.iter().any(|(loss, victim)| {
+            !matches!(loss, Loss::SpareCopy | Loss::Unknown) && victim.reference == image.reference
+        })
+    });
+    agent.images().reclaimable_bytes(kept, in_use).await
+}
+
+async fn remove(agent: &Agent, loss: Loss, image: &Image) -> Result<(), ImageError> {
+    let needs_release = matches!(loss, Loss::SpareCopy | Loss::OldBuild(_));
+    if needs_release && !agent.node_images().source.release(image).await {
+        return Ok(());
+    }
+    agent.images().remove_name(image).await?;
+    let layers = agent.images().collect_garbage(layers_to_keep(agent)).await?.layers;
+    tracing::info!(image = %image.reference, ?loss, layers, "removed an image to free disk space");
+    if matches!(loss, Loss::OldBuild(_)) {
+        let message = format!("Removed the old build {} to free disk space", image.reference);
+        let mut event = event(&agent.config().node_name, "OldBuildRemoved", message);
+        event.warning = false;
+        agent.report_event(event);
+    }
+    Ok(())
+}
+
+/// The next backup downloads its metadata again. This is safe even during a backup.
+async fn remove_backup_cache(agent: &Agent) {
+    let directory = agent.config().data_dir.join("backup-cache");
+    if has_images(agent, &directory) && tokio::fs::remove_dir_all(directory).await.is_ok() {
+        tracing::info!("removed the backup cache to free disk space");
+    }
+}
+
+/// Removes the least recently used entries of the build cache until the goal is met.
+async fn prune_build_cache(agent: &Agent, goal: &SpaceGoal) -> Result<(), ImageError> {
+    let is_urgent = goal.urgency > Urgency::Routine;
+    let may_go = move |record: &CacheRecord| {
+        is_urgent || record.last_used.elapsed().is_ok_and(|age| age >= MIN_AGE.unsigned_abs())
+    };
+    for parts in (1..=CACHE_PARTS).rev() {
+        if goal.is_met() {
+            break;
+        }
+        let cache = agent.images().build_cache();
+        let pruning = tokio::task::spawn_blocking(move || {
+            let bytes: u64 = cache.records()?.iter().map(|record| record.size).sum();
+            cache.prune(&may_go, Some(bytes - bytes / parts))
+        });
+        let entries = pruning.await.map_err(|_| ImageError::Interrupted)??.len();
+        if entries > 0 {
+            agent.images().collect_garbage(layers_to_keep(agent)).await?;
+            tracing::info!(entries, "pruned the build cache to free disk space");
+        }
     }
     Ok(())
 }

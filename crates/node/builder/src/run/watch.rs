@@ -22,15 +22,18 @@ pub(crate) struct DiskWatcher {
     free: u64,
     /// How much of that may go before the next one.
     slack: u64,
+    /// False once the node has failed to free spare space for this build.
+    asks_for_spare: bool,
 }
 
 impl DiskWatcher {
     pub(crate) fn new(disk: Arc<DiskAllowance>) -> Self {
-        Self { free: 0, slack: 0, disk, mounted: Vec::new() }
+        Self { free: 0, slack: 0, asks_for_spare: true, disk, mounted: Vec::new() }
     }
 
     /// Prepares for a command that can write to these directories.
     pub(super) fn add_mounts(&mut self, mounted: Vec<PathBuf>) -> BuildResult<()> {
+        self.free_spare_space();
         // What earlier commands have written is charged, except for that in mounts.
         if self.mounted.is_empty() {
             (self.free, self.slack) = (free_bytes(&self.disk)?, self.disk.left());
@@ -40,6 +43,18 @@ impl DiskWatcher {
         self.mounted.sort();
         self.mounted.dedup();
         Ok(())
+    }
+
+    /// A command keeps writing between checks and while the node frees space. So this asks well
+    /// before the command reaches the headroom.
+    fn free_spare_space(&mut self) {
+        let directory = self.disk.directory();
+        if self.asks_for_spare
+            && let Ok(disk) = rustix::fs::statvfs(directory)
+        {
+            let spare = headroom::bytes(disk.f_blocks.saturating_mul(disk.f_frsize)) / 2;
+            self.asks_for_spare = headroom::check(directory, spare).is_ok();
+        }
     }
 
     /// Returns only if the command must end.
@@ -55,6 +70,7 @@ impl DiskWatcher {
     /// `changes` is the upper directory of the command's container. All of a mounted cache counts
     /// once the build has written much.
     pub(super) async fn check(&mut self, changes: &Path) -> BuildResult<()> {
+        self.free_spare_space();
         headroom::check(self.disk.directory(), 0)?;
         let free = free_bytes(&self.disk)?;
         self.free = self.free.max(free);

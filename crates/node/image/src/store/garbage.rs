@@ -3,13 +3,15 @@
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::files::{ImageStoreFiles, Temporary};
 use super::names::ImageNames;
 use super::pins::Pins;
+use super::{CacheKind, ImageStore};
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
-use crate::image::Removed;
+use crate::image::{Image, Removed};
 use crate::manifest::{Index, MAX_MANIFEST, Manifest};
 
 /// Moves garbage to `tmp`, which is fast, since `names` are locked. Dropping the returned files
@@ -23,7 +25,7 @@ pub(crate) fn sweep(
     mut live: HashSet<Digest>,
     in_use: &dyn Fn(&Path) -> bool,
 ) -> Result<(Removed, Vec<Temporary>)> {
-    live.extend(named(files, names)?);
+    live.extend(named(files, names.all())?);
     let mut removed = Removed::default();
     let mut trash = Vec::new();
     for (digest, path) in entries_by_digest(&files.blobs())? {
@@ -44,11 +46,48 @@ pub(crate) fn sweep(
     Ok((removed, trash))
 }
 
+impl ImageStore {
+    /// The bytes that deleting the build cache and all images except `kept` would free. Layers in
+    /// `mounted` stay. The result errs on the low side, because it ignores partly used blocks.
+    pub async fn reclaimable_bytes(
+        &self,
+        kept: Vec<Arc<Image>>,
+        mounted: HashSet<PathBuf>,
+    ) -> Result<u64> {
+        let cache = self.build_cache();
+        self.blocking(move |store| {
+            let files = &store.files;
+            let live = named(files, kept.iter())?;
+            let is_garbage =
+                |digest: &Digest| !live.contains(digest) && !store.pins.is_pinned(digest);
+
+            let mut directories = cache.records()?;
+            directories.retain(|record| record.kind != CacheKind::Step && !record.is_in_use);
+            let mut bytes: u64 = directories.iter().map(|record| record.size).sum();
+            for (digest, path) in entries_by_digest(&files.blobs())? {
+                if is_garbage(&digest) {
+                    bytes += fs::metadata(path).map_or(0, |metadata| metadata.len());
+                }
+            }
+            for (chain, _) in entries_by_digest(&files.layers())? {
+                if is_garbage(&chain) && !mounted.contains(&files.layer_fs(&chain)) {
+                    bytes += files.layer_info(&chain).ok().flatten().map_or(0, |layer| layer.size);
+                }
+            }
+            Ok(bytes)
+        })
+        .await
+    }
+}
+
 /// The digests of everything that a name refers to: manifests, indexes and blobs, and the chain IDs
 /// of layers.
-fn named(files: &ImageStoreFiles, names: &ImageNames) -> Result<HashSet<Digest>> {
+fn named<'a>(
+    files: &ImageStoreFiles,
+    images: impl Iterator<Item = &'a Arc<Image>>,
+) -> Result<HashSet<Digest>> {
     let mut live = HashSet::new();
-    for image in names.all() {
+    for image in images {
         if live.insert(image.digest) {
             live.extend(unless_corrupt(blobs_of(files, &image.digest))?);
         }

@@ -1,0 +1,99 @@
+//! Warns when the disk fills with data that the garbage collector can't free, well before the node
+//! comes under disk pressure.
+
+use std::time::{Duration, Instant};
+
+use pontoon_agent_state::ProblemKind;
+use pontoon_units::format_size;
+
+use crate::agent::Agent;
+use crate::node::facts::Facts;
+
+/// A disk with this much space left is fine, whatever its size.
+const PLENTY_BYTES: u64 = 10 << 30;
+/// How long a measurement is valid while the free space hardly changes.
+const MEASUREMENT_LIFETIME: Duration = Duration::from_mins(10);
+/// How many checks in a row must find too little space. Builds take space only briefly.
+const CHECKS_BEFORE_WARNING: u32 = 2;
+
+#[derive(Default)]
+pub(super) struct FillingWarning {
+    low_checks: u32,
+    measured: Option<Measured>,
+}
+
+#[derive(Clone, Copy)]
+struct Measured {
+    at: Instant,
+    free_bytes: u64,
+    reclaimable_bytes: u64,
+}
+
+impl FillingWarning {
+    pub(super) async fn update(&mut self, agent: &Agent) {
+        let data_dir = &agent.config().data_dir;
+        let facts = Facts::read(data_dir);
+        let mut usable = facts.disk_available_bytes;
+        if usable < self.limit(facts.disk_bytes) {
+            usable += self.reclaimable_bytes(agent, &facts).await;
+        }
+        self.observe(usable, facts.disk_bytes);
+
+        // Names the limit rather than the amount, so that the node's status stays the same.
+        let problem = self.is_raised().then(|| {
+            format!(
+                "the disk of {} has less than {} left, even without caches and old images; run \
+                 `pontoon node df` to see what uses it",
+                data_dir.display(),
+                format_size(self.limit(facts.disk_bytes))
+            )
+        });
+        agent.set_problem(ProblemKind::DiskFilling, problem);
+    }
+
+    fn is_raised(&self) -> bool {
+        self.low_checks >= CHECKS_BEFORE_WARNING
+    }
+
+    /// Ending the warning takes a little more space, so that alerts don't flap.
+    fn limit(&self, disk_bytes: u64) -> u64 {
+        let limit = (disk_bytes / 4).min(PLENTY_BYTES);
+        if self.is_raised() { limit + limit / 10 } else { limit }
+    }
+
+    fn observe(&mut self, usable_bytes: u64, disk_bytes: u64) {
+        let is_low = usable_bytes < self.limit(disk_bytes);
+        self.low_checks = if is_low { self.low_checks.saturating_add(1) } else { 0 };
+    }
+
+    async fn reclaimable_bytes(&mut self, agent: &Agent, facts: &Facts) -> u64 {
+        let free_bytes = facts.disk_available_bytes;
+        // The check that raises the warning always measures again.
+        if let Some(measured) = self.measured
+            && self.low_checks != CHECKS_BEFORE_WARNING - 1
+            && measured.at.elapsed() < MEASUREMENT_LIFETIME
+            && measured.free_bytes.abs_diff(free_bytes) < self.limit(facts.disk_bytes) / 20
+        {
+            return measured.reclaimable_bytes;
+        }
+        let reclaimable_bytes = agent.reclaimable_bytes().await;
+        self.measured = Some(Measured { at: Instant::now(), free_bytes, reclaimable_bytes });
+        reclaimable_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_ignores_spikes_and_does_not_flap() {
+        let mut warning = FillingWarning::default();
+        let raised = [10, 25, 24, 24, 26, 28].map(|usable| {
+            warning.observe(usable, 100);
+            warning.is_raised()
+        });
+        assert_eq!(raised, [false, false, false, true, true, false]);
+        assert_eq!(warning.limit(1 << 40), PLENTY_BYTES);
+    }
+}
