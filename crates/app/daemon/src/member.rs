@@ -214,7 +214,7 @@ impl ClusterMember {
         };
         context.manager = manager.as_ref().map(|manager| manager.context(&membership.node, stop));
         let peers = Peers::new(&membership.node, &tls, gossip.members(), nodes);
-        let images = images.with_peers(peers);
+        let images = images.with_peers(peers, stacks::image_retention(manager.as_ref(), &client));
         let own = manager.as_ref().map(|manager| (&manager.report_handler, &manager.quorum));
         let annotations = dialects::annotations(config);
         let reports = reports::create(config, annotations, &membership.node, &client, own);

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
-use pontoon_distribution::records::ImageRecords;
-use pontoon_docker_types::spec;
+use pontoon_distribution::records::{ImageRecords, SharedImage};
 use pontoon_model::names::FINALIZER_ORPHAN;
 use pontoon_model::resource::{Resource, STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::selector::ParsedLabelSelector;
@@ -25,10 +24,9 @@ use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::account::Account;
-use crate::needs::workloads_of;
 use crate::reader::StackReader;
 use crate::sleep::{self, SleepState};
-use crate::strays::remove_build;
+use crate::strays::{remove_build, unneeded};
 use crate::takeover::{self, Handoff};
 use crate::{StackHost, deployment, follow, history, previews, rollout, uploads};
 
@@ -238,15 +236,18 @@ impl Keeper {
 
     /// Deletes old deployments with their builds, and builds that have never been deployed.
     async fn prune(&self, stack: &Stack, history: &[StackDeployment]) -> Result<(), Status> {
-        let mut used = self.running_images();
         let (kept, expired) = history::partition(history, jiff::Timestamp::now());
         let versions = kept.iter().map(|one| &one.spec.version).chain([&stack.spec.version]);
-        used.extend(
-            versions.flat_map(|version| version.builds.values()).map(|built| built.image.clone()),
+        let own = BTreeSet::from_iter(
+            versions.flat_map(|version| version.builds.values()).map(|built| &built.image),
         );
+        // Usually no build is left, which saves reading what the rest of the cluster needs.
+        let mut builds = self.builds().await?;
+        builds.retain(|build| !own.contains(&build.reference.to_string()));
+        let unneeded = unneeded(&self.host, builds).await?;
 
         let earlier = std::mem::take(&mut *self.unused.lock());
-        for name in self.images().await?.into_iter().filter(|name| !used.contains(name)) {
+        for name in unneeded {
             let since = earlier.get(&name).copied().unwrap_or_else(Instant::now);
             let has_it = |one: &&StackDeployment| {
                 one.spec.version.builds.values().any(|built| built.image == name)
@@ -264,23 +265,12 @@ impl Keeper {
         Ok(())
     }
 
-    /// The images of all services with the stack's label, also of those whose profiles are off.
-    fn running_images(&self) -> BTreeSet<String> {
-        let cache = self.host.view.read();
-        let pods = workloads_of(&self.name, &cache)
-            .filter_map(|workload| spec::pod_template(workload)?.spec.as_ref());
-        pods.flat_map(|pod| &pod.containers)
-            .filter_map(|container| container.image.clone())
-            .collect()
-    }
-
-    /// The names of all builds for this stack.
-    async fn images(&self) -> Result<Vec<String>, Status> {
+    /// All builds for this stack.
+    async fn builds(&self) -> Result<Vec<SharedImage>, Status> {
         let records = ImageRecords(self.host.objects.store().clone());
         let prefix = build_prefix(&self.name.namespace, &self.name.name);
         let builds = records.with_prefix(&prefix, Read::Local).await;
-        let builds = builds.map_err(|error| Status::internal(error.message))?;
-        Ok(builds.iter().map(|build| build.reference.to_string()).collect())
+        builds.map_err(|error| Status::internal(error.message))
     }
 
     /// Removes the services and builds of a deleted stack, and lets it go. Volumes stay, unless it
@@ -306,7 +296,7 @@ impl Keeper {
         }
         if !has(FINALIZER_ORPHAN) {
             previews::remove(self, &stack).await?;
-            for name in self.images().await? {
+            for name in unneeded(&self.host, self.builds().await?).await? {
                 remove_build(&self.host, &name).await;
             }
         }

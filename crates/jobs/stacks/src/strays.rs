@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_distribution::changes;
-use pontoon_distribution::records::ImageRecords;
-use pontoon_docker_types::spec;
+use pontoon_distribution::records::{ImageRecords, SharedImage};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{build_namespace, build_prefix};
+use pontoon_model::status::Status;
 use pontoon_store::Read;
 
 use crate::StackHost;
 use crate::keeper::BUILD_LIFETIME;
+use crate::retention::read_image_needs;
 
 /// Removes a build that has been stray at two looks in a row.
 pub(crate) async fn sweep(host: &StackHost) -> Infallible {
@@ -23,7 +23,7 @@ pub(crate) async fn sweep(host: &StackHost) -> Infallible {
         tokio::time::sleep(BUILD_LIFETIME).await;
         let records = ImageRecords(host.objects.store().clone());
         let all = records.with_prefix("", Read::Local).await.unwrap_or_default();
-        let names = all.iter().map(|image| image.reference.to_string()).collect();
+        let names = unneeded(host, all).await.unwrap_or_default();
         let found = strays(names, &host.view.read());
 
         for name in found.intersection(&suspects) {
@@ -33,14 +33,27 @@ pub(crate) async fn sweep(host: &StackHost) -> Infallible {
     }
 }
 
+/// The names of those builds that nothing in the cluster needs.
+pub(crate) async fn unneeded(
+    host: &StackHost,
+    mut builds: Vec<SharedImage>,
+) -> Result<BTreeSet<String>, Status> {
+    if !builds.is_empty() {
+        let needs = read_image_needs(&host.objects, &host.view).await?;
+        builds.retain(|build| !needs.includes(&build.reference, &build.digest));
+    }
+    Ok(builds.iter().map(|build| build.reference.to_string()).collect())
+}
+
 pub(crate) async fn remove_build(host: &StackHost, name: &str) {
     let Ok(reference) = name.parse() else { return };
+    tracing::info!(image = name, "removing a build that nothing needs");
     if let Err(error) = changes::remove(&*host.images, &reference).await {
         tracing::debug!(%error, "cannot remove the build {name}");
     }
 }
 
-/// Those of these images that are builds without a stack, and that nothing runs.
+/// Those of these images that are builds without a stack.
 fn strays(mut images: BTreeSet<String>, cache: &Cache) -> BTreeSet<String> {
     let stacks =
         cache.entries(STACKS, None).map(|(key, _)| build_prefix(key.namespace(), &key.name));
@@ -48,18 +61,6 @@ fn strays(mut images: BTreeSet<String>, cache: &Cache) -> BTreeSet<String> {
     images.retain(|image| {
         build_namespace(image).is_some() && !prefixes.iter().any(|prefix| image.starts_with(prefix))
     });
-    if images.is_empty() {
-        return images;
-    }
-
-    let workloads = pontoon_services::workloads(cache);
-    let templates = workloads.filter_map(|workload| spec::pod_template(workload)?.spec.as_ref());
-    let pods = templates.chain(cache.list::<Pod>(None).filter_map(|pod| pod.spec.as_ref()));
-    let containers =
-        pods.flat_map(|pod| pod.init_containers.iter().flatten().chain(&pod.containers));
-    for image in containers.filter_map(|container| container.image.as_ref()) {
-        images.remove(image);
-    }
     images
 }
 
@@ -69,10 +70,10 @@ mod tests {
     use crate::needs::tests::{cache_with, desired};
 
     #[test]
-    fn a_build_with_a_stack_or_a_user_stays() {
-        let (used, stray) = ("stack.local/gone/web:1", "team.stack.local/shop/web:1");
-        let shop = desired("default", "shop", &format!("services: {{web: {{image: '{used}'}}}}"));
-        let images = ["docker.io/library/web:1", "stack.local/shop/web:1", used, stray];
+    fn only_a_build_without_a_stack_is_stray() {
+        let stray = "team.stack.local/shop/web:1";
+        let shop = desired("default", "shop", "services: {web: {image: web}}");
+        let images = ["docker.io/library/web:1", "stack.local/shop/web:1", stray];
 
         let found = strays(images.map(str::to_owned).into(), &cache_with(&[&shop]));
         assert_eq!(Vec::from_iter(found), [stray]);

@@ -7,6 +7,7 @@ pub mod disk_cache;
 mod peers;
 pub mod pushed;
 pub mod records;
+pub mod retention;
 pub mod shared;
 
 use std::path::Path;
@@ -21,14 +22,15 @@ use pontoon_agent::ImageSource;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::{Body, UrlQuery, full};
 use pontoon_image::{
-    BlobSource, Digest, Image, ImageError, ImageReference, ImageStore, Keychain, Origin, Progress,
-    RegistryConfig, builtin,
+    BlobSource, Digest, Image, ImageError, ImageNeeds, ImageReference, ImageStore, Keychain,
+    Origin, Progress, RegistryConfig, builtin,
 };
 use tokio::sync::RwLock;
 use tokio_util::io::ReaderStream;
 
 pub use self::peers::Peers;
 use self::peers::{INDEX_TYPE, KnownManifest};
+use self::retention::ImageRetention;
 
 /// This binary, from which the built-in image is made.
 pub const OWN_BINARY: &str = "/proc/self/exe";
@@ -42,6 +44,7 @@ pub struct Images {
     pub registries: Arc<RegistryConfig>,
     /// The other nodes, while this node is in a cluster.
     pub peers: Option<Peers>,
+    retention: Option<Arc<ImageRetention>>,
     /// Read-locked while an image is being loaded and is not in the cluster's list yet. The
     /// reconciliation, which would take such an image for one that was removed from the list, needs
     /// the write lock.
@@ -52,13 +55,19 @@ impl Images {
     /// The images of a node without a cluster.
     #[must_use]
     pub fn new(store: ImageStore, registries: RegistryConfig) -> Self {
-        Self { store, registries: Arc::new(registries), peers: None, loading: Arc::default() }
+        Self {
+            store,
+            registries: Arc::new(registries),
+            peers: None,
+            retention: None,
+            loading: Arc::default(),
+        }
     }
 
     /// The same images on a node that has these peers.
     #[must_use]
-    pub fn with_peers(&self, peers: Peers) -> Self {
-        Self { peers: Some(peers), ..self.clone() }
+    pub fn with_peers(&self, peers: Peers, retention: ImageRetention) -> Self {
+        Self { peers: Some(peers), retention: Some(Arc::new(retention)), ..self.clone() }
     }
 
     /// Pulls an image from its registry with these credentials.
@@ -193,6 +202,14 @@ impl Images {
 }
 
 impl ImageSource for Images {
+    fn needs(&self) -> BoxFuture<'_, Option<ImageNeeds>> {
+        Box::pin(self.read_needs())
+    }
+
+    fn release<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, bool> {
+        Box::pin(self.release_copy(image))
+    }
+
     fn loaded_digest(&self, reference: &ImageReference) -> Option<Digest> {
         // A reference with a digest needs no lookup.
         reference

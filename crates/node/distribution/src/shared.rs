@@ -118,6 +118,7 @@ pub async fn run(images: Images, cluster: String, source: ListSource, image_dir:
         loop {
             let received = shared.borrow_and_update().clone();
             if received != saved {
+                images.review_dropped().await;
                 if let Some(shared) = &received {
                     keep_newer_images(&images.store, shared, last_revision).await;
                     last_revision = shared.revision;
@@ -260,6 +261,7 @@ impl Images {
             let has_image =
                 self.store.get_any_platform(name).is_some_and(|held| held.is(&image.digest));
             if !has_image
+                && !self.has_dropped(name).await
                 && replica_nodes(&image.digest, others().chain([this_node])).contains(&this_node.0)
                 && let Err(error) = self.copy(name, image).await
             {

@@ -7,7 +7,7 @@ use pontoon_model::stack_plan::{
     ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan, refusal,
 };
 use pontoon_model::status::Status;
-use pontoon_stacks::{Planner, complete_rollback, obstacles};
+use pontoon_stacks::{Planner, check_rollback_builds, complete_rollback, obstacles};
 use serde_json::json;
 
 use super::StackGuard;
@@ -81,6 +81,7 @@ impl StackGuard {
         if !self.reader.view.is_synced() {
             return Err(Status::service_unavailable("this manager is starting; try again"));
         }
+        check_rollback_builds(&self.objects, new, history).await?;
 
         let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
         let planner = Planner { objects: &self.objects, reader: &self.reader, stack: new, history };

@@ -26,6 +26,7 @@ use pontoon_cluster::{address, expired_certificate, listen};
 use pontoon_config::Ports;
 use pontoon_dialect::{Dialects, Requester};
 use pontoon_distribution::records::ImageRecords;
+use pontoon_distribution::retention::NEEDS_PATH;
 use pontoon_distribution::shared;
 use pontoon_http::{Body, in_own_task};
 use pontoon_join::doctor::probe;
@@ -163,6 +164,7 @@ impl ManagerService {
             (&Method::POST, usage::REPORT_PATH) => self.receive_usage(&node, body).await,
             (&Method::POST, scrapers::REVIEW_PATH) => self.review_scraper(&node, body).await,
             (&Method::GET, SURVEY_PATH) => Ok(json(&self.paths.survey().await)),
+            (&Method::POST, NEEDS_PATH) => self.image_needs().await,
             (&Method::GET, shared::PATH) => {
                 self.leader_contact.check()?;
                 let list = shared::stream_list(ImageRecords(self.store.clone()));
@@ -245,6 +247,12 @@ impl ManagerService {
         self.leader_contact.check()?;
         let records = RewindRecords::new(&self.reports.objects);
         Ok(json(&Box::pin(records.handle(node, read_json(body).await?)).await?))
+    }
+
+    /// A worker that is short of disk space asks which images it must keep.
+    async fn image_needs(&self) -> Result<Response<Body>, RpcError> {
+        self.leader_contact.check()?;
+        Ok(json(&super::stacks::image_needs(&self.reports.objects, &self.reports.view).await?))
     }
 
     /// A node reports what it uses.

@@ -3,15 +3,23 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use http::Method;
 use pontoon_api_docker::DockerServer;
 use pontoon_apiserver::Objects;
 use pontoon_audit::{AuditedClient, FinishedRequest};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_config::DaemonConfig;
 use pontoon_deploy::StackGuard;
+use pontoon_distribution::records::ImageRecords;
+use pontoon_distribution::retention::{ImageRetention, NEEDS_PATH, NeedsSource};
+use pontoon_image::ImageNeeds;
 use pontoon_manager::view::View;
 use pontoon_services::ClusterAccess;
 use pontoon_services::tasks::Task;
 use pontoon_stacks::{HostServices, ImageNames, StackReader, StackWrite};
+
+use super::manager::Manager;
 
 /// The name of stacks among the APIs of the audit log.
 const AUDITED_API: &str = "stacks";
@@ -32,6 +40,28 @@ pub(super) fn guard(
 ) -> (Objects, Arc<StackGuard>) {
     let guard = StackGuard::new(objects.clone(), reader(config, view));
     (objects.with_plugin(guard.clone()), guard)
+}
+
+/// Connects the node's garbage collector to its own store, or to a manager.
+pub(super) fn image_retention(manager: Option<&Manager>, client: &ManagerClient) -> ImageRetention {
+    let own = manager.map(|manager| (manager.objects.clone(), manager.view.clone()));
+    let client = client.clone();
+    let source: NeedsSource = Box::new(move || {
+        let own = own.clone();
+        let client = client.clone();
+        Box::pin(async move {
+            match own {
+                Some((objects, view)) => image_needs(&objects, &view).await,
+                None => client.call(Method::POST, NEEDS_PATH, &()).await,
+            }
+        })
+    });
+    ImageRetention::new(source, manager.map(|manager| ImageRecords(manager.store.clone())))
+}
+
+pub(super) async fn image_needs(objects: &Objects, view: &View) -> Result<ImageNeeds, RpcError> {
+    let needs = pontoon_stacks::read_image_needs(objects, view).await;
+    needs.map_err(|status| RpcError::unavailable(status.message))
 }
 
 pub(super) struct StackServices {

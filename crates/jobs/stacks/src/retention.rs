@@ -1,0 +1,238 @@
+//! Which images the cluster still needs. [`image_needs`] is the one rule behind every automatic
+//! deletion: a stack's pruning, the sweep for stray builds, and each node's garbage collector.
+//! Images that a user loaded or pushed need no entry, because no collector considers them.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{Pod, PodSpec, ReplicationController};
+use pontoon_apiserver::{ListOptions, Objects};
+use pontoon_cache::{Cache, Cached, CachedObject};
+use pontoon_distribution::records::ImageRecords;
+use pontoon_image::ImageNeeds;
+use pontoon_manager::view::View;
+use pontoon_model::names::{FINALIZER_ORPHAN, LABEL_DOCKER_STACK};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::{
+    DeploymentPhase, Stack, StackDeployment, StackName, StackVersion, build_namespace,
+};
+use pontoon_model::stack_rollback::rollback_target;
+use pontoon_model::status::Status;
+use pontoon_store::Read;
+
+use crate::history;
+use crate::volumes::retention::needed_deployments;
+
+/// How many good versions of each stack keep their images on a full disk.
+const GOOD_VERSIONS: usize = 2;
+/// The longest chain of owners to follow. Owner references can form a cycle.
+const OWNERS_MAX: usize = 8;
+
+/// A stack with its deployments, oldest first.
+type StackHistory = (Stack, Vec<StackDeployment>);
+
+/// What an old version is still good for, least valuable first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Worth {
+    Failed,
+    Rollback,
+    /// It ran before or after a migration whose snapshot can still be restored.
+    DataRollback,
+}
+
+/// Reads the current needs. Stacks come from the store, so a rollback counts once it is accepted.
+///
+/// # Errors
+/// When this manager has no quorum, or is still starting.
+pub async fn read_image_needs(objects: &Objects, view: &View) -> Result<ImageNeeds, Status> {
+    if !view.is_synced() {
+        return Err(Status::service_unavailable("this manager is starting; try again"));
+    }
+    let options = ListOptions::default();
+    let stacks: Vec<Stack> = objects.list_as(None, &options).await?;
+    let mut deployments: Vec<StackDeployment> = objects.list_as(None, &options).await?;
+    deployments.sort_by_key(|deployment| deployment.spec.number);
+
+    let mut by_owner: BTreeMap<Option<String>, Vec<StackDeployment>> = BTreeMap::new();
+    for deployment in deployments {
+        let owner = deployment.metadata.owner_references.iter().flatten().next();
+        by_owner.entry(owner.map(|owner| owner.uid.clone())).or_default().push(deployment);
+    }
+    let stacks = Vec::from_iter(stacks.into_iter().map(|stack| {
+        let history = by_owner.remove(&stack.metadata.uid).unwrap_or_default();
+        (stack, history)
+    }));
+    Ok(image_needs(&view.read(), &stacks, Timestamp::now()))
+}
+
+/// The images that the workloads in `cache` and these stacks need. Pure.
+fn image_needs(cache: &Cache, stacks: &[StackHistory], now: Timestamp) -> ImageNeeds {
+    let removed = stacks.iter().map(|(stack, _)| stack).filter(|stack| is_being_removed(stack));
+    let mut required = Workloads { cache, removed: removed.map(StackName::of).collect() }.images();
+    let mut ranks = BTreeMap::new();
+
+    for (stack, history) in stacks.iter().filter(|(stack, _)| !is_being_removed(stack)) {
+        let (kept, _) = history::partition(history, now);
+        required.extend(builds(&stack.spec.version));
+        required.extend(last_good_images(&kept));
+        let unfinished = history.iter().filter(|one| !one.status.phase.is_final());
+        let active = unfinished
+            .chain(history::current(history))
+            .chain(history::origin(stack.spec.rollback_to, &stack.spec.version, history))
+            .chain(rollback_target(history, false));
+        required.extend(active.flat_map(images));
+
+        let for_snapshots = needed_deployments(history, now);
+        for deployment in kept {
+            let age = (deployment.status.finished_at, deployment.spec.number);
+            let rank = (worth(deployment, &for_snapshots), age);
+            for image in images(deployment) {
+                let highest = ranks.entry(image).or_insert(rank);
+                *highest = rank.max(*highest);
+            }
+        }
+    }
+
+    let mut retained =
+        Vec::from_iter(ranks.into_iter().filter(|(image, _)| !required.contains(image)));
+    retained.sort_by_key(|(_, rank)| *rank);
+    ImageNeeds {
+        required: required.iter().filter_map(|image| image.parse().ok()).collect(),
+        retained: retained.iter().filter_map(|(image, _)| image.parse().ok()).collect(),
+    }
+}
+
+fn is_being_removed(stack: &Stack) -> bool {
+    let keeps_services =
+        stack.metadata.finalizers.iter().flatten().any(|name| name == FINALIZER_ORPHAN);
+    stack.metadata.deletion_timestamp.is_some() && !keeps_services
+}
+
+fn builds(version: &StackVersion) -> impl Iterator<Item = &str> {
+    version.builds.values().map(|built| built.image.as_str())
+}
+
+fn images(deployment: &StackDeployment) -> BTreeSet<&str> {
+    let pinned = deployment.status.images.values().map(String::as_str);
+    pinned.chain(builds(&deployment.spec.version)).collect()
+}
+
+/// Deployments with the same images count as one version, so changing a variable displaces none.
+fn last_good_images<'h>(history: &[&'h StackDeployment]) -> Vec<&'h str> {
+    let good = history.iter().copied().rev().filter(|one| {
+        one.status.phase == DeploymentPhase::Succeeded
+            && !one.spec.version.stopped
+            && !one.is_adjustment()
+    });
+    let mut versions = Vec::from_iter(good.map(images));
+    versions.dedup();
+    versions.into_iter().take(GOOD_VERSIONS).flatten().collect()
+}
+
+fn worth(deployment: &StackDeployment, for_snapshots: &BTreeSet<u32>) -> Worth {
+    match deployment.status.phase {
+        DeploymentPhase::Succeeded if for_snapshots.contains(&deployment.spec.number) => {
+            Worth::DataRollback
+        }
+        DeploymentPhase::Succeeded => Worth::Rollback,
+        _ => Worth::Failed,
+    }
+}
+
+/// The pods and pod templates of all APIs.
+struct Workloads<'c> {
+    cache: &'c Cache,
+    /// The stacks that are being removed together with their services.
+    removed: Vec<StackName>,
+}
+
+impl<'c> Workloads<'c> {
+    fn images(&self) -> BTreeSet<&'c str> {
+        let specs = [
+            self.specs::<Pod>(|pod| pod.spec.as_ref().filter(|_| !pod.is_finished())),
+            self.specs::<Deployment>(|it| it.spec.template.spec.as_ref()),
+            self.specs::<StatefulSet>(|it| it.spec.template.spec.as_ref()),
+            self.specs::<DaemonSet>(|it| it.spec.template.spec.as_ref()),
+            self.specs::<Job>(|it| it.spec.as_ref()?.template.spec.as_ref()),
+            self.specs::<CronJob>(|it| it.spec.job_template.spec.as_ref()?.template.spec.as_ref()),
+            self.specs::<ReplicaSet>(|it| it.spec.template.as_ref()?.spec.as_ref()),
+            self.specs::<ReplicationController>(|it| {
+                it.spec.as_ref()?.template.as_ref()?.spec.as_ref()
+            }),
+        ];
+        let pods = specs.into_iter().flatten();
+        let containers =
+            pods.flat_map(|pod| pod.init_containers.iter().flatten().chain(&pod.containers));
+        containers.filter_map(|container| container.image.as_deref()).collect()
+    }
+
+    fn specs<K: Cached + 'c>(&self, spec: fn(&K) -> Option<&PodSpec>) -> Vec<&'c PodSpec> {
+        let entries = self.cache.entries(K::RESOURCE, None).map(|(_, entry)| entry);
+        let live = entries.filter(|entry| !is_revision(entry) && !self.is_going_away(entry));
+        live.filter_map(|entry| spec(entry.get::<K>()?)).collect()
+    }
+
+    /// Whether the object is being deleted, by itself or with an owner or its stack.
+    fn is_going_away(&self, entry: &CachedObject) -> bool {
+        let mut entry = entry;
+        for _ in 0..OWNERS_MAX {
+            let meta = entry.meta();
+            let label = meta.namespace.as_deref().zip(meta.labels.get(LABEL_DOCKER_STACK));
+            let stack = label.and_then(|(namespace, label)| StackName::of_label(namespace, label));
+            if meta.is_terminating() || stack.is_some_and(|stack| self.removed.contains(&stack)) {
+                return true;
+            }
+            let Some(uid) = entry.controller() else { break };
+            let Some((_, owner)) = self.cache.by_uid(uid) else { return true };
+            entry = owner;
+        }
+        false
+    }
+}
+
+/// Deployments and CronJobs keep old ReplicaSets and Jobs as history. Only their pods count.
+fn is_revision(entry: &CachedObject) -> bool {
+    entry
+        .meta()
+        .controller()
+        .is_some_and(|owner| owner.kind == "Deployment" || owner.kind == "CronJob")
+}
+
+/// Refuses a rollback to a version whose build no longer exists.
+///
+/// # Errors
+/// That refusal, or when the store cannot be read.
+pub async fn check_rollback_builds(
+    objects: &Objects,
+    stack: &Stack,
+    history: &[StackDeployment],
+) -> Result<(), Status> {
+    let version = &stack.spec.version;
+    let Some(target) = history::origin(stack.spec.rollback_to, version, history) else {
+        return Ok(());
+    };
+    // Stopping and scaling refer to the current deployment, and must always be possible.
+    let current = history::current(history).map(images).unwrap_or_default();
+    let records = ImageRecords(objects.store().clone());
+
+    for (service, built) in &version.builds {
+        if build_namespace(&built.image).is_none() || current.contains(built.image.as_str()) {
+            continue;
+        }
+        let found = records.with_prefix(&built.image, Read::Linearizable).await;
+        if found.map_err(|error| Status::service_unavailable(error.message))?.is_empty() {
+            return Err(Status::unprocessable(format!(
+                "cannot roll back to deployment {}: its build of service {service} no longer \
+                 exists. Old builds are removed when disk space runs low. Roll back to a newer \
+                 deployment, or deploy that version's source code again",
+                target.spec.number
+            )));
+        }
+    }
+    Ok(())
+}
