@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use pontoon_container::quota;
 use pontoon_files::{remove_tree, spare};
+use pontoon_image::headroom::{SpaceGoal, Urgency};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::replicated::{DATA_DIRECTORY, MOUNT_POINT, copy_directory, data_path};
@@ -40,7 +41,7 @@ const FREE_BYTES_KEPT: u64 = 4 << 30;
 /// The directories in the data directory of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct TreeDirectories {
-    data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// The mounted copy of a replicated volume, if incoming trees go there.
     replica: Option<PathBuf>,
 }
@@ -163,8 +164,20 @@ impl TreeDirectories {
 
     /// The free bytes that copies may use.
     pub(crate) fn free_bytes(&self) -> io::Result<u64> {
+        self.free_bytes_after(0)
+    }
+
+    /// What [`Self::free_bytes`] would be after freeing this many bytes.
+    pub(crate) fn free_bytes_after(&self, freed: u64) -> io::Result<u64> {
         let disk = statvfs(&self.data_dir)?;
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserve(&disk)))
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(freed);
+        Ok(free.saturating_sub(reserve(&disk)))
+    }
+
+    /// The goal at which [`Self::free_bytes`] exceeds `needed`.
+    pub(crate) fn space_goal(&self, needed: u64, urgency: Urgency) -> io::Result<SpaceGoal> {
+        let bytes = needed.saturating_add(reserve(&statvfs(&self.data_dir)?) + 1);
+        Ok(SpaceGoal { path: self.data_dir.clone(), bytes, inodes: 0, urgency })
     }
 
     pub(crate) fn named(&self) -> NamedVolumes {
@@ -179,10 +192,20 @@ impl TreeDirectories {
         self.deleted().bytes_on(&self.data_dir)
     }
 
-    /// Erases the oldest deleted volumes if [`Self::free_bytes`] then exceeds `needed`.
+    /// Frees caches and old images, then the oldest deleted volumes, if [`Self::free_bytes`] then
+    /// exceeds `needed`.
     pub(crate) fn make_room(&self, needed: u64) -> io::Result<()> {
-        let reserve = reserve(&statvfs(&self.data_dir)?);
-        self.deleted().make_room(&self.data_dir, needed.saturating_add(reserve + 1))
+        let goal = self.space_goal(needed, Urgency::Write)?;
+        if goal.request() {
+            return Ok(());
+        }
+        // Images alone aren't enough. If deleted volumes can cover the rest, images still go first.
+        let bytes = goal.bytes.saturating_sub(self.deleted_bytes());
+        let share = SpaceGoal { bytes, ..goal.clone() };
+        if bytes < goal.bytes && share.request() {
+            SpaceGoal { urgency: Urgency::Emergency, ..goal.clone() }.request();
+        }
+        self.deleted().make_room(&self.data_dir, goal.bytes)
     }
 
     /// All complete copies.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Peers;
+use pontoon_image::headroom::Urgency;
 use pontoon_metrics::maps::Counted;
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_restic::RemoteSigner;
@@ -316,8 +317,10 @@ impl LocalVolumes {
         }
     }
 
-    /// Fails unless the disk has this number of free bytes and the reserve.
+    /// Fails unless the disk has this number of free bytes and the reserve, after freeing caches
+    /// and old images.
     pub(crate) fn check_space(&self, needed: u64) -> io::Result<()> {
+        self.directories.space_goal(needed, Urgency::Write)?.request();
         let free = self.directories.free_bytes()?;
         if free > needed {
             return Ok(());

@@ -13,10 +13,12 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::data::restores::SnapshotCheck;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
+use pontoon_image::headroom::Urgency;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_mounts::disk_usage::DiskUsage;
 use pontoon_units::format_size;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 pub use self::retention::{
     DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, SnapshotRanking,
@@ -25,7 +27,7 @@ use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinat
 use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::local::LocalVolumes;
 use crate::operations::NODES_ASKED;
-use crate::requests::{ClaimName, RemoveRequest, StoredTree, StoredVolumes, VolumeData};
+use crate::requests::{ClaimName, StoredTree, StoredVolumes, VolumeData};
 use crate::sets;
 
 /// A file that has changed within this time is expected to change during the copy, too. All of it
@@ -46,7 +48,7 @@ pub(crate) struct Measurement {
     busy_bytes: u64,
     /// The size of their copies from earlier migrations. Only 0.5.0 managers read this.
     earlier_bytes: u64,
-    /// The free bytes that copies may use.
+    /// The bytes that copies may use, including what the node would free for them.
     pub free_bytes: u64,
     /// What deleted volumes would add to that for a restore.
     deleted_bytes: u64,
@@ -89,7 +91,8 @@ impl Measurement {
 impl LocalVolumes {
     /// Blocking.
     pub(crate) fn measure(&self, volumes: &[VolumeData]) -> io::Result<Measurement> {
-        let free_bytes = self.directories.free_bytes()?;
+        let reclaimable = Handle::current().block_on(self.agent.reclaimable_bytes());
+        let free_bytes = self.directories.free_bytes_after(reclaimable)?;
         let deleted_bytes = self.directories.deleted_bytes();
         let mut measured = Measurement { free_bytes, deleted_bytes, ..Measurement::default() };
         for data in volumes {
@@ -128,6 +131,10 @@ impl LocalVolumes {
         copies.retain(|copy| copy.purpose == CopyPurpose::Migration);
         copies.sort_by_key(|copy| std::cmp::Reverse(copy.created));
         copies.retain(|copy| !seen.insert(ClaimName::of(copy)));
+        // Caches and old builds go first.
+        if copies.is_empty() || self.directories.space_goal(0, Urgency::Emergency)?.request() {
+            return Ok(());
+        }
 
         for copy in copies.into_iter().rev() {
             if self.directories.free_bytes()? > 0 {
@@ -136,7 +143,9 @@ impl LocalVolumes {
             let claim = ClaimName::of(&copy);
             if !self.is_restoring(&claim) {
                 tracing::warn!(%claim, copy = copy.name, "removing a copy to make room on the disk");
-                self.remove(&RemoveRequest { claim, copy: copy.name })?;
+                self.directories.forget(&claim, &copy.name)?;
+                // Delete its files now, so that the next check sees the space.
+                self.directories.clean_up(|_| true);
             }
         }
         Ok(())

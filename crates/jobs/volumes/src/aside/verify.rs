@@ -82,7 +82,7 @@ impl LocalVolumes {
             if let Ok(result) = tokio::time::timeout(SPACE_INTERVAL, &mut work).await {
                 return result;
             }
-            if self.directories.free_bytes()? == 0 || !self.agent.has_inodes_for_twin() {
+            if self.check_space(0).is_err() || !self.agent.has_inodes_for_twin() {
                 let why = "the disk has filled up; free up disk space, and try again";
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
