@@ -33,7 +33,7 @@ pub fn serve(
     let builds = Arc::new(builds::RemoteBuilds {
         kube: Arc::clone(&kube),
         view: Arc::clone(&view),
-        builder: host.builder.clone(),
+        builder: host.services.builder().clone(),
         stop: host.stop.clone(),
     });
     let tasks = Arc::new(tasks::OneOffTasks {

@@ -73,7 +73,6 @@ pub struct StackHost {
     pub node: String,
     /// Where users reach this node.
     pub address: IpAddr,
-    pub builder: Builder,
     pub images: Arc<dyn ImageNode>,
     pub volumes: VolumeCoordinator,
     pub services: Box<dyn HostServices>,
@@ -82,6 +81,8 @@ pub struct StackHost {
 
 /// What stacks use of the planes above them.
 pub trait HostServices: Send + Sync {
+    fn builder(&self) -> &Builder;
+
     /// The end of a task's output, up to this number of lines.
     fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>>;
 

@@ -33,7 +33,7 @@ mod remaining;
 mod remote;
 mod removal;
 mod replication;
-mod requests;
+pub mod requests;
 mod restore;
 pub mod restore_awaited;
 mod restore_backup;

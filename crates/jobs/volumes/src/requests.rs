@@ -32,7 +32,7 @@ impl std::fmt::Display for ClaimName {
 /// The data of a PersistentVolume on a node. When it is replaced, the new data gets another
 /// directory, so that this one is always about the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VolumeData {
+pub struct VolumeData {
     /// The name of the PersistentVolume.
     pub volume: String,
     /// The name of the directory, which is in that of the volume.
@@ -49,7 +49,7 @@ impl VolumeData {
 /// A directory tree on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum StoredTree {
+pub enum StoredTree {
     Volume(VolumeData),
     /// The copy of this name of a claim's volume.
     Copy(ClaimName, String),
@@ -61,7 +61,7 @@ pub(crate) enum StoredTree {
 /// must not share files with copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum IncomingTree {
+pub enum IncomingTree {
     Copy,
     Volume,
     /// The data of a replicated volume, which is written into its mounted copy.
@@ -71,7 +71,7 @@ pub(crate) enum IncomingTree {
 /// `POST list`: what a node has.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct StoredVolumes {
+pub struct StoredVolumes {
     /// The free bytes that copies may use.
     pub free_bytes: u64,
     pub copies: Vec<VolumeCopy>,
@@ -81,7 +81,7 @@ pub(crate) struct StoredVolumes {
 /// `POST ticket`: lets another node read a tree. The response is the ticket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TicketRequest {
+pub struct TicketRequest {
     pub tree: StoredTree,
     /// The node that will read it.
     pub reader: String,
@@ -92,7 +92,7 @@ pub(crate) struct TicketRequest {
 /// [`TransferReport`]s.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TransferRequest {
+pub struct TransferRequest {
     pub claim: ClaimName,
     pub incoming: IncomingTree,
     /// The id of the operation, which may copy several times before it finishes the tree.
@@ -113,7 +113,7 @@ pub(crate) struct TransferRequest {
 /// A line of the response to a [`TransferRequest`]; the last one is `Done` or `Failed`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum TransferReport {
+pub enum TransferReport {
     /// Bytes that were written, and that have to be written at most. `None` while files are listed.
     Progress {
         written: u64,
@@ -127,7 +127,7 @@ pub(crate) enum TransferReport {
 
 /// `POST finish`: makes an incoming tree a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct FinishRequest {
+pub struct FinishRequest {
     /// The operation that has copied the tree completely, and last.
     pub operation: String,
     pub copy: VolumeCopy,
@@ -136,7 +136,7 @@ pub(crate) struct FinishRequest {
 /// `POST place`: makes an incoming tree the new data of a volume, beside the former. The response
 /// is the path of its directory, which the PersistentVolume gets then.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct PlaceRequest {
+pub struct PlaceRequest {
     pub claim: ClaimName,
     /// The operation that has copied the tree completely, and last.
     pub operation: String,
@@ -149,14 +149,14 @@ pub(crate) struct PlaceRequest {
 
 /// `POST retire`: makes former data of a volume a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RetireRequest {
+pub struct RetireRequest {
     pub data: VolumeData,
     pub copy: VolumeCopy,
 }
 
 /// `POST remove`: deletes a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RemoveRequest {
+pub struct RemoveRequest {
     pub claim: ClaimName,
     pub copy: String,
 }
@@ -164,7 +164,7 @@ pub(crate) struct RemoveRequest {
 /// `POST pause`: stops the processes of all pods that use a volume, until `POST resume` with the
 /// response, but not longer than this.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct PauseRequest {
+pub struct PauseRequest {
     pub data: VolumeData,
     /// Further volumes, whose pods are paused at the same time.
     #[serde(default)]
@@ -174,7 +174,7 @@ pub(crate) struct PauseRequest {
 
 /// `POST archive`: the response is a tar archive of a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ArchiveRequest {
+pub struct ArchiveRequest {
     pub claim: ClaimName,
     pub copy: String,
     /// The rate limit in bytes per second.

@@ -78,7 +78,6 @@ impl ClusterMember {
             view: manager.view.clone(),
             node: context.membership.node.clone(),
             address: context.membership.addresses().public,
-            builder: server.builder().clone(),
             images,
             volumes,
             services: Box::new(StackServices { server: server.clone(), access }),

@@ -70,6 +70,10 @@ pub(super) struct StackServices {
 }
 
 impl HostServices for StackServices {
+    fn builder(&self) -> &pontoon_builder::Builder {
+        self.server.builder()
+    }
+
     fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move { self.server.swarm().last_output(&self.access, task, count).await })
     }

@@ -77,7 +77,7 @@ impl SourceBuilder for OwnBuilder<'_> {
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
         let host = &self.keeper.host;
         let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
-        let (builder, guest) = (host.builder.clone(), Some(self.guest()));
+        let (builder, guest) = (host.services.builder().clone(), Some(self.guest()));
         let serve = |stream| serve_build_with_logins(builder, stream, guest, logins);
 
         let status = self.status.clone();
