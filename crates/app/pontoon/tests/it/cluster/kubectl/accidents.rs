@@ -21,6 +21,7 @@ scenario!(with_a_small_worker: set_up => [
     only_the_pod_that_takes_the_inodes_is_evicted,
     only_the_pod_that_takes_the_memory_is_evicted,
     an_import_that_does_not_fit_leaves_nothing,
+    an_old_build_makes_way_for_an_import,
     a_created_volume_is_on_the_disk,
     a_network_is_free_when_its_container_is_gone,
     a_changed_config_does_not_outdate_its_service,
@@ -251,6 +252,44 @@ fn an_import_that_does_not_fit_leaves_nothing(kubectl: &Kubectl) {
         assert_eq!(files(), before);
     }
     shell(&format!("rm {kept}")).expect_ok();
+}
+
+/// The worker holds the second copy of each build. It drops only that copy.
+fn an_old_build_makes_way_for_an_import(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let project = world.machine_dir("a").join("shop");
+    std::fs::create_dir(&project).unwrap();
+    let write = |name: &str, content: &str| std::fs::write(project.join(name), content).unwrap();
+    write("compose.yaml", "services: {web: {build: ., deploy: {replicas: 0}}}");
+    write("Dockerfile", "FROM box:1\nCOPY bundle /\nCMD sleep 600");
+    for bytes in [30 << 20, 1, 2] {
+        write("bundle", &"x".repeat(bytes));
+        world.pontoon("a", &["deploy", project.to_str().unwrap()]).expect_ok();
+    }
+    let disk = |field: &str| {
+        let list = world.json_or_null("a", &["node", "df", "w"]);
+        list["nodes"][0]["disk"][field].as_u64().unwrap()
+    };
+    assert!(disk("reclaimableBytes") >= 30 << 20);
+
+    // The import takes 24 MiB, and must leave a tenth of the disk and 16 MiB free.
+    let bytes = disk("freeBytes") - disk("sizeBytes") / 10 - (30 << 20);
+    let ballast = world.data_dir("w").join("ballast").display().to_string();
+    let work = world.machine_dir("w").display().to_string();
+    let script = format!(
+        "cd {work}; head -c 12M /dev/urandom > new; tar -cf new.tar new; fallocate -l {bytes} {ballast}"
+    );
+    world.run_inside("w", &["sh", "-c", &script]).expect_ok();
+    world.docker("w", &["import", &format!("{work}/new.tar"), "new:1"]).expect_ok();
+    world.run_inside("w", &["rm", &ballast]).expect_ok();
+
+    let rollback = || world.pontoon("a", &["rollback", "shop", "--to", "1", "--dry-run"]);
+    rollback().expect_ok();
+    let build = kubectl.field("stackdeployments", ".items[0].spec.version.builds.web.image");
+    world.pontoon("a", &["image", "rm", &build]).expect_ok();
+    let error = rollback().expect_error();
+    assert!(error.contains("no longer exists"), "{error}");
+    kubectl.run("delete stack shop");
 }
 
 /// The response of w to 40 MiB. `docker` reads while it writes, and so only sometimes notices a
