@@ -191,6 +191,11 @@ async fn route_images(
         (&Method::POST, ["resume-deletions"]) => {
             nodes::resume_deletions(daemon).await.map(|v| json(&v))
         }
+        (&Method::GET, ["disks"]) => {
+            let volumes = daemon.member().await?.manager()?.volumes.clone();
+            let node = query.first("node").map(String::as_str);
+            pontoon_volumes::measure_disks(&volumes, node).await.map(|v| json(&v))
+        }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
         (_, ["volumes", rest @ ..]) => {
             volumes::serve(daemon, parts, rest, query, boxed(body)).await

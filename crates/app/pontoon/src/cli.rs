@@ -391,6 +391,14 @@ pub(crate) enum NodeCommand {
         /// Node name
         name: String,
     },
+    /// Show what uses each node's disk
+    #[command(
+        after_help = "Examples:\n  pontoon node df\n  pontoon node df a -o json\n\nRECLAIMABLE is the build cache and old images, which the node frees automatically when it needs space."
+    )]
+    Df {
+        /// Node name. Default: all nodes
+        name: Option<String>,
+    },
     /// Evict a node's pods, and stop scheduling new pods on it
     #[command(after_help = "Examples:\n  pontoon node drain a")]
     Drain {

@@ -4,6 +4,7 @@
 
 pub mod backup_status;
 pub mod backups;
+pub mod disks;
 pub mod restores;
 #[cfg(test)]
 mod tests;

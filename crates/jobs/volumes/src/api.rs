@@ -100,6 +100,7 @@ impl LocalVolumes {
                 let data: Vec<VolumeData> = read_json(body).await?;
                 self.block(move |volumes| volumes.measure(&data)).await.map(|v| json(&v))
             }
+            "disk" => self.block(Self::measure_disk).await.map(|v| json(&v)),
             "compare-upload" => self.serve_comparison(body).await,
             "host" => self.serve_host(read_json(body).await?).await,
             "resume" => Ok(json(&self.resume(&read_json::<String, _>(body).await?))),

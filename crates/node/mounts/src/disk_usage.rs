@@ -37,6 +37,8 @@ pub struct DiskUsage {
     /// The part of `bytes` in files that were modified since `changed_since`.
     pub changed_bytes: u64,
     changed_since: Option<Timestamp>,
+    /// If set, entries on other file systems are skipped.
+    device: Option<u64>,
 }
 
 impl DiskUsage {
@@ -44,6 +46,16 @@ impl DiskUsage {
     #[must_use]
     pub fn with_changes(path: &Path, since: Timestamp) -> Self {
         let mut usage = Self { changed_since: Some(since), ..Self::default() };
+        if let Ok(dir) = rustix::fs::open(path, FLAGS, Mode::empty()) {
+            usage.add(&dir, 0);
+        }
+        usage
+    }
+
+    /// The usage of a directory on one file system, without other mounts in it. Blocking.
+    #[must_use]
+    pub fn on_device(path: &Path, device: u64) -> Self {
+        let mut usage = Self { device: Some(device), ..Self::default() };
         if let Ok(dir) = rustix::fs::open(path, FLAGS, Mode::empty()) {
             usage.add(&dir, 0);
         }
@@ -63,6 +75,9 @@ impl DiskUsage {
                 return;
             }
             let Ok(stat) = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+            if self.device.is_some_and(|device| device != stat.st_dev) {
+                continue;
+            }
             // A file with several hard links counts in equal shares.
             let links = u64::from(u32::try_from(stat.st_nlink).unwrap_or(1)).max(1);
             let is_dir = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;

@@ -4,10 +4,12 @@ use http::Method;
 use pontoon_admin_types::cluster::nodes::{
     NodeList, NodeSummary, ResumedDeletions, Role, RoleOptions,
 };
+use pontoon_admin_types::data::disks::DiskList;
 use pontoon_admin_types::data::volumes::{Volume, VolumeList};
 use pontoon_http::percent::encode;
 use pontoon_model::names::ANNOTATION_PINS;
 use pontoon_model::stack_volumes::Pins;
+use pontoon_units::format_size;
 use serde_json::json;
 
 use super::kube;
@@ -26,6 +28,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     match command {
         NodeCommand::Ls => list(client, output).await,
+        NodeCommand::Df { name } => show_disks(client, output, name.as_deref()).await,
         NodeCommand::Inspect { name } => {
             let node = client.get(&format!("/api/v1/nodes/{}", encode(&name))).await;
             let node = node.map_err(explain_not_found("node", &name, "node ls"))?;
@@ -109,6 +112,55 @@ async fn note_host_paths(client: &DaemonClient, node: &str) {
             }
         }
     }
+}
+
+/// `pontoon node df`. Prints the nodes that respond, and then fails if any didn't.
+async fn show_disks(
+    client: &DaemonClient,
+    output: OutputFormat,
+    node: Option<&str>,
+) -> anyhow::Result<()> {
+    let query = node.map(|name| format!("?node={}", encode(name))).unwrap_or_default();
+    let list = client.get_as::<DiskList>(&format!("/pontoon/v1/disks{query}")).await?;
+    output::print(output, list.document(), |_| {
+        let mut table = TextTable::new(&[
+            "NAME",
+            "SIZE",
+            "FREE",
+            "RECLAIMABLE",
+            "IMAGES",
+            "VOLUMES",
+            "DELETED",
+            "SNAPSHOTS",
+            "CONTAINERS",
+            "SYSTEM",
+            "OTHER",
+        ]);
+        for node in &list.known.nodes {
+            let Some(disk) = &node.disk else { continue };
+            let sizes = [
+                disk.size_bytes,
+                disk.free_bytes,
+                disk.reclaimable_bytes,
+                disk.image_bytes,
+                disk.volume_bytes,
+                disk.deleted_volume_bytes,
+                disk.snapshot_bytes,
+                disk.container_bytes,
+                disk.system_bytes,
+                disk.other_bytes,
+            ];
+            table
+                .row(Vec::from_iter([node.name.clone()].into_iter().chain(sizes.map(format_size))));
+        }
+        table
+    })?;
+
+    let failures = Vec::from_iter(list.known.nodes.iter().filter_map(|node| {
+        Some(format!("cannot measure the disk of {}: {}", node.name, node.error.as_ref()?))
+    }));
+    anyhow::ensure!(failures.is_empty(), "{}", failures.join("; "));
+    Ok(())
 }
 
 /// `pontoon node ls`.
