@@ -5,13 +5,14 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use pontoon_api_kube::KubeApi;
-use pontoon_backup::offsite::{BackupCoordinator, run_schedule, sweep_clones};
+use pontoon_backup::offsite::{BackupCoordinator, ManualBackup, run_schedule, sweep_clones};
 use pontoon_backup::restore_cluster::finish_restores;
 use pontoon_notify::NotifyHost;
+use pontoon_operations::StoredOperation;
 use pontoon_stacks::StackHost;
 use pontoon_store::while_leading;
 use pontoon_supervisor::supervise;
-use pontoon_volumes::{VolumeCoordinator, run_schedules};
+use pontoon_volumes::{VolumeCoordinator, VolumeMove, VolumeRestore, run_schedules};
 use tokio::task::JoinSet;
 
 use super::{ClusterMember, tunnel};
@@ -29,6 +30,9 @@ const JOBS: &[(&str, Job)] = &[
     ("backup-schedule", |parts| parts.once_synced(run_schedule(&parts.backups).boxed())),
     ("backup-clones", |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed())),
     ("cluster-restore", |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed())),
+    ("volume-moves", |parts| parts.operations::<VolumeMove>(&parts.volumes)),
+    ("volume-restores", |parts| parts.operations::<VolumeRestore>(&parts.volumes)),
+    ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
     ("tunnel-sightings", |parts| {
         parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
     }),
@@ -48,6 +52,10 @@ struct JobParts {
 }
 
 impl JobParts {
+    fn operations<'a, O: StoredOperation + 'a>(&'a self, host: &'a O::Host) -> BoxFuture<'a, ()> {
+        self.once_synced(pontoon_operations::lead::<O>(self.volumes.objects.store(), host).boxed())
+    }
+
     /// Delays a job until the view has all objects.
     fn once_synced<'a>(&'a self, job: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
