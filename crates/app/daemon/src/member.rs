@@ -287,7 +287,7 @@ impl ClusterMember {
         self.supervise("usage-reports", usage::report);
         self.supervise("path-metrics", |member| path_metrics::serve(member.agent().clone()));
         self.supervise("pod-range", pod_range::follow);
-        self.spawn_until_stop(rewind::run(self.clone()));
+        self.supervise("disk-counter", rewind::run);
         self.supervise("tunnel-offers", tunnel::send_offers);
         if let Some(manager) = &inner.manager {
             let inputs = (self.clone(), manager.clone());

@@ -46,6 +46,10 @@ pub(crate) async fn unneeded(
 }
 
 pub(crate) async fn remove_build(host: &StackHost, name: &str) {
+    // A later prune or sweep finds the build again.
+    if pontoon_deletions::are_held() {
+        return;
+    }
     let Ok(reference) = name.parse() else { return };
     tracing::info!(image = name, "removing a build that nothing needs");
     if let Err(error) = changes::remove(&*host.images, &reference).await {

@@ -243,6 +243,8 @@ impl LocalVolumes {
         if ["upload", "release-upload"].contains(&path) {
             return self.serve_upload(path, body).await.unwrap_or_else(RpcError::into_response);
         }
+        // Another node is about to have a snapshot that a restore of this disk would endanger.
+        pontoon_deletions::note_new_data();
         let ticket = parts.uri.query().and_then(|query| query.strip_prefix("ticket="));
         let source = ticket.and_then(|ticket| self.redeem_ticket(ticket, reader));
         let Some(source) = source else {

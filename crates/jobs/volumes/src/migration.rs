@@ -124,7 +124,7 @@ impl LocalVolumes {
     }
 
     fn trim(&self) -> io::Result<()> {
-        if self.directories.free_bytes()? > 0 {
+        if pontoon_deletions::are_held() || self.directories.free_bytes()? > 0 {
             return Ok(());
         }
         let (mut copies, mut seen) = (self.directories.list_copies(), BTreeSet::new());
@@ -225,8 +225,9 @@ impl VolumeCoordinator {
             let known = measurement
                 .unwrap_or(Measurement { free_bytes: u64::MAX, ..Measurement::default() });
             let free_bytes = known.free_bytes.saturating_sub(*promised);
+            let expendable = if pontoon_deletions::are_held() { &[] } else { earlier.as_slice() };
             let verdict =
-                Measurement { free_bytes, ..known }.judge(pause_seconds, &earlier, ranking);
+                Measurement { free_bytes, ..known }.judge(pause_seconds, expendable, ranking);
 
             match verdict {
                 Ok(displaced) => {

@@ -109,8 +109,9 @@ pub async fn run(images: Images, cluster: String, source: ListSource, image_dir:
     };
     let reconcile = async {
         let mut shared = peers.shared.subscribe();
+        let mut deletions = pontoon_deletions::subscribe();
         // The last list that was written to disk since this task started.
-        let mut saved = None;
+        let mut saved: SharedImagesUpdate = None;
         let cached = SharedImagesCache::load(&image_dir);
         let cached = cached.filter(|cached| cached.cluster == cluster);
         // The revision of the last list that this node has seen, perhaps before a restart.
@@ -122,6 +123,9 @@ pub async fn run(images: Images, cluster: String, source: ListSource, image_dir:
                 if let Some(shared) = &received {
                     keep_newer_images(&images.store, shared, last_revision).await;
                     last_revision = shared.revision;
+                    if saved.as_ref().is_some_and(|saved| saved.images != shared.images) {
+                        pontoon_deletions::note_new_data();
+                    }
                 }
                 if save_list(&cluster, &received, &image_dir).await {
                     saved = received.clone();
@@ -130,7 +134,10 @@ pub async fn run(images: Images, cluster: String, source: ListSource, image_dir:
             images.reconcile(&source, &received).await;
             // On a timeout, checks for missing replicas. The channel stays open: `peers` has the
             // sender.
-            drop(tokio::time::timeout(CHECK_INTERVAL, shared.changed()).await);
+            tokio::select! {
+                _ = tokio::time::timeout(CHECK_INTERVAL, shared.changed()) => {}
+                _ = deletions.changed() => {}
+            }
         }
     };
     tokio::join!(follow, reconcile);
@@ -171,6 +178,9 @@ async fn receive_from_one(
     let mut received_list = false;
     while let Some(list) = lines.next::<SharedImagesUpdate>().await? {
         if list.is_some() {
+            if !received_list {
+                pontoon_deletions::note_reconnection();
+            }
             received_list = true;
             updates.send_replace(list);
         }
@@ -300,6 +310,14 @@ impl Images {
             (Origin::Shared, Some(known)) if !self.is_available(&known.digest).await => Ok(()),
             // The default registry has changed since the image was loaded. It may be the only copy.
             (Origin::Shared, None) if is_listed_as_written(shared, image) => Ok(()),
+            // The list may come from a store that was restored from a VM snapshot.
+            (Origin::Shared, None) if !pontoon_deletions::are_allowed() => Ok(()),
+            // Frees the name. The renamed image isn't listed, so it goes when deletions resume.
+            (Origin::Shared, Some(_)) if !pontoon_deletions::are_allowed() => {
+                let renamed = self.store.rename_to_unique(image).await.map_err(message)?;
+                tracing::info!(image = %image.reference, %renamed, "keeping a replaced image");
+                self.store.set_origin(&renamed, Origin::Shared).await.map(drop).map_err(message)
+            }
             // The image was replaced or removed in the list.
             (Origin::Shared, _) => {
                 tracing::info!(image = %image.reference, digest = %image.digest, "deleting an image that was removed from the cluster or replaced");
