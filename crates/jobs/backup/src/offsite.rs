@@ -5,6 +5,7 @@ mod clones;
 mod commands;
 mod coordinator;
 mod damage;
+pub(crate) mod images;
 mod inventory;
 mod isolation;
 mod jobs;

@@ -4,7 +4,7 @@
 //! /cluster/store.snap         the store, as `pontoon store snapshot save` writes it
 //! /cluster/secrets.keys       the keys of Secrets, if they are encrypted
 //! /cluster/cluster.json       a `ClusterDescription`
-//! /images                     the loaded images, as an OCI layout
+//! /images                     the loaded images, or with a dump its image, as an OCI layout
 //! /volumes/NAMESPACE/CLAIM    a volume; those that pods link share one snapshot
 //! /dumps/NAMESPACE/CLAIM/dump a dump, in place of a volume
 //! /recipes/NAMESPACE/CLAIM    with a dump: how to start the container that loads it
@@ -25,7 +25,7 @@
 //! unpaused                            the files are not of one moment
 //! dump                                the one volume is saved as a dump
 //! partial                             a hook's output, without the other volumes of its set
-//! images=DIGEST                       of the list of loaded images
+//! images=DIGEST                       of the list of images that it has or, for a state, needs
 //! ```
 //!
 //! Repositories outlive versions of Pontoon, so none of this may change. Tags can be added.
@@ -159,7 +159,8 @@ pub struct BackupTags {
     /// Whether it lacks volumes of its set, because their pause has failed.
     #[serde(default)]
     pub is_partial: bool,
-    /// In a snapshot of images, the digest of their list.
+    /// In a snapshot of images, the digest of their list. A state names its images with the same
+    /// digest, which unlike a snapshot ID survives `restic copy` and a new upload after damage.
     pub images: Option<String>,
 }
 
@@ -244,18 +245,20 @@ impl TaggedSnapshot {
     /// only when their list has changed, so it can be from a much earlier round. `None` if the
     /// cluster had never had a loaded image.
     ///
-    /// It can also be from a later round: a `backup now` can begin before a scheduled round has
-    /// saved its state, and then only one of the two saves the images.
+    /// If the state names no images, as up to version 0.5.0, or they are gone, the closest snapshot
+    /// is used. That can be from a later round, because a `backup now` can overlap a scheduled one.
     #[must_use]
     pub fn images<'a>(&self, all: &'a [Self]) -> Option<&'a Self> {
+        let is_named =
+            |other: &Self| self.tags.images.is_some() && other.tags.images == self.tags.images;
         let fits = |other: &&Self| {
             other.tags.kind == BackupKind::Images
                 && other.snapshot.host == self.snapshot.host
-                && other.tags.round <= self.tags.round.max(self.snapshot.time)
+                && (is_named(other) || other.tags.round <= self.tags.round.max(self.snapshot.time))
         };
         let rank = |other: &&Self| {
             let round = other.tags.round.min(self.tags.round);
-            (other.tags.writer == self.tags.writer, round, other.snapshot.time)
+            (is_named(other), other.tags.writer == self.tags.writer, round, other.snapshot.time)
         };
         all.iter().filter(fits).max_by_key(rank)
     }

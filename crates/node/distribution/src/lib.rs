@@ -22,8 +22,8 @@ use pontoon_agent::ImageSource;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::{Body, UrlQuery, full};
 use pontoon_image::{
-    BlobSource, Digest, Image, ImageError, ImageNeeds, ImageReference, ImageStore, Keychain,
-    Origin, Progress, RegistryConfig, builtin,
+    BlobInfo, BlobSource, Digest, Image, ImageError, ImageNeeds, ImageReference, ImageStore,
+    Keychain, Origin, Progress, RegistryConfig, builtin,
 };
 use tokio::sync::RwLock;
 use tokio_util::io::ReaderStream;
@@ -117,6 +117,21 @@ impl Images {
         let manifest = manifest?;
         let with_manifest = |peer| KnownManifest { manifest: manifest.clone(), peer };
         self.fetch_from(reference, peers.into_iter().map(with_manifest)).await
+    }
+
+    /// Replaces a missing or corrupt blob with another node's copy. Returns whether that worked.
+    pub async fn repair_from_peers(&self, blob: &BlobInfo) -> bool {
+        let mut peers = self.peers.as_ref().map(Peers::reachable).unwrap_or_default();
+        // Managers store most of the replicas.
+        peers.sort_by_key(|peer| !peer.is_manager);
+        peers.truncate(PEERS_ASKED_MAX);
+        for peer in peers {
+            let Ok(content) = peer.blob(&blob.digest).await else { continue };
+            if self.store.repair_blob(blob, content).await.is_ok() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Fetches the image from the first of these nodes that has it completely.

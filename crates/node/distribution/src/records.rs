@@ -11,7 +11,7 @@ use pontoon_cluster::records::{decode, encode, new_id};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_image::{Digest, ImageReference};
 use pontoon_store::{
-    Compare, DeleteRange, DetachedState, Put, Range, Read, Store, Txn, WatchRequest,
+    Compare, DeleteRange, DetachedState, KeyValue, Put, Range, Read, Store, Txn, WatchRequest,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -142,17 +142,12 @@ impl ImageRecords {
     pub async fn shared_images(&self, read: Read) -> Result<SharedImages, RpcError> {
         let found = self.0.range(Range::prefix(PREFIX), read).await;
         let found = found.map_err(|e| RpcError::internal(&e))?;
-        let name = |key: &[u8]| -> Option<ImageReference> {
-            std::str::from_utf8(key).ok()?.strip_prefix(PREFIX)?.parse().ok()
-        };
-        let named = found.kvs.iter().filter_map(|kv| Some((name(&kv.key)?, &kv.value)));
-        let images = named.map(|(name, value)| Ok((name, decode(value)?)));
         let restored = self.0.range(Range::key(RESTORED), Read::Local).await;
         let restored = restored.map_err(|e| RpcError::internal(&e))?.kvs;
         Ok(SharedImages {
             revision: found.revision,
             restored: restored.first().map_or(0, |kv| kv.mod_revision),
-            images: images.collect::<Result<_, RpcError>>()?,
+            images: decode_images(&found.kvs)?,
         })
     }
 
@@ -181,6 +176,27 @@ impl ImageRecords {
         let id = found.kvs.first().map_or(0, |kv| decode(&kv.value).unwrap_or(kv.mod_revision));
         Ok(format!("{id:x}"))
     }
+}
+
+/// The loaded images in a state that no store has open, by their fully qualified names.
+///
+/// # Errors
+/// When the state cannot be read.
+pub fn images_in_state(
+    state: &DetachedState,
+) -> Result<BTreeMap<ImageReference, SharedImage>, RpcError> {
+    let found = state.range(&Range::prefix(PREFIX)).map_err(|error| RpcError::internal(&error))?;
+    decode_images(&found.kvs)
+}
+
+fn decode_images(
+    records: &[Arc<KeyValue>],
+) -> Result<BTreeMap<ImageReference, SharedImage>, RpcError> {
+    let name = |key: &[u8]| -> Option<ImageReference> {
+        std::str::from_utf8(key).ok()?.strip_prefix(PREFIX)?.parse().ok()
+    };
+    let named = records.iter().filter_map(|kv| Some((name(&kv.key)?, &kv.value)));
+    named.map(|(name, value)| Ok((name, decode(value)?))).collect()
 }
 
 /// Marks the state as restored from a backup.

@@ -36,5 +36,6 @@ pub use registry::{
 };
 pub use store::{
     BlobPin, BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore,
-    LayerStack, PushedManifest, Scratch,
+    LayerStack, LayoutArchive, PinnedImage, PushedManifest, Scratch, UnnamedImage,
+    images_in_layout,
 };

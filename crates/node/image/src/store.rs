@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
+use pontoon_tree::DeviceNodes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
 
@@ -29,7 +30,9 @@ use crate::digest::Digest;
 use crate::error::{ImageError, Result};
 use crate::image::{BlobInfo, Image, ImageSummary, ImportChanges, Origin, Removed};
 use crate::import;
-use crate::manifest::{MAX_CONFIG, MAX_MANIFEST, Manifest, TargetPlatform, parse_config};
+use crate::manifest::{
+    ChainLayer, MAX_CONFIG, MAX_MANIFEST, Manifest, TargetPlatform, parse_config,
+};
 use crate::peer::{BlobSource, Fetch};
 use crate::progress::Progress;
 use crate::reference::{DefaultRegistry, ImageReference};
@@ -41,7 +44,7 @@ pub use self::cache::{BuildCache, CacheDirectory, CacheKind, CacheRecord};
 pub(crate) use self::files::ImageStoreFiles;
 use self::layers::LayerUnpacker;
 pub(crate) use self::layers::{ContentLimits, LayerInfo};
-pub use self::layout::ImageLayout;
+pub use self::layout::{ImageLayout, LayoutArchive, PinnedImage, UnnamedImage, images_in_layout};
 pub(crate) use self::names::NameAssignment;
 use self::names::{ImageNames, assemble};
 pub(crate) use self::pins::{PinSession, Pins};
@@ -564,15 +567,30 @@ impl StoreState {
             };
         }
         let (_, chain) = parse_config(&config, &manifest)?;
+        let devices = layers::device_nodes(naming.origin);
+        let layers = self.unpack_layers(&chain, devices, session, progress)?;
+        let image = self.assign_name(naming, manifest_bytes, session)?;
+        self.unnamed_layers().retain(|layer| !layers.contains(layer));
+        Ok(image)
+    }
+
+    /// Unpacks and pins layers whose blobs are stored. Returns their directories, lowest first.
+    fn unpack_layers(
+        &self,
+        chain: &[ChainLayer],
+        devices: DeviceNodes,
+        session: &mut PinSession,
+        progress: &Progress,
+    ) -> Result<Vec<PathBuf>> {
         let unpacker = LayerUnpacker {
             files: &self.files,
             pins: &self.pins,
             limits: self.limits,
-            devices: layers::device_nodes(naming.origin),
+            devices,
             progress,
         };
         let mut lower = Vec::with_capacity(chain.len());
-        for layer in &chain {
+        for layer in chain {
             session.pin(layer.chain);
             let directory = self.files.layer_fs(&layer.chain);
             let is_new = !directory.exists();
@@ -580,9 +598,7 @@ impl StoreState {
             self.unnamed_layers().extend(is_new.then(|| directory.clone()));
             lower.push(directory);
         }
-        let image = self.assign_name(naming, manifest_bytes, session)?;
-        self.unnamed_layers().retain(|layer| !lower.contains(layer));
-        Ok(image)
+        Ok(lower)
     }
 
     /// Stores a manifest whose configuration is stored and whose layers are unpacked, and assigns

@@ -14,7 +14,7 @@ use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::{is_restoring, jobs};
 use pontoon_docker_types::names::object_name;
-use pontoon_model::backups::{BackupSettings, JOB_CHECK};
+use pontoon_model::backups::{BackupSettings, JOB_CHECK, JOB_IMAGES};
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_restic::split_snapshot_id;
 use pontoon_volumes::ReportStep;
@@ -25,6 +25,7 @@ use super::coordinator::BackupCoordinator;
 use super::jobs::{Occasion, sized};
 use super::paths::{self, Reports};
 use super::plan::{Job, Plan, is_damaged};
+use super::records::images_result;
 use super::requests::{JobError, Outcome, client};
 use crate::restore_cluster::is_rehearsal;
 
@@ -65,6 +66,33 @@ fn job_title(job: &Job) -> String {
         }
         other => other.subjects().concat(),
     }
+}
+
+/// `None` if there was nothing to save.
+fn describe_result(
+    content: &str,
+    node: &str,
+    result: Result<Outcome, JobError>,
+) -> Option<BackupResult> {
+    let subject = BackupResult {
+        content: content.to_owned(),
+        node: node.to_owned(),
+        ..BackupResult::default()
+    };
+    Some(match result {
+        Ok(outcome) => BackupResult {
+            snapshot: Some(outcome.snapshot?),
+            bytes: Some(outcome.bytes),
+            volume_bytes: Some(outcome.volume_bytes),
+            added: Some(outcome.added),
+            paused_milliseconds: Some(outcome.paused_milliseconds),
+            dump: Some(outcome.is_dump),
+            ..subject
+        },
+        Err(error) => {
+            BackupResult { error: Some(error.message), cause: Some(error.kind), ..subject }
+        }
+    })
 }
 
 fn describe_volume(SavedVolume { claim, uid, docker_name }: SavedVolume) -> BackedUpVolume {
@@ -132,8 +160,8 @@ impl BackupCoordinator {
             }));
         }
         if !names.is_empty() {
-            // A restore knows only the volumes in the state, and the state needs its images.
-            let is_needed = |job: &Job| saves_state && matches!(job, Job::Cluster | Job::Images);
+            // A restore knows only the volumes in the state.
+            let is_needed = |job: &Job| saves_state && matches!(job, Job::Cluster);
             jobs.retain(|job| is_needed(job) || names.iter().any(|name| has(job, name)));
             jobs.iter_mut().for_each(|job| allow_empty(job, namespace, names));
             unreachable.clear();
@@ -171,19 +199,19 @@ impl BackupCoordinator {
             });
             let Some((index, result)) = tasks.next().await else { break };
             running.remove(&index);
-            results.extend(result.map(|result| (index, result)));
+            results.insert(index, result);
         }
-        results.into_values().collect()
+        results.into_values().flatten().collect()
     }
 
-    /// The result is `None` if there was nothing to save.
+    /// Returns a result for each snapshot that the job has made, or failed to make.
     async fn run_one(
         &self,
         index: usize,
         job: Job,
         prefix: String,
         occasion: &Occasion,
-    ) -> (usize, Option<BackupResult>) {
+    ) -> (usize, Vec<BackupResult>) {
         let report = Arc::clone(&occasion.report);
         let report = Arc::new(move |step: String| report(format!("{prefix}: {step}")));
         let result = self.run(&job, &Occasion { report, ..occasion.clone() }).await;
@@ -192,26 +220,10 @@ impl BackupCoordinator {
             self.record_quietly(&job, &result).await;
         }
 
-        let mut described = match result {
-            Ok(Outcome { snapshot: None, .. }) => return (index, None),
-            Ok(outcome) => BackupResult {
-                snapshot: outcome.snapshot,
-                bytes: Some(outcome.bytes),
-                volume_bytes: Some(outcome.volume_bytes),
-                added: Some(outcome.added),
-                paused_milliseconds: Some(outcome.paused_milliseconds),
-                dump: Some(outcome.is_dump),
-                ..BackupResult::default()
-            },
-            Err(error) => BackupResult {
-                error: Some(error.message),
-                cause: Some(error.kind),
-                ..BackupResult::default()
-            },
-        };
-        described.content = job_title(&job);
-        described.node = job.node().unwrap_or(&self.node).to_owned();
-        (index, Some(described))
+        let node = job.node().unwrap_or(&self.node);
+        let images = images_result(&job, &result).cloned();
+        let images = images.and_then(|images| describe_result(JOB_IMAGES, node, images));
+        (index, describe_result(&job_title(&job), node, result).into_iter().chain(images).collect())
     }
 
     /// The user gets the result even if it cannot be recorded.

@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::data::backups::Checked;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::jobs;
-use pontoon_model::backups::{FailureKind, JobRecord};
+use pontoon_model::backups::{FailureKind, JOB_IMAGES, JobRecord};
 use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
@@ -250,7 +250,10 @@ impl BackupCoordinator {
             let cache = self.volumes.view.read();
             let (records, mut backups) = (jobs(&cache), Plan::of(&cache).into_backups());
             backups.retain(|job| match job.record_place() {
-                RecordPlace::Status(entry) => records.get(&entry).is_some_and(is_hit),
+                RecordPlace::Status(entry) => {
+                    let images = records.get(JOB_IMAGES).filter(|_| matches!(job, Job::Cluster));
+                    records.get(&entry).into_iter().chain(images).any(is_hit)
+                }
                 RecordPlace::Volumes(set) => {
                     set.volumes.iter().any(|(volume, _)| is_hit(&volume.record))
                 }

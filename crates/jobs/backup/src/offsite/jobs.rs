@@ -31,7 +31,6 @@ impl BackupCoordinator {
     pub(super) async fn run(&self, job: &Job, occasion: &Occasion) -> Result<Outcome, JobError> {
         match job {
             Job::Cluster => self.save_state(occasion).await,
-            Job::Images => self.save_images(occasion).await,
             Job::Node { name, has_snapshot } => self.save_node(name, *has_snapshot, occasion).await,
             Job::Volumes(set) => self.save_set(set, occasion).await,
             Job::Prune => self.prune_now(occasion).await.map(|pruned| sized(pruned.size)),

@@ -42,8 +42,8 @@ const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
 #[derive(Clone, Debug)]
 pub(super) enum Job {
+    /// The cluster state and its images, which have a record each.
     Cluster,
-    Images,
     /// The records of a node's engine. Once there is a snapshot, an empty one has to follow it.
     Node {
         name: String,
@@ -68,7 +68,6 @@ impl Job {
     pub(super) fn record_place(&self) -> RecordPlace<'_> {
         RecordPlace::Status(match self {
             Self::Cluster => JOB_CLUSTER.to_owned(),
-            Self::Images => JOB_IMAGES.to_owned(),
             Self::Node { name, .. } => format!("{JOB_NODE_PREFIX}{name}"),
             Self::Volumes(set) => return RecordPlace::Volumes(set),
             Self::Prune => JOB_PRUNE.to_owned(),
@@ -161,7 +160,8 @@ impl Plan {
         };
         let [cluster, images, prune, check] =
             [JOB_CLUSTER, JOB_IMAGES, JOB_PRUNE, JOB_CHECK].map(|job| subject(job, Timestamp::MIN));
-        let mut backups = vec![(Job::Cluster, vec![cluster]), (Job::Images, vec![images])];
+        // Either record makes the job due, so the backoff after a missing image delays no state.
+        let mut backups = vec![(Job::Cluster, vec![cluster]), (Job::Cluster, vec![images])];
 
         for node in cache.list::<Node>(None) {
             let name = node.metadata.name.clone().unwrap_or_default();
@@ -200,7 +200,7 @@ impl Plan {
 
     /// All jobs that save something.
     pub(super) fn into_backups(self) -> Vec<Job> {
-        self.backups.into_iter().map(|(job, _)| job).collect()
+        distinct_jobs(self.backups)
     }
 
     fn newcomers(&self, round: Timestamp, now: Timestamp) -> Newcomers {
@@ -235,7 +235,7 @@ impl Plan {
         // A job that fails slowly must not keep the others waiting again and again.
         due.sort_by_key(|(_, subjects)| subjects.iter().any(|it| it.record.failure.is_some()));
         if !due.is_empty() {
-            return due.into_iter().map(|(job, _)| job).collect();
+            return distinct_jobs(due);
         }
 
         let is_due = |record: &JobRecord, interval: SignedDuration| {
@@ -260,6 +260,14 @@ impl Plan {
         let check = Job::Check { reads_all: is_damaged };
         Vec::from_iter(is_due(&self.check, CHECK_INTERVAL).then_some(check))
     }
+}
+
+/// The jobs in their order, with only the first [`Job::Cluster`].
+fn distinct_jobs(backups: Vec<(Job, Vec<Subject>)>) -> Vec<Job> {
+    let mut has_cluster = false;
+    let jobs = backups.into_iter().map(|(job, _)| job);
+    jobs.filter(|job| !matches!(job, Job::Cluster) || !std::mem::replace(&mut has_cluster, true))
+        .collect()
 }
 
 /// Whether this record of a job says that it has found damage.

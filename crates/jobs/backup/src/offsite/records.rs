@@ -10,7 +10,7 @@ use pontoon_diagnosis::backup::jobs;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_manager::events::EventDetails;
 use pontoon_model::backups::{
-    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_NODE_PREFIX, JOB_PRUNE, JobRecord,
+    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE, JobRecord,
 };
 use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
@@ -37,12 +37,18 @@ impl BackupCoordinator {
         let set = match job.record_place() {
             RecordPlace::Volumes(set) => set,
             RecordPlace::Status(entry) => {
-                let before = jobs(&self.volumes.view.read()).remove(&entry).unwrap_or_default();
+                let mut records = jobs(&self.volumes.view.read());
+                let before = records.remove(&entry).unwrap_or_default();
                 let record = match job {
                     Job::Check { reads_all } => after_check(before, *reads_all, result, now),
                     _ => after(before, result, now),
                 };
-                return self.write_status(json!({ entry: json!(record).to_string() })).await;
+                let mut entries = json!({ entry: json!(record).to_string() });
+                if let Some(images) = images_result(job, result) {
+                    let before = records.remove(JOB_IMAGES).unwrap_or_default();
+                    entries[JOB_IMAGES] = json!(after(before, images, now)).to_string().into();
+                }
+                return self.write_status(entries).await;
             }
         };
 
@@ -176,11 +182,22 @@ impl BackupCoordinator {
     }
 }
 
+/// The result for the images, if this job backs them up. They fail together with their state.
+pub(super) fn images_result<'a>(
+    job: &Job,
+    result: &'a Result<Outcome, JobError>,
+) -> Option<&'a Result<Outcome, JobError>> {
+    match result {
+        Ok(outcome) => outcome.images.as_deref(),
+        Err(_) => matches!(job, Job::Cluster).then_some(result),
+    }
+}
+
 /// The record after an attempt.
 fn after(before: JobRecord, result: &Result<Outcome, JobError>, now: Timestamp) -> JobRecord {
     match result {
         Ok(outcome) => JobRecord {
-            succeeded: Some(now),
+            succeeded: Some(outcome.captured.unwrap_or(now)),
             snapshot: outcome.snapshot.as_ref().map(|id| format!("{id:.8}")),
             bytes: Some(outcome.bytes),
             failure: None,

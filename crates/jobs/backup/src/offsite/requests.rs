@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pontoon_cluster::rpc::RpcError;
+use jiff::Timestamp;
+use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_image::ImageError;
 use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
 use pontoon_units::format_progress;
@@ -116,6 +118,12 @@ pub(super) struct Outcome {
     /// Of a test restore, one for each volume.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proofs: Vec<Proof>,
+    /// With the cluster state: the result of backing up its images.
+    #[serde(skip)]
+    pub images: Option<Box<Result<Outcome, JobError>>>,
+    /// When the cluster state was read. Uploading its images can take much longer.
+    #[serde(skip)]
+    pub captured: Option<Timestamp>,
 }
 
 impl From<Saved> for Outcome {
@@ -126,8 +134,7 @@ impl From<Saved> for Outcome {
             volume_bytes: saved.source_bytes,
             added: saved.snapshot.added,
             paused_milliseconds: saved.paused.as_millis().try_into().unwrap_or(u64::MAX),
-            is_dump: false,
-            proofs: Vec::new(),
+            ..Self::default()
         }
     }
 }
@@ -166,6 +173,12 @@ impl From<pontoon_restic::Error> for JobError {
             _ => FailureKind::Target,
         };
         Self::new(kind, error.message)
+    }
+}
+
+impl From<ImageError> for JobError {
+    fn from(error: ImageError) -> Self {
+        Self::new(FailureKind::Node, error_chain(&error))
     }
 }
 

@@ -191,7 +191,10 @@ fn needed_images<'a>(
         it.tags.kind == BackupKind::Cluster && !forgotten.contains(it.snapshot.id.as_str())
     });
     let newest = own.iter().copied().find(|it| it.tags.kind == BackupKind::Images);
-    let needed = states.filter_map(|state| state.images(all)).chain(newest);
+    // Images are uploaded before the state that names them, which may not be listed yet.
+    let last_upload = own.iter().copied().filter(|saved| saved.tags.kind == BackupKind::Images);
+    let last_upload = last_upload.min_by_key(|saved| Reverse(saved.snapshot.time));
+    let needed = states.filter_map(|state| state.images(all)).chain(newest).chain(last_upload);
     needed.map(|it| it.snapshot.id.as_str()).collect()
 }
 

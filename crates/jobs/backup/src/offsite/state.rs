@@ -1,46 +1,90 @@
-//! Saves what a manager has: the store with its keys, and the loaded images.
+//! Backs up the cluster state, together with the images that it lists.
+//!
+//! The images are pinned before the store snapshot is taken, and uploaded before the state that
+//! names them. So neither a deploy nor a crash leaves a state without its images.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use jiff::Timestamp;
 use pontoon_cluster::identity::NodeRole;
-use pontoon_cluster::rpc::error_chain;
+use pontoon_cluster::rpc::RpcError;
 use pontoon_config::secrets_keys_in;
-use pontoon_image::{Digest, Image};
+use pontoon_distribution::records::images_in_state;
 use pontoon_manager::secrets_keys;
-use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Backup, Source};
-use pontoon_store::Read;
+use pontoon_store::{DetachedState, Read};
 use pontoon_volumes::backup_layout::{
-    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, SECRETS_KEYS_FILE,
-    STORE_FILE, TaggedSnapshot,
+    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, SECRETS_KEYS_FILE, STORE_FILE,
 };
 
 use super::coordinator::BackupCoordinator;
+use super::images::{ImageBackup, ImageList, NeededImages};
 use super::jobs::Occasion;
 use super::requests::{JobError, Outcome};
 use super::staging::Staging;
 
+/// How often the store snapshot is taken if images keep disappearing before they are pinned.
+const CAPTURE_ATTEMPTS: u32 = 5;
+
+/// The state at one revision, and its images.
+struct Capture {
+    files: Staging,
+    time: Timestamp,
+    images: NeededImages,
+}
+
 impl BackupCoordinator {
+    /// The state is saved even if some images aren't: see [`Outcome::images`].
     pub(super) async fn save_state(&self, occasion: &Occasion) -> Result<Outcome, JobError> {
         // Its linearizable reads also bring this manager's store up to date.
-        let job = self.snapshot_job(BackupKind::Cluster, &self.node, occasion).await?;
-        let description = self.describe_cluster().await?;
+        let mut job = self.snapshot_job(BackupKind::Cluster, &self.node, occasion).await?;
+        let Capture { files, time, images } = self.capture(occasion).await?;
 
-        (occasion.report)("taking a snapshot of the store".to_owned());
+        let mut image_backup = ImageBackup::open(self, &job, occasion).await?;
+        let images = Box::pin(image_backup.save(images)).await;
+        if let Err(error) = &images {
+            tracing::warn!(error = error.message, "cannot back up all images");
+        }
+        job.tags.images = image_backup.into_tag();
+
+        let sources = vec![Source::new(files.path(), CLUSTER_PATH)];
+        let backup = Backup {
+            tags: job.tags.to_strings(),
+            time: Some(time),
+            ..Backup::new(&job.host, sources)
+        };
+        let client = job.client(&self.data_dir, &occasion.report);
+        let saved = client.backup(&backup, None).await?;
+        tracing::info!(snapshot = saved.snapshot.id, "backed up the cluster state");
+        self.record_snapshot(&job.repository, &saved.snapshot.id, None).await;
+        Ok(Outcome { images: Some(Box::new(images)), captured: Some(time), ..saved.into() })
+    }
+
+    async fn capture(&self, occasion: &Occasion) -> Result<Capture, JobError> {
         let failed = |error: io::Error| {
             JobError::local(&format!("take a snapshot of the store on node {}", self.node), &error)
         };
-        let staging = Staging::create(&self.data_dir).map_err(failed)?;
-        self.write_state(staging.path(), &description).await.map_err(failed)?;
+        let files = Staging::create(&self.data_dir).map_err(failed)?;
+        let mut images = NeededImages::default();
+        let description = self.describe_cluster().await?;
 
-        let sources = vec![Source::new(staging.path(), CLUSTER_PATH)];
-        let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
-        let client = job.client(&self.data_dir, &occasion.report);
-        let saved = client.backup(&backup, None).await?;
-        self.record_snapshot(&job.repository, &saved.snapshot.id, None).await;
-        Ok(saved.into())
+        let mut attempt = 1;
+        loop {
+            images.pin(&self.images, self.loaded_images().await?.images, occasion).await;
+            (occasion.report)("taking a snapshot of the store".to_owned());
+            let time = Timestamp::now();
+            self.write_state(files.path(), &description).await.map_err(failed)?;
+            let listed = read_image_list(files.path().join(STORE_FILE)).await?;
+            images.pin(&self.images, listed, occasion).await;
+
+            let current = self.loaded_images().await?.images;
+            if attempt == CAPTURE_ATTEMPTS || !images.lacks_removed_image(&current) {
+                return Ok(Capture { files, time, images });
+            }
+            tracing::info!("an image was removed during the store snapshot; taking another");
+            attempt += 1;
+        }
     }
 
     async fn describe_cluster(&self) -> Result<ClusterDescription, JobError> {
@@ -74,66 +118,12 @@ impl BackupCoordinator {
         };
         tokio::task::spawn_blocking(write).await?
     }
+}
 
-    /// Saves the loaded images if they differ from the last ones. An image that no node has fails
-    /// the job, but only after the others are saved.
-    pub(super) async fn save_images(&self, occasion: &Occasion) -> Result<Outcome, JobError> {
-        let (mut images, mut lost) = (Vec::new(), Vec::new());
-        for (name, image) in &self.loaded_images().await?.images {
-            (occasion.report)(format!("finding {}", image.reference));
-            match self.images.with_all_platforms(name, image).await {
-                Ok(held) => images.push(held),
-                Err(_) => lost.push(image.reference.to_string()),
-            }
-        }
-
-        let outcome = self.save_held_images(images, occasion).await?;
-        let Some(first) = lost.first() else { return Ok(outcome) };
-        let others = (lost.len() > 1).then(|| format!(" and {} more", lost.len() - 1));
-        let message = format!(
-            "cannot find {first}{} on any reachable node. All other images were backed up. Load \
-             each missing image again, or remove it with `pontoon image rm`",
-            others.unwrap_or_default()
-        );
-        Err(JobError::new(FailureKind::Node, message))
-    }
-
-    async fn save_held_images(
-        &self,
-        images: Vec<Arc<Image>>,
-        occasion: &Occasion,
-    ) -> Result<Outcome, JobError> {
-        let mut job = self.snapshot_job(BackupKind::Images, &self.node, occasion).await?;
-        let line = |image: &Arc<Image>| format!("{} {}\n", image.reference, image.target());
-        let list: String = images.iter().map(line).collect();
-        job.tags.images = Some(Digest::of(list.as_bytes()).hex());
-
-        // Images are in the root repository, so the nested ones need not be listed.
-        job.repository.is_root = false;
-        let client = job.client(&self.data_dir, &occasion.report);
-        let mut earlier = TaggedSnapshot::among(client.snapshots().await?);
-        earlier.retain(|it| it.snapshot.host == job.host && it.tags.kind == BackupKind::Images);
-        if earlier.is_empty() && images.is_empty() {
-            return Ok(Outcome::default());
-        }
-        earlier.retain(|it| it.tags.writer == job.tags.writer && it.tags.round <= job.tags.round);
-        let newest = earlier.into_iter().max_by_key(|it| (it.tags.round, it.snapshot.time));
-        let damage = self.known_damage().await?;
-        let newest = newest.filter(|newest| !damage.has(&newest.snapshot.id));
-        if let Some(TaggedSnapshot { snapshot, .. }) =
-            newest.filter(|newest| newest.tags.images == job.tags.images)
-        {
-            let (bytes, snapshot) = (snapshot.bytes, Some(snapshot.id));
-            return Ok(Outcome { snapshot, bytes, ..Outcome::default() });
-        }
-
-        let layout = self.images.store.lay_out(images).await;
-        let layout =
-            layout.map_err(|error| JobError::new(FailureKind::Node, error_chain(&error)))?;
-        let sources = vec![Source::new(layout.path(), IMAGES_PATH)];
-        let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
-        let saved = client.backup(&backup, None).await?;
-        self.record_snapshot(&job.repository, &saved.snapshot.id, None).await;
-        Ok(saved.into())
-    }
+async fn read_image_list(snapshot: PathBuf) -> Result<ImageList, RpcError> {
+    let read = move || {
+        let state = DetachedState::from_snapshot(&snapshot);
+        images_in_state(&state.map_err(|error| crate::backup_error(&snapshot, &error))?)
+    };
+    tokio::task::spawn_blocking(read).await.map_err(|error| RpcError::internal(&error))?
 }

@@ -70,6 +70,21 @@ impl SavedArchive {
         Ok(saved)
     }
 
+    /// An archive of images whose blobs the caller has chosen and pinned. Every image keeps its
+    /// digest, even if its index lists platforms that are missing. Blocking.
+    pub(crate) fn with_blobs<'a>(
+        store: &StoreState,
+        images: impl Iterator<Item = &'a Image>,
+        blobs: BTreeMap<Digest, u64>,
+    ) -> Result<Self> {
+        let mut saved = Self { blobs, ..Self::collect(store, &[])? };
+        for image in images {
+            let manifest = Manifest::parse(&read(store, &image.digest)?)?;
+            saved.list(store, image, image.target(), &manifest)?;
+        }
+        Ok(saved)
+    }
+
     fn add(&mut self, store: &StoreState, image: &Image) -> Result<()> {
         let no_archive = || ImageError::NoArchive(image.reference.clone());
         let manifest = self.add_manifest(store, &image.digest)?.ok_or_else(no_archive)?;
@@ -78,6 +93,17 @@ impl SavedArchive {
             Some(index) if self.add_index(store, &index)? => index,
             _ => image.digest,
         };
+        self.list(store, image, target, &manifest)
+    }
+
+    /// Adds an image to `index.json` and `manifest.json`.
+    fn list(
+        &mut self,
+        store: &StoreState,
+        image: &Image,
+        target: Digest,
+        manifest: &Manifest,
+    ) -> Result<()> {
         let reference = &image.reference;
         let (mut annotations, mut repo_tags) = (BTreeMap::new(), Vec::new());
         if let Some(tag) = reference.tag() {

@@ -11,6 +11,7 @@ use super::*;
 use crate::samples::{Sample, gzip, not_mounted, tar_of};
 
 mod archives;
+mod layouts;
 mod naming;
 mod platforms;
 mod repairs;

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use pontoon_image::{Image, Origin};
-use pontoon_model::backups::FailureKind;
+use pontoon_image::{Image, ImageLayout, ImageReference, Origin};
 use pontoon_model::names::{
     DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY, DOCKER_VOLUMES_DIRECTORY,
 };
@@ -15,6 +14,7 @@ use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 
 use super::LocalBackups;
+use crate::offsite::images::require_none_missing;
 use crate::offsite::requests::{JobError, Outcome, SnapshotJob};
 use crate::offsite::staging::Staging;
 
@@ -58,8 +58,7 @@ impl LocalBackups {
             Ok(staging)
         };
         let staging = self.block("copy the records of the containers", gather).await?;
-        let images = self.images.lay_out(self.own_images()).await;
-        let images = images.map_err(|error| JobError::new(FailureKind::Node, error.to_string()))?;
+        let (images, missing) = self.lay_out_own_images().await?;
 
         let path = |name: &str| format!("{}/{name}", node_path(&job.tags.node));
         let records = RECORDS.map(|(name, _)| Source::new(staging.path().join(name), path(name)));
@@ -67,7 +66,27 @@ impl LocalBackups {
         let sources = records.into_iter().chain([images_source]).collect();
         let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
 
-        Ok(self.client(job, report).backup(&backup, None).await?.into())
+        let saved = self.client(job, report).backup(&backup, None).await?;
+        require_none_missing(&missing).map(|()| saved.into())
+    }
+
+    /// Also returns the names of the images that are damaged.
+    async fn lay_out_own_images(&self) -> Result<(ImageLayout, Vec<ImageReference>), JobError> {
+        let mut pinned = Vec::new();
+        let mut missing = Vec::new();
+        for image in self.own_images() {
+            match self.images.pin_image(Arc::clone(&image)).await {
+                Ok(image) => pinned.push(image),
+                Err(_) => missing.push(image),
+            }
+        }
+        let layout = self.images.lay_out(pinned).await?;
+        missing.extend_from_slice(&layout.left_out);
+        // Nothing needs an image that was removed meanwhile.
+        missing.retain(|image| {
+            self.images.get_any_platform(&image.reference).is_some_and(|now| now.is(&image.digest))
+        });
+        Ok((layout, missing.iter().map(|image| image.reference.clone()).collect()))
     }
 }
 

@@ -176,7 +176,21 @@ fn a_prune_runs_alone_and_no_job_runs_twice() {
     assert!(!node("a").fits_beside(running.iter()));
     assert!(!Job::Prune.fits_beside(running.iter()));
     assert!(!node("b").fits_beside([Job::Prune].iter()));
-    assert!(!Job::Check { reads_all: false }.fits_beside([Job::Cluster, Job::Images].iter()));
+    assert!(!Job::Cluster.fits_beside(running.iter()));
+}
+
+#[test]
+fn the_state_and_its_images_are_one_job_that_either_record_starts() {
+    let count = |images: JobRecord, now: i64| {
+        let mut plan = Plan::of(&Cache::new(ClusterSettings::default()));
+        plan.backups[0].1[0].record = succeeded(1);
+        plan.backups[1].1[0].record = images;
+        plan.due(&settings(), at(now)).iter().filter(|job| matches!(job, Job::Cluster)).count()
+    };
+    assert_eq!(count(succeeded(1), 5), 0);
+    assert_eq!(count(succeeded(1), DAY), 1);
+    assert_eq!(count(failed(1, 1, FailureKind::Node), 5), 1);
+    assert_eq!(count(failed(DAY - 1, 9, FailureKind::Node), DAY), 1);
 }
 
 #[test]

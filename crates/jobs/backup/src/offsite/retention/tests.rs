@@ -125,6 +125,24 @@ fn images_stay_with_the_states_that_need_them() {
 }
 
 #[test]
+fn a_state_keeps_the_images_that_it_names_whatever_their_time() {
+    let tagged = |kind, hour, list: &str| {
+        let mut saved = snapshot(kind, hour, &[]);
+        saved.tags.images = Some(list.to_owned());
+        saved
+    };
+    let kept = |named| {
+        let images = [(0, "a"), (1, "b"), (3, "c"), (4, "d")];
+        let mut all = images.map(|(hour, list)| tagged(BackupKind::Images, hour, list)).to_vec();
+        all.insert(2, tagged(BackupKind::Cluster, 2, named));
+        ids(&remaining(&all, ONLY_LAST, 9))
+    };
+    assert_eq!(kept("a"), "Images@0 Cluster@2 Images@4");
+    assert_eq!(kept("c"), "Cluster@2 Images@3 Images@4");
+    assert_eq!(kept("lost"), "Images@1 Cluster@2 Images@4");
+}
+
+#[test]
 fn the_snapshots_of_another_writer_are_taken_over_only_when_it_is_gone() {
     let mut all = vec![by("old", state(0)), by("old", state(1)), state(2)];
     assert_eq!(remaining(&all, ONLY_LAST, 24), all);
