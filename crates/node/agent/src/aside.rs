@@ -7,6 +7,7 @@
 
 pub(crate) mod capture;
 pub(crate) mod directory;
+mod image;
 mod observe;
 pub(crate) mod recipe;
 mod start;

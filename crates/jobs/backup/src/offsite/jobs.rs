@@ -91,7 +91,9 @@ impl BackupCoordinator {
             return self.save_one_moment(set, occasion).await;
         }
         let mut refusal = match self.save_dump(set, occasion).await {
-            Ok(Some(outcome)) => return Ok(Outcome { is_dump: true, ..outcome }),
+            Ok(Some(outcome)) => {
+                return require_image(Outcome { is_dump: true, ..outcome }, &set.node);
+            }
             Ok(None) => return self.save_without_dump(set, occasion).await,
             Err(error) if error.kind == FailureKind::Pause => error,
             Err(error) => return Err(error),
@@ -244,6 +246,17 @@ impl BackupCoordinator {
         let request = NodeRequest::Volumes { job, volumes, filled, pause_seconds, skips_hooks };
         self.run_on(&set.node, &request, &*occasion.report).await
     }
+}
+
+/// Reports a dump that was saved without its image.
+fn require_image(dump: Outcome, node: &str) -> Result<Outcome, JobError> {
+    let Some(image) = &dump.damaged_image else { return Ok(dump) };
+    let message = format!(
+        "the dump was backed up without its image {image:.300}, which is damaged on node {node}; \
+         build or load the image again, then run `pontoon backup now`"
+    );
+    // This kind waits for the next round. A dump is expensive, and a retry can't fix the image.
+    Err(JobError { fallback: Some(Box::new(dump)), ..JobError::new(FailureKind::Pause, message) })
 }
 
 /// What has become of a backup that was made in place of a failed one.

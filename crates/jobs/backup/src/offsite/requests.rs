@@ -118,6 +118,9 @@ pub(super) struct Outcome {
     /// Of a test restore, one for each volume.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proofs: Vec<Proof>,
+    /// With a dump: its image, if that was too damaged to be backed up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damaged_image: Option<String>,
     /// With the cluster state: the result of backing up its images.
     #[serde(skip)]
     pub images: Option<Box<Result<Outcome, JobError>>>,
@@ -147,7 +150,7 @@ pub(super) struct JobError {
     /// After a pause that was too short: the volumes that nothing but the hooks has written to.
     #[serde(default)]
     pub hook_output: Vec<ClaimName>,
-    /// The backup of files that the manager has made in place of a refused dump.
+    /// What was saved instead: the files after a refused dump, or a dump without its image.
     #[serde(skip)]
     pub fallback: Option<Box<Outcome>>,
 }

@@ -1,5 +1,5 @@
 //! Rebuilds a volume from a dump: a twin of its container starts on an empty directory, loads the
-//! dump, and stops. The backup has the twin's recipe, because the container may be long gone.
+//! dump, and stops. The backup has the twin's recipe and image, because both may be long gone.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use pontoon_agent::ContainerKey;
 use pontoon_agent::aside::{AsideDirectory, Recipe, Twin, TwinOptions};
+use pontoon_image::{Image, UnnamedImage};
 use pontoon_mounts::disk_usage::disk_usage;
-use pontoon_restic::{Client, Restore};
+use pontoon_restic::{Client, Reason, Restore};
 use serde::{Deserialize, Serialize};
 use tokio::io::sink;
 use tokio::time::timeout;
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 use super::databases::{Contents, TableQuery};
 use super::project::ProjectTop;
 use super::trial::Trial;
-use crate::backup_layout::{dump_path, recipe_path};
+use crate::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use crate::backup_sets::VolumeFiles;
 use crate::hook_command;
 use crate::local::LocalVolumes;
@@ -66,7 +67,7 @@ pub(crate) struct Rebuild<'a> {
 
 impl LocalVolumes {
     /// Writes to an empty directory all that it takes to load a running container's dump of a
-    /// volume, with the command `load`.
+    /// volume, with the command `load`. Returns the container's image, unless the node removed it.
     ///
     /// # Errors
     /// When the container does not run, or does not mount the volume.
@@ -77,7 +78,7 @@ impl LocalVolumes {
         files: &VolumeFiles,
         load: Vec<String>,
         directory: &Path,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Arc<Image>>> {
         let unmounted = || io::Error::other(format!("the container does not mount {claim}"));
         let (this, wanted) = (Arc::clone(self), (claim.clone(), files.clone()));
         let paths = blocking(move || this.paths_of(&wanted.0, &wanted.1)).await?;
@@ -88,6 +89,7 @@ impl LocalVolumes {
             return Err(unmounted());
         }
 
+        let image = self.agent.image_of_recipe(&container);
         let directory = directory.to_owned();
         blocking(move || {
             let subpath = container.shortest_subpath();
@@ -96,7 +98,8 @@ impl LocalVolumes {
             let bytes = disk_usage(&volume);
             let (uid, gid, mode) = (root.uid(), root.gid(), root.mode() & 0o7777);
             let recipe = DumpRecipe { container, load, bytes, uid, gid, mode, top };
-            fs::write(directory.join(RECIPE_FILE), serde_json::to_vec_pretty(&recipe)?)
+            fs::write(directory.join(RECIPE_FILE), serde_json::to_vec_pretty(&recipe)?)?;
+            Ok(image)
         })
         .await
     }
@@ -108,13 +111,14 @@ impl LocalVolumes {
         // The size of the recipe would be taken for that of the dump.
         let client = client.clone().on_progress(|_| {});
         let text = client.read(snapshot, &format!("{path}/{RECIPE_FILE}")).await;
-        let recipe: DumpRecipe = serde_json::from_slice(&text.map_err(io::Error::other)?)?;
+        let mut recipe: DumpRecipe = serde_json::from_slice(&text.map_err(io::Error::other)?)?;
         self.check_means(job, &recipe).await?;
 
         let directory = AsideDirectory::create(&self.agent)?;
         let files = directory.path().join("recipe");
         let restore = Restore { snapshot: snapshot.to_owned(), path, destination: files.clone() };
         client.restore(&restore).await.map_err(io::Error::other)?;
+        let _image = Box::pin(self.restore_image(job, &mut recipe.container)).await?;
         // The kernel reports later errors of the disk to this descriptor.
         let disk = File::open(tree)?;
         let root = &recipe.top.as_ref().map_or(Ok(tree.to_owned()), |top| top.create(tree))?;
@@ -140,6 +144,46 @@ impl LocalVolumes {
         blocking(move || if is_test { Ok(()) } else { Ok(rustix::fs::syncfs(disk)?) }).await
     }
 
+    /// Makes the recipe use the image in the backup, if that is needed. A test always does so.
+    async fn restore_image(
+        self: &Arc<Self>,
+        job: &Rebuild<'_>,
+        recipe: &mut Recipe,
+    ) -> io::Result<Option<UnnamedImage>> {
+        if !job.is_test && self.agent.image_of_recipe(recipe).is_some() {
+            return Ok(None);
+        }
+        let directory = AsideDirectory::create(&self.agent)?;
+        let restore = Restore {
+            snapshot: job.snapshot.to_owned(),
+            path: IMAGES_PATH.to_owned(),
+            destination: directory.path().join("image"),
+        };
+        tracing::info!(image = recipe.image, "restoring the image of a database dump");
+        let client = job.client.clone().on_progress(|_| {});
+        let mut download =
+            client.clone().room(self.directories.free_bytes()?).restore(&restore).await;
+        if let Err(pontoon_restic::Error { reason: Reason::NoRoom { needed }, .. }) = download {
+            self.require_space(job, needed).await?;
+            download = client.restore(&restore).await;
+        }
+        let result = match download {
+            Ok(_) => self.agent.use_image_in(&restore.destination, recipe).await.map(Some),
+            // Versions up to 0.5.0 saved no image.
+            Err(error) if error.reason == Reason::NotFound => Ok(None),
+            Err(error) => Err(io::Error::other(error)),
+        };
+        directory.remove().await;
+
+        match result {
+            Err(error) if !job.is_test && is_damage(&error) => {
+                tracing::warn!(%error, "the dump's image is damaged; looking for another copy");
+                Ok(None)
+            }
+            result => result,
+        }
+    }
+
     /// Fails if memory or room is lacking.
     async fn check_means(
         self: &Arc<Self>,
@@ -152,7 +196,10 @@ impl LocalVolumes {
         let listed = job.client.files(job.snapshot, &dump_path(job.saved)).await;
         let dump = listed.map_err(io::Error::other)?.files.first().and_then(|file| file.bytes);
         let bytes = recipe.bytes.min(dump.unwrap_or(u64::MAX).saturating_mul(GROWTH));
+        self.require_space(job, bytes).await
+    }
 
+    async fn require_space(self: &Arc<Self>, job: &Rebuild<'_>, bytes: u64) -> io::Result<()> {
         let (this, is_test) = (Arc::clone(self), job.is_test);
         blocking(move || if is_test { this.check_space(bytes) } else { this.make_room(bytes) })
             .await
@@ -200,6 +247,12 @@ async fn load(twin: &Twin, recipe: &DumpRecipe, job: &Rebuild<'_>) -> Result<(),
     let path = dump_path(job.saved);
     let loading = hook_command::load(session, job.client, job.snapshot, &path);
     timeout(LOAD_TIMEOUT, loading).await.map_err(|_| "timed out after two days")?
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<pontoon_restic::Error>());
+    error.kind() == io::ErrorKind::InvalidData
+        || cause.is_some_and(|cause| cause.reason == Reason::Damaged)
 }
 
 fn unusable(recipe: &DumpRecipe, setback: &str) -> io::Error {

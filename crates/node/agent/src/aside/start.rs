@@ -133,8 +133,7 @@ impl Agent {
         }
         let images = self.node_images();
         let pinned: ImageReference = recipe.image_id.parse().map_err(io::Error::other)?;
-        let mut present = images.store.images().into_iter().filter(|image| image.runs_here);
-        if let Some(image) = present.find(|image| pinned.digest().is_some_and(|id| image.is(id))) {
+        if let Some(image) = self.image_of_recipe(recipe) {
             return Ok(image.layers.clone());
         }
 

@@ -1,4 +1,7 @@
 //! Saves the output of a command, such as `pg_dumpall`, in place of the files of a volume.
+//!
+//! The container's image goes into the same snapshot, so it is kept exactly as long as the dump,
+//! and a node can restore it without access to any other repository.
 
 use std::io;
 use std::sync::Arc;
@@ -7,10 +10,11 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::ContainerKey;
 use pontoon_container::{ExecSession, ExecSpec};
+use pontoon_image::{Image, ImageLayout, Origin};
 use pontoon_model::backup_hooks::{Database, DumpMethod, DumpOptions};
 use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Backup, Client, Source};
-use pontoon_volumes::backup_layout::{dump_path, recipe_path};
+use pontoon_volumes::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_volumes::backup_sets::{DumpSource, VolumeFiles};
 use pontoon_volumes::hook_command::{Ending, Failed, argv, finish_within};
 use pontoon_volumes::{ClaimName, ReportStep};
@@ -25,6 +29,8 @@ use crate::offsite::staging::Staging;
 /// How long the rest of a dump may take to be saved once its command has exited. A program that
 /// the command has left behind may hold the pipe open forever.
 const END_WAIT: Duration = Duration::from_mins(30);
+/// The image is uploaded after the dump, and gets extra time for a link as slow as this.
+const SLOW_BYTES_PER_SECOND: u64 = 32 << 10;
 /// The exit code with which a command says that a dump cannot save the database (`EX_CONFIG`).
 const REFUSED: i32 = 78;
 
@@ -56,18 +62,44 @@ impl LocalBackups {
         let [argv, load] = commands(&dump.options);
         let written =
             self.volumes.write_recipe(&dump.container, &claim, &files, load, recipe.path());
-        written.await.map_err(failed)?;
+        let image = written.await.map_err(failed)?;
+
+        report(format!("verifying the image of {}", dump.owner));
+        let layout = self.lay_out_intact(image.clone()).await;
+        let mut sources = vec![Source::new(recipe.path(), recipe_path(&claim))];
+        match &layout {
+            Some(layout) => sources.push(Source::new(layout.path(), IMAGES_PATH)),
+            None => tracing::warn!(pod = dump.owner, "backing up a dump without its image"),
+        }
 
         let backup = Backup {
             tags: job.tags.to_strings(),
             stream: Some(dump_path(&claim)),
-            ..Backup::new(&job.host, vec![Source::new(recipe.path(), recipe_path(&claim))])
+            ..Backup::new(&job.host, sources)
         };
         report(format!("starting the dump of {}", dump.owner));
         let spec = ExecSpec { argv, ..ExecSpec::default() };
         let session = self.agent.containers().exec_in(&dump.container, spec).await;
         let session = session.map_err(|error| dump.failure(&format!("cannot run: {error}")))?;
-        dump.save(session, &client, &backup).await
+        let image_bytes = layout.as_ref().map_or(0, |layout| layout.bytes);
+        let end_wait = END_WAIT + Duration::from_secs(image_bytes / SLOW_BYTES_PER_SECOND);
+        let outcome = dump.save(session, &client, &backup, end_wait).await?;
+
+        // A restore can still get a pulled image from its registry.
+        let damaged = image.filter(|image| layout.is_none() && image.origin != Origin::Pulled);
+        Ok(Outcome { damaged_image: damaged.map(|image| image.reference.to_string()), ..outcome })
+    }
+
+    /// A problem with the image must not prevent the backup of the data.
+    async fn lay_out_intact(&self, image: Option<Arc<Image>>) -> Option<ImageLayout> {
+        let image = image?;
+        let laying_out = async {
+            let pinned = self.images.pin_image(image).await?;
+            self.images.lay_out(vec![pinned]).await
+        };
+        let layout =
+            laying_out.await.inspect_err(|error| tracing::warn!(%error, "cannot read an image"));
+        layout.ok().filter(|layout| layout.left_out.is_empty())
     }
 }
 
@@ -95,6 +127,7 @@ impl Dump {
         mut session: ExecSession,
         client: &Client,
         backup: &Backup,
+        end_wait: Duration,
     ) -> Result<Outcome, JobError> {
         let output = session.stdout.take().ok_or_else(|| self.failure("has no output"))?;
         // The stream ends only when `gate` is dropped. Otherwise a dump that dies would look whole.
@@ -107,7 +140,9 @@ impl Dump {
                 return Err(self.failure("is empty; its command must write to standard output"));
             }
             let saved = client.backup_stream(backup, &mut stream).await?;
-            Ok(Outcome { volume_bytes: vec![saved.snapshot.bytes], ..saved.into() })
+            let image_bytes = saved.source_bytes.get(1).copied().unwrap_or(0);
+            let bytes = saved.snapshot.bytes.saturating_sub(image_bytes);
+            Ok(Outcome { bytes, volume_bytes: vec![bytes], ..saved.into() })
         };
         let failing = async {
             if let Err(Failed { ending, what }) = finish_within(session, self.options.timeout).await
@@ -119,7 +154,7 @@ impl Dump {
                 return JobError { kind, ..self.failure(&what) };
             }
             drop(gate.take());
-            tokio::time::sleep(END_WAIT).await;
+            tokio::time::sleep(end_wait).await;
             self.failure("has exited, but its output was not fully uploaded to the backup target")
         };
         tokio::select! {

@@ -23,7 +23,7 @@ spec:
   terminationGracePeriodSeconds: 0
   containers:
   - name: main
-    image: box:1
+    image: shop:1
     command:
     - sh
     - -ec
@@ -39,7 +39,11 @@ spec:
   - {name: host, hostPath: {path: 'HOST', type: DirectoryOrCreate}}
 ";
 
+/// Only the shop has this image, so a check can remove it from the cluster.
 fn start_shop(kubectl: &Kubectl) {
+    let archive = kubectl.world.machine_dir("a").join("box.tar");
+    let import = ["image", "import", archive.to_str().unwrap(), "shop:1", "--env", "APP=shop"];
+    kubectl.world.pontoon("a", &import).expect_ok();
     let host = kubectl.world.machine_dir("b").join("shop");
     kubectl.apply(&MANIFEST.replace("HOST", host.to_str().unwrap()));
     kubectl.run("wait --for=condition=Ready pod/shop");
@@ -82,7 +86,7 @@ pub(super) fn a_backup_that_lacks_a_file_fails_its_test(kubectl: &Kubectl) {
     assert_eq!(fs::read_dir(world.data_dir("b").join("aside")).unwrap().count(), 0);
 }
 
-/// Without the pod, only the backup knows the container that loads the dump.
+/// Without the pod and its image, only the backup has the container that loads the dump.
 pub(super) fn a_volume_is_rebuilt_from_its_dump(kubectl: &Kubectl) {
     let world = &kubectl.world;
     let dump = "'pontoon.io/backup-dump=echo dumped' 'pontoon.io/backup-load=cat >/data/orders'";
@@ -93,6 +97,10 @@ pub(super) fn a_volume_is_rebuilt_from_its_dump(kubectl: &Kubectl) {
         (listed["snapshots"].as_array()?.last()?["dump"] == true).then_some(())
     });
     kubectl.run("delete pod shop");
+    world.pontoon("a", &["image", "rm", "shop:1"]).expect_ok();
+    wait_until("the image has left its node", || {
+        (!world.pontoon("b", &["image", "ls"]).expect_ok().out.contains("shop")).then_some(())
+    });
 
     world.pontoon("a", &["backup", "load", "shop"]).expect_ok();
     start_shop(kubectl);
