@@ -56,8 +56,11 @@ async fn restore(
     }
 
     let backup = ChosenBackup::open(request, &*report).await?;
+    let node = daemon.image_node();
+    let images =
+        node.image_member().await.map_or_else(|| node.images().clone(), |member| member.images);
     if let Some(objects) = restored
-        && let Some(resumed) = backup.resume(&objects).await?
+        && let Some(resumed) = backup.resume(&objects, &images).await?
     {
         return Ok(resumed);
     }

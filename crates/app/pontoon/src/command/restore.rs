@@ -49,7 +49,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<ExitCode> {
     let wanted = request_of(options)?;
     if !client.is_up().await && !start_service(global)? {
-        return without_daemon(global, options, wanted).await.map(|()| ExitCode::SUCCESS);
+        return without_daemon(global, options, wanted).await;
     }
     ensure!(
         options.node_name.is_none(),
@@ -77,7 +77,8 @@ pub(super) async fn run(
     note(&format!("restored the cluster state from {backup}"));
     plan.notes.iter().for_each(|line| note(line));
 
-    let progress = follow(client, &plan).await?;
+    let mut progress = follow(client, &plan).await?;
+    progress.problems.extend(plan.image_problems());
     let message = summary(&plan, &progress) + &lost_note(&plan) + &former_state_note(&result);
     result["backup"] = json!({"id": plan.snapshot, "time": plan.time});
     result["complete"] = json!(progress.is_complete());
@@ -85,6 +86,7 @@ pub(super) async fn run(
     result["containers"] = json!(progress.containers.len());
     result["notes"] = json!([plan.notes, progress.notes.clone()].concat());
     result["lost"] = json!(plan.lost);
+    result["missingImages"] = json!(plan.missing_images);
     result["problems"] = json!(progress.problems);
     result.as_object_mut().and_then(|fields| fields.remove("plan"));
 
@@ -137,7 +139,7 @@ async fn without_daemon(
     global: &Global,
     options: &BackupRestore,
     wanted: RestoreRequest,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<ExitCode> {
     let dir = &global.data_dir;
     let node = options.node_name.clone().map_or_else(super::daemon::host_name, Ok)?;
     let address = match options.advertise_addr {
@@ -166,7 +168,11 @@ async fn without_daemon(
         former_state_note(&result),
         dir = dir.display(),
     );
-    output::print_result(global.output, &result, &message)
+    output::print_result(global.output, &result, &message)?;
+
+    let ClusterRestore::<RestorePlan> { plan, .. } = serde_json::from_value(result)?;
+    plan.image_problems().iter().for_each(|line| note(line));
+    Ok(if plan.missing_images.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn default_address() -> anyhow::Result<IpAddr> {

@@ -105,16 +105,28 @@ pub async fn serve(
 
         let (snapshot, path) = (request.snapshot.clone(), node_path(&request.former_node));
         let restore = Restore { snapshot, path, destination: saved.clone() };
-        let restored = client.restore(&restore).await;
-        restored.map_err(|error| RpcError::unavailable(error.message))?;
-        images::load(&images.store, &saved.join(NODE_IMAGES_DIRECTORY)).await?;
+        let restored = client.skip_damaged(true).restore(&restore).await;
+        let left_out = restored.map_err(|error| RpcError::unavailable(error.message))?.left_out;
+        let missing =
+            images::load(&images.store, &saved.join(NODE_IMAGES_DIRECTORY)).await?.missing;
         if request.only_images {
             return Ok(ContainersAnswer::default());
         }
 
-        Heir { engine, images, request, saved }.restore().await
+        let losses = describe_losses(&request.former_node, &left_out, &missing);
+        let mut answer = Heir { engine, images, request, saved }.restore().await?;
+        answer.problems.extend(losses);
+        Ok(answer)
     };
     tokio::spawn(work.boxed()).await.map_err(|error| RpcError::internal(&error))?
+}
+
+/// A line for each damaged file and image in a node's backup. Blobs count as their images.
+fn describe_losses(node: &str, files: &[String], images: &[ImageReference]) -> Vec<String> {
+    let blobs = format!("{NODE_IMAGES_DIRECTORY}/blobs/");
+    let files = files.iter().filter(|path| !path.starts_with(&blobs)).cloned();
+    let lost = files.chain(images.iter().map(|image| format!("the image {image}")));
+    lost.map(|what| format!("the backup of node {node} has no intact copy of {what}")).collect()
 }
 
 struct Heir {

@@ -12,20 +12,23 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::records::ClusterRecord;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{membership_in, secrets_keys_in};
+use pontoon_distribution::Images;
+use pontoon_distribution::records::images_in_state;
 use pontoon_distribution::shared::mark_all_as_own;
 use pontoon_files::LockedFile;
 use pontoon_image::ImageStore;
 use pontoon_manager::secrets_keys;
-use pontoon_restic::{Client, Restore};
+use pontoon_restic::{Client, Reason, Restore};
 use pontoon_store::{DetachedState, PROTOCOL};
 use pontoon_units::format_size;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, write_repository};
 use pontoon_volumes::backup_layout::{
-    CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE, TaggedSnapshot,
+    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
+    TaggedSnapshot,
 };
 use pontoon_volumes::restore_choice::{
-    Moment, choose_state, companions, notes_on_late_backups, short_id,
+    Moment, choose_state, companions, history, notes_on_late_backups, short_id,
 };
 use serde_json::{Value, json};
 
@@ -72,7 +75,11 @@ impl ChosenBackup {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub async fn resume(&self, objects: &Objects) -> Result<Option<Value>, RpcError> {
+    pub async fn resume(
+        &self,
+        objects: &Objects,
+        images: &Images,
+    ) -> Result<Option<Value>, RpcError> {
         let Some((mut plan, progress)) = status::read(objects).await? else { return Ok(None) };
         let request = &self.request;
         let has_chosen = request.cluster.is_some() || request.moment != Moment::Newest;
@@ -85,9 +92,14 @@ impl ChosenBackup {
         if let Some(outlets) = &request.allow {
             status::allow(objects, outlets).await?;
         }
+        if !plan.missing_images.is_empty() {
+            plan.update_missing_images(objects.store(), images).await?;
+            plan.write(objects).await?;
+        }
         if progress.is_complete() {
+            let already = plan.missing_images.is_empty();
             let plan = RestorePlan { attempt: progress.attempt, ..plan };
-            return Ok(Some(json!(ClusterRestore { plan, already: true, ..Default::default() })));
+            return Ok(Some(json!(ClusterRestore { plan, already, ..Default::default() })));
         }
 
         // The keys of the first run may have expired.
@@ -131,9 +143,38 @@ impl ChosenBackup {
             });
             let (snapshot, destination) = (it.snapshot.id.clone(), below(&files, path));
             let restore = Restore { snapshot, path: path.to_owned(), destination };
-            client.restore(&restore).await.map_err(target_error)?;
+            let is_images = path == IMAGES_PATH;
+            tracing::info!(snapshot = restore.snapshot, "downloading {what} of the cluster");
+            match client.skip_damaged(is_images).restore(&restore).await {
+                Ok(_) => {}
+                Err(error) if error.reason != Reason::Damaged => return Err(target_error(error)),
+                // The images that are missing are listed once the others are loaded.
+                Err(error) if is_images => tracing::warn!(%error, "cannot download the images"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot download the cluster state");
+                    return Err(self.damaged_state_error(&state));
+                }
+            }
         }
         Ok(Download { backup: self, state, files })
+    }
+
+    /// An earlier state comes with earlier data, so only the user can choose it.
+    fn damaged_state_error(&self, state: &TaggedSnapshot) -> RpcError {
+        let past = history(&self.snapshots, &state.snapshot.host, &state.tags.writer);
+        let earlier = past.into_iter().find(|saved| {
+            saved.tags.kind == BackupKind::Cluster && saved.snapshot.time < state.snapshot.time
+        });
+        let advice = match earlier {
+            Some(TaggedSnapshot { snapshot, .. }) => format!(
+                "to restore the backup from {:.0} instead, use `--time {}`",
+                snapshot.time,
+                short_id(&snapshot.id)
+            ),
+            None => "there is no earlier backup of the state".to_owned(),
+        };
+        let id = short_id(&state.snapshot.id);
+        RpcError::unavailable(format!("the cluster state in the backup {id} is damaged; {advice}"))
     }
 }
 
@@ -175,13 +216,7 @@ impl Download {
     ) -> Result<NewManager, RpcError> {
         pontoon_join::check_name(node)?;
         let dir = below(&self.files, CLUSTER_PATH);
-        check_version(&dir)?;
-        let file = dir.join(STORE_FILE);
-        let mut detached = DetachedState::from_snapshot(&file).map_err(|error| {
-            let id = short_id(&self.state.snapshot.id);
-            crate::backup_error(Path::new(&format!("the state in the backup {id}")), &error)
-        })?;
-        let keys = crate::secrets::find_keys(&mut detached, &keys_in(&dir, node))?;
+        let (mut detached, keys) = open_state(&dir, &self.state)?;
 
         let internal = pontoon_join::first_internal_address(address, is_translated);
         if internal.is_some() && !state::has_encryption(&mut detached)? {
@@ -237,11 +272,14 @@ impl NewManager {
         is_pinned: bool,
         report: &ReportStep,
     ) -> Result<(Membership, Value), RpcError> {
-        let Self { mut manager, keys, plan, files, .. } = self;
+        let Self { mut manager, keys, mut plan, files, .. } = self;
         report("loading the images".to_owned());
         // The restored list does not know the images of a former cluster, which would be deleted.
         mark_all_as_own(images).await;
-        let loaded = images::load(images, &below(&files, IMAGES_PATH)).await?;
+        let needed = images_in_state(&manager.state)?;
+        let restored = images::load_needed(images, &below(&files, IMAGES_PATH), &needed).await?;
+        plan.set_missing_images(&restored.missing);
+        state::put_plan(&mut manager.state, &plan)?;
 
         report("writing the state".to_owned());
         manager.membership.pinned = is_pinned;
@@ -266,7 +304,7 @@ impl NewManager {
             node: Some(membership.node.clone()),
             cluster: Some(membership.cluster.clone()),
             address: Some(membership.advertise.to_string()),
-            images: Some(loaded),
+            images: Some(restored.loaded.len()),
             former_state: former.into(),
         };
         Ok((membership, json!(result)))
@@ -280,6 +318,20 @@ fn below(files: &Staging, path: &str) -> PathBuf {
 
 fn target_error(error: pontoon_restic::Error) -> RpcError {
     RpcError::unavailable(error.message)
+}
+
+/// Reads a downloaded state, and the keys of its Secrets. Blocking.
+pub(super) fn open_state(
+    dir: &Path,
+    state: &TaggedSnapshot,
+) -> Result<(DetachedState, Vec<SecretsKey>), RpcError> {
+    check_version(dir)?;
+    let mut detached = DetachedState::from_snapshot(&dir.join(STORE_FILE)).map_err(|error| {
+        let id = short_id(&state.snapshot.id);
+        crate::backup_error(Path::new(&format!("the state in the backup {id}")), &error)
+    })?;
+    let keys = crate::secrets::find_keys(&mut detached, &keys_in(dir, &state.tags.node))?;
+    Ok((detached, keys))
 }
 
 fn check_version(dir: &Path) -> Result<(), RpcError> {

@@ -43,7 +43,7 @@ pub(super) struct Source<'a> {
     pub companions: &'a [&'a TaggedSnapshot],
 }
 
-/// Leaves a state without nodes, and with the plan of its restore.
+/// Leaves a state without nodes, and returns the plan of its restore.
 pub(super) fn rewrite(
     state: &mut DetachedState,
     source: &Source<'_>,
@@ -62,6 +62,7 @@ pub(super) fn rewrite(
         former_nodes: state.former_nodes(source)?,
         notes: state.mark_volumes(source)?,
         lost: state.lost_paths()?,
+        missing_images: Vec::new(),
     };
 
     state.remove_nodes(request.rehearsal, dialect_keys, now)?;
@@ -85,8 +86,12 @@ pub(super) fn rewrite(
 
     state.mark_rehearsal(request)?;
     state.set_target(request, keys)?;
-    state.put(CONFIG_MAPS, plan.config_map())?;
     Ok(plan)
+}
+
+/// Stores the plan, from which the leader finishes the restore.
+pub(super) fn put_plan(state: &mut DetachedState, plan: &RestorePlan) -> Result<(), RpcError> {
+    Editor(state).put(CONFIG_MAPS, plan.config_map())
 }
 
 /// Whether the cluster encrypts the traffic between its nodes.

@@ -39,6 +39,8 @@ pub struct RestorePlan {
     pub notes: Vec<String>,
     /// The writable paths of the former nodes that were not saved, and had not opted out.
     pub lost: Vec<String>,
+    /// The images that the state lists, but that couldn't be restored.
+    pub missing_images: Vec<String>,
 }
 
 /// A node that was lost.
