@@ -1,0 +1,192 @@
+//! A model of a node's agent, and of the app: each pod adds rows to its volume, and a pre-deploy
+//! command migrates it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_cache::Cache;
+use pontoon_cluster::identity::NodeRole;
+use pontoon_controllers::volumes::claims_used_by;
+use pontoon_manager::report::{Reporter, WireReport};
+use pontoon_model::names::{
+    ANNOTATION_SERVES_COMPOSE, ANNOTATION_VOLUMES_DIRECTORY, LABEL_HOSTNAME, RESOURCE_VOLUMES,
+};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::{VolumeState, hold, only_node, volume_name};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::SimulatedCluster;
+use crate::disk::{DIRECTORY, Database, NodeDisk};
+use crate::system::random;
+
+/// The pods of this version never start. Its pre-deploy command succeeds.
+pub(crate) const BROKEN_VERSION: u32 = 3;
+const ROUNDS_PER_HEARTBEAT: u32 = 40;
+
+/// What the app has seen.
+#[derive(Default)]
+pub(crate) struct Observations {
+    /// The rows that were written, by lineage.
+    pub rows: BTreeMap<u64, u64>,
+    /// Each version that has written to a migrated volume, with the volume's last migration.
+    pub pairings: BTreeSet<(u32, u32)>,
+    /// The last write to each claim.
+    pub writes: BTreeMap<String, LastWrite>,
+    /// The pods whose pre-deploy command has run.
+    migrated: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct LastWrite {
+    pub node: &'static str,
+    pub version: u32,
+    pub content: Database,
+}
+
+pub(crate) async fn run(cluster: Arc<SimulatedCluster>, node: &'static str) {
+    let manager = cluster.follower();
+    for round in 0..u32::MAX {
+        let mut reports = AgentRound {
+            node,
+            cache: &manager.volumes.view.read(),
+            disk: cluster.disks.lock().get_mut(node).unwrap(),
+            seen: &mut cluster.seen.lock(),
+        }
+        .run();
+        if round.is_multiple_of(ROUNDS_PER_HEARTBEAT) {
+            reports.push(node_status(node));
+        }
+        let parse = |report| serde_json::from_value::<WireReport>(report).unwrap();
+        let reports = reports.into_iter().map(parse).collect();
+        manager
+            .reports
+            .apply(Reporter { name: node, role: NodeRole::Worker }, reports)
+            .await
+            .unwrap();
+        sleep(Duration::from_millis(50 + random() % 300)).await;
+    }
+}
+
+fn node_status(node: &str) -> Value {
+    let capacity = json!({"cpu": "4", "memory": "8Gi", "pods": "110", RESOURCE_VOLUMES: "1Ti"});
+    let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": Timestamp::now()});
+    json!({"nodeStatus": {
+        "status": {"capacity": capacity, "allocatable": capacity, "conditions": [ready]},
+        "labels": {LABEL_HOSTNAME: node},
+        "annotations": {ANNOTATION_SERVES_COMPOSE: "true", ANNOTATION_VOLUMES_DIRECTORY: DIRECTORY},
+    }})
+}
+
+fn pod_status(pod: &Pod, is_running: bool) -> Value {
+    let now = Timestamp::now();
+    let (phase, ready, state) = match is_running {
+        true => ("Running", "True", json!({"running": {"startedAt": now}})),
+        false => ("Succeeded", "False", json!({"terminated": {"exitCode": 0, "finishedAt": now}})),
+    };
+    let container = &pod.spec.as_ref().unwrap().containers[0];
+    let status = json!({
+        "phase": phase,
+        "startTime": now,
+        "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": now}],
+        "containerStatuses": [{
+            "name": container.name, "image": container.image, "imageID": "", "restartCount": 0,
+            "ready": is_running, "started": is_running, "state": state,
+        }],
+    });
+    let meta = &pod.metadata;
+    json!({"podStatus": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid, "status": status}})
+}
+
+fn version_of(pod: &Pod) -> u32 {
+    let mut variables = pod.spec.as_ref().unwrap().containers[0].env.iter().flatten();
+    let version = variables.find(|variable| variable.name == "VERSION").unwrap();
+    version.value.as_ref().unwrap().parse().unwrap()
+}
+
+fn local_path(volume: &PersistentVolume) -> String {
+    volume.spec.as_ref().unwrap().local.as_ref().unwrap().path.clone()
+}
+
+struct AgentRound<'r> {
+    node: &'static str,
+    cache: &'r Cache,
+    disk: &'r mut NodeDisk,
+    seen: &'r mut Observations,
+}
+
+impl AgentRound<'_> {
+    /// Returns the reports.
+    fn run(mut self) -> Vec<Value> {
+        let Self { node, cache, .. } = self;
+        let pods =
+            Vec::from_iter(cache.list::<Pod>(None).filter(|pod| pod.node_name() == Some(node)));
+        let exists = |uid: &String| pods.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid));
+        self.disk.memory.mounts.retain(|uid, _| exists(uid));
+
+        let volumes = cache.list::<PersistentVolume>(None);
+        let mut reports = Vec::from_iter(volumes.filter_map(|volume| self.provision(volume)));
+        reports.extend(pods.iter().filter_map(|pod| self.run_pod(pod)));
+        reports
+    }
+
+    fn provision(&mut self, volume: &PersistentVolume) -> Option<Value> {
+        if only_node(volume) != Some(self.node) || VolumeState::of(volume).size.is_some() {
+            return None;
+        }
+        let empty = Database { lineage: random(), ..Database::default() };
+        self.disk.volumes.entry(local_path(volume)).or_insert(empty);
+        let size = &volume.spec.as_ref()?.capacity.as_ref()?["storage"];
+        let meta = &volume.metadata;
+        Some(json!({"volume": {"name": meta.name, "uid": meta.uid, "state": {"size": size}}}))
+    }
+
+    /// Like a real node, this one doesn't mount a volume that is held.
+    fn mountable_path(&self, claim: &str) -> Option<String> {
+        let claim = self.cache.get::<PersistentVolumeClaim>(Some("default"), claim)?;
+        let volume = self.cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
+        (hold(volume).is_none() && only_node(volume) == Some(self.node)).then(|| local_path(volume))
+    }
+
+    fn run_pod(&mut self, pod: &Pod) -> Option<Value> {
+        let meta = &pod.metadata;
+        let uid = meta.uid.clone()?;
+        if meta.deletion_timestamp.is_some() {
+            self.disk.memory.mounts.remove(&uid);
+            return Some(
+                json!({"podGone": {"namespace": meta.namespace, "name": meta.name, "uid": uid}}),
+            );
+        }
+        let version = version_of(pod);
+        let is_migration = meta.owner_references.iter().flatten().any(|owner| owner.kind == "Job");
+        if pod.is_finished() || (version == BROKEN_VERSION && !is_migration) {
+            return None;
+        }
+
+        let claim = claims_used_by(self.cache, pod).into_iter().next().unwrap();
+        let path =
+            self.disk.memory.mounts.get(&uid).cloned().or_else(|| self.mountable_path(&claim))?;
+        if self.disk.memory.pauses.get(&path).is_some_and(|end| *end > Instant::now()) {
+            return None;
+        }
+        let content = self.disk.volumes.get_mut(&path).expect("a pod never runs without its data");
+        if is_migration {
+            content.migrations.extend(self.seen.migrated.insert(uid).then_some(version));
+            return Some(pod_status(pod, false));
+        }
+
+        self.disk.memory.mounts.insert(uid, path);
+        let written = self.seen.rows.entry(content.lineage).or_insert(content.rows);
+        assert_eq!(content.rows, *written, "{claim} has lost rows");
+        content.rows += 1;
+        *written += 1;
+        self.seen.pairings.extend(content.migrations.last().map(|schema| (version, *schema)));
+        self.seen
+            .writes
+            .insert(claim, LastWrite { node: self.node, version, content: content.clone() });
+        (!pod.is_ready()).then(|| pod_status(pod, true))
+    }
+}

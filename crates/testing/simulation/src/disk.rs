@@ -1,0 +1,189 @@
+//! A model of a node's volumes, which answers the managers' requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_http::{Body, full};
+use pontoon_tree::{CopyTotals, SourceUser};
+use pontoon_volumes::VolumeCopy;
+use pontoon_volumes::requests::{
+    FinishRequest, PREFIX, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
+    StoredVolumes, TicketRequest, TransferReport, TransferRequest, VolumeData,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::SimulatedCluster;
+use crate::system::random;
+
+/// The content of a volume.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Database {
+    /// A restore gives it a new one. Within one lineage, no row may get lost.
+    pub lineage: u64,
+    pub rows: u64,
+    /// The versions whose pre-deploy commands have run on it.
+    pub migrations: Vec<u32>,
+}
+
+#[derive(Default)]
+pub(crate) struct NodeDisk {
+    /// By their paths.
+    pub volumes: BTreeMap<String, Database>,
+    pub copies: Vec<(VolumeCopy, Database)>,
+    /// By claim and operation.
+    incoming: BTreeMap<(String, String), Database>,
+    pub memory: NodeMemory,
+}
+
+/// What a node loses with its power.
+#[derive(Default)]
+pub(crate) struct NodeMemory {
+    /// The path that each running pod has mounted.
+    pub mounts: BTreeMap<String, String>,
+    /// Until when the users of each path are paused.
+    pub pauses: BTreeMap<String, Instant>,
+    tickets: BTreeMap<String, StoredTree>,
+}
+
+pub(crate) const DIRECTORY: &str = "/volumes";
+
+fn path_of(data: &VolumeData) -> String {
+    format!("{DIRECTORY}/{}/{}", data.volume, data.directory)
+}
+
+fn parse<T: DeserializeOwned>(body: Value) -> T {
+    serde_json::from_value(body).unwrap()
+}
+
+fn missing() -> RpcError {
+    RpcError::conflict("no such directory or ticket")
+}
+
+pub(crate) async fn serve(
+    cluster: Arc<SimulatedCluster>,
+    node: &'static str,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let (parts, body) = request.into_parts();
+    let answer = async {
+        let name = parts.uri.path().strip_prefix(PREFIX);
+        let name = name.ok_or_else(|| RpcError::not_found("not simulated"))?;
+        let body: Value = read_json(body).await?;
+        let is_step = !["list", "host", "measure", "deleted", "revoke-ticket"].contains(&name);
+        let step = async || {
+            if is_step {
+                cluster.step(name, Some(node));
+            }
+            sleep(Duration::from_millis(random() % 150)).await;
+            let is_on = cluster.power.lock().contains_key(node);
+            is_on.then_some(()).ok_or_else(|| RpcError::unavailable("the node is off"))
+        };
+        step().await?;
+        let result = match name {
+            "transfer" => transfer(&mut cluster.disks.lock(), node, parse(body)),
+            _ => cluster.disks.lock().get_mut(node).unwrap().answer(name, body),
+        };
+        step().await.and(result)
+    };
+    answer
+        .await
+        .map_or_else(RpcError::into_response, |value| Response::new(full(format!("{value}\n"))))
+}
+
+fn transfer(
+    disks: &mut BTreeMap<&'static str, NodeDisk>,
+    node: &str,
+    request: TransferRequest,
+) -> Result<Value, RpcError> {
+    let source = &disks[request.source.as_str()];
+    let content = match source.memory.tickets.get(&request.ticket).ok_or_else(missing)? {
+        StoredTree::Volume(data) => source.volumes.get(&path_of(data)).cloned(),
+        StoredTree::Copy(claim, name) => {
+            let mut copies = source.copies.iter();
+            let found = copies.find(|(copy, _)| copy.claim == claim.name && copy.name == *name);
+            found.map(|(_, content)| Database { lineage: random(), ..content.clone() })
+        }
+        StoredTree::Deleted(_) => None,
+    };
+    let incoming = &mut disks.get_mut(node).unwrap().incoming;
+    incoming.insert((request.claim.name, request.operation), content.ok_or_else(missing)?);
+    Ok(json!(TransferReport::Done(CopyTotals::default())))
+}
+
+impl NodeDisk {
+    fn answer(&mut self, name: &str, body: Value) -> Result<Value, RpcError> {
+        match name {
+            "list" => return Ok(json!(self.list())),
+            "ticket" => {
+                let TicketRequest { tree, user, .. } = parse(body);
+                if let (StoredTree::Volume(data), SourceUser::Stopped) = (&tree, user) {
+                    self.check_unused(data)?;
+                }
+                let ticket = random().to_string();
+                self.memory.tickets.insert(ticket.clone(), tree);
+                return Ok(json!(ticket));
+            }
+            "revoke-ticket" => drop(self.memory.tickets.remove(&parse::<String>(body))),
+            "pause" => {
+                let PauseRequest { data, seconds, .. } = parse(body);
+                self.memory
+                    .pauses
+                    .insert(path_of(&data), Instant::now() + Duration::from_secs(seconds));
+                return Ok(json!(path_of(&data)));
+            }
+            "resume" => {
+                let end = self.memory.pauses.remove(&parse::<String>(body));
+                return Ok(json!(end > Some(Instant::now())));
+            }
+            "finish" => {
+                let FinishRequest { operation, copy } = parse(body);
+                let content = self.incoming.remove(&(copy.claim.clone(), operation));
+                self.copies.push((copy, content.ok_or_else(missing)?));
+            }
+            "place" => {
+                let PlaceRequest { claim, operation, volume, .. } = parse(body);
+                let content = self.incoming.remove(&(claim.name, operation.clone()));
+                let path = path_of(&VolumeData { volume, directory: operation });
+                self.volumes.insert(path.clone(), content.ok_or_else(missing)?);
+                return Ok(json!(path));
+            }
+            "retire" => {
+                let RetireRequest { data, copy } = parse(body);
+                self.check_unused(&data)?;
+                let content = self.volumes.remove(&path_of(&data));
+                self.copies.push((copy, content.ok_or_else(missing)?));
+            }
+            "remove" => {
+                let RemoveRequest { claim, copy: name } = parse(body);
+                self.copies.retain(|(copy, _)| copy.claim != claim.name || copy.name != name);
+            }
+            _ => return Err(RpcError::not_found(format!("{name} is not simulated"))),
+        }
+        Ok(Value::Null)
+    }
+
+    fn list(&self) -> StoredVolumes {
+        let data = |path: &String| {
+            let mut names = path.rsplit('/').map(str::to_owned);
+            Some(VolumeData { directory: names.next()?, volume: names.next()? })
+        };
+        StoredVolumes {
+            free_bytes: 1 << 40,
+            copies: self.copies.iter().map(|(copy, _)| copy.clone()).collect(),
+            volumes: self.volumes.keys().filter_map(data).collect(),
+        }
+    }
+
+    fn check_unused(&self, data: &VolumeData) -> Result<(), RpcError> {
+        if self.memory.mounts.values().any(|path| *path == path_of(data)) {
+            return Err(RpcError::conflict("a pod still uses the volume"));
+        }
+        Ok(())
+    }
+}
