@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::{Cache, Key};
 use pontoon_model::backups::{
     BackupSettings, ClaimOptions, Failure, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX,
-    JOB_PRUNE, JobRecord, RestoreRecord, VerifyScope,
+    JOB_PRUNE, JOB_VERIFY, JobRecord, RestoreRecord, VerifyScope,
 };
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
@@ -142,6 +142,7 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     let mut jobs = jobs(cache);
     let mut take = |job: &str| jobs.remove(job).unwrap_or_default();
     let (check, prune) = (take(JOB_CHECK).failure, take(JOB_PRUNE).failure);
+    let test = take(JOB_VERIFY).failure;
     let mut saved = vec![(Saved::Cluster, take(JOB_CLUSTER)), (Saved::Images, take(JOB_IMAGES))];
     saved.extend(jobs.into_iter().filter_map(|(job, record)| {
         let node = job.strip_prefix(JOB_NODE_PREFIX).filter(|node| cache.node(node).is_some())?;
@@ -154,6 +155,7 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     let mut findings: Vec<Finding> = saved.into_iter().filter_map(stopped).collect();
     findings.extend(check.map(|it| failed(State::Failing, it, BackupCause::CheckFailed)));
     findings.extend(prune.map(|it| failed(State::Warning, it, BackupCause::PruneFailed)));
+    findings.extend(test.map(|test| failed(State::Warning, test, BackupCause::ClusterTestFailed)));
     findings.extend(paths::mistakes(cache).map(|cause| finding(State::Warning, cause)));
     findings
 }

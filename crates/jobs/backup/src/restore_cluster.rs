@@ -7,6 +7,7 @@
 
 pub mod containers;
 mod download;
+pub(crate) mod dry_run;
 mod finish;
 mod images;
 mod lost;

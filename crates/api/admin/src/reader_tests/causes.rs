@@ -156,6 +156,7 @@ fn of_backups() -> impl Iterator<Item = BackupCause> {
         BackupCause::CheckFailed(text()),
         BackupCause::PruneFailed(text()),
         BackupCause::RestoreFailed(text()),
+        BackupCause::ClusterTestFailed(text()),
         BackupCause::InvalidSettings(text()),
         BackupCause::AwaitsRestore,
         BackupCause::InvalidOption(text()),

@@ -115,7 +115,7 @@ pub enum BackupCommand {
     },
     /// Test backups by restoring them to temporary volumes and starting your apps without a network
     #[command(
-        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify chat_db\n\nYour running apps aren't affected. The PROOF column shows how far each test got: files, started, healthy or query. To test the restored data with your own query, set the pontoon.io/backup-verify label or annotation on a service or pod. The tests run automatically once a week."
+        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify chat_db\n\nWithout a volume name, the cluster state and images are tested too. Your running apps aren't affected. The PROOF column shows how far each test got: files, started, healthy or query. To test the restored data with your own query, set the pontoon.io/backup-verify label or annotation on a service or pod. The tests run automatically once a week."
     )]
     Verify {
         /// Docker volumes or PersistentVolumeClaims to test. Other volumes in the same backup are

@@ -33,6 +33,8 @@ pub enum BackupCause {
     PruneFailed(String),
     /// A test restore of the volume has failed.
     RestoreFailed(String),
+    /// A test restore of the cluster state and its images has failed.
+    ClusterTestFailed(String),
     InvalidSettings(String),
     /// Nothing is saved while a restore of the cluster is unfinished.
     AwaitsRestore,
@@ -77,6 +79,9 @@ impl BackupCause {
             Self::PruneFailed(why) => format!("Old backups cannot be removed: {}", clause(why)),
             Self::RestoreFailed(why) => {
                 format!("A test restore of the volume has failed: {}", clause(why))
+            }
+            Self::ClusterTestFailed(why) => {
+                format!("A test restore of the cluster state and images failed: {}", clause(why))
             }
             Self::InvalidSettings(why) => format!(
                 "No backups are taken, because their settings are invalid: {why}; run `pontoon backup setup` again"

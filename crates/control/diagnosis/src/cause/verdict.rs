@@ -214,7 +214,7 @@ fn of_backup(cause: &BackupCause) -> &'static str {
         BackupCause::Failed { .. } => "Backup failed",
         BackupCause::Overdue { .. } => "Backup overdue",
         BackupCause::CheckFailed(_) => "Check failed",
-        BackupCause::RestoreFailed(_) => "Restore failed",
+        BackupCause::RestoreFailed(_) | BackupCause::ClusterTestFailed(_) => "Restore failed",
         BackupCause::PruneFailed(_) => "Not pruned",
         BackupCause::InvalidOption(_) => "Invalid option",
         BackupCause::CopiesStopped(_) => "Copies stopped",

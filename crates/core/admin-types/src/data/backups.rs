@@ -216,6 +216,9 @@ pub struct Pruned {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Verification {
+    /// The cluster state and its images, unless the request named volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<VerifiedVolume>,
     pub volumes: Vec<VerifiedVolume>,
     pub warning: Option<String>,
 }

@@ -33,6 +33,7 @@ impl BackupCoordinator {
             Job::Cluster => self.save_state(occasion).await,
             Job::Node { name, has_snapshot } => self.save_node(name, *has_snapshot, occasion).await,
             Job::Volumes(set) => self.save_set(set, occasion).await,
+            Job::Verify => self.test_cluster(occasion).await,
             Job::Prune => self.prune_now(occasion).await.map(|pruned| sized(pruned.size)),
             Job::Check { reads_all } => {
                 self.check_now(*reads_all, occasion).await.map(|checked| sized(checked.size))

@@ -19,7 +19,9 @@ fn label(cause: &BackupCause) -> &'static str {
     match cause {
         BackupCause::Failed { .. } | BackupCause::Unreachable(_) => "failed",
         BackupCause::Overdue { .. } | BackupCause::AwaitsRestore => "overdue",
-        BackupCause::CheckFailed(_) | BackupCause::RestoreFailed(_) => "check",
+        BackupCause::CheckFailed(_)
+        | BackupCause::RestoreFailed(_)
+        | BackupCause::ClusterTestFailed(_) => "check",
         BackupCause::PruneFailed(_) => "prune",
         BackupCause::CopiesStopped(_) => "copies",
         BackupCause::InvalidSettings(_)

@@ -13,10 +13,12 @@ use pontoon_cache::Cache;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_model::backups::{
     BackupSettings, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
-    JobRecord, RestoreRecord,
+    JOB_VERIFY, JobRecord, RestoreRecord,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
+
+use super::verify::rules::ClusterTest;
 
 /// The most jobs at the same time, on one node and in the cluster.
 pub(super) const JOBS_PER_NODE: usize = 2;
@@ -50,6 +52,8 @@ pub(super) enum Job {
         has_snapshot: bool,
     },
     Volumes(BackupSet),
+    /// A test restore of the cluster state and its images.
+    Verify,
     Prune,
     Check {
         reads_all: bool,
@@ -70,6 +74,7 @@ impl Job {
             Self::Cluster => JOB_CLUSTER.to_owned(),
             Self::Node { name, .. } => format!("{JOB_NODE_PREFIX}{name}"),
             Self::Volumes(set) => return RecordPlace::Volumes(set),
+            Self::Verify => JOB_VERIFY.to_owned(),
             Self::Prune => JOB_PRUNE.to_owned(),
             Self::Check { .. } => JOB_CHECK.to_owned(),
         })
@@ -143,6 +148,7 @@ pub(super) struct Plan {
     backups: Vec<(Job, Vec<Subject>)>,
     prune: JobRecord,
     check: JobRecord,
+    cluster_test: ClusterTest,
     /// When the test of a restore has last met damage.
     test_damage: Option<Timestamp>,
     /// Whether a prune has to wait, because a node may have been restored from a VM snapshot.
@@ -160,6 +166,10 @@ impl Plan {
         };
         let [cluster, images, prune, check] =
             [JOB_CLUSTER, JOB_IMAGES, JOB_PRUNE, JOB_CHECK].map(|job| subject(job, Timestamp::MIN));
+        let cluster_test = ClusterTest {
+            record: subject(JOB_VERIFY, Timestamp::MIN).record,
+            saved: images.record.succeeded,
+        };
         // Either record makes the job due, so the backoff after a missing image delays no state.
         let mut backups = vec![(Job::Cluster, vec![cluster]), (Job::Cluster, vec![images])];
 
@@ -186,12 +196,14 @@ impl Plan {
 
         let volumes = cache.list::<PersistentVolume>(None);
         let failures = volumes.filter_map(|volume| RestoreRecord::of(volume).failure);
+        let failures = failures.chain(cluster_test.record.failure.clone());
         let damaged = failures.filter(|failure| failure.kind == FailureKind::Damaged);
         let test_damage = damaged.map(|failure| failure.at).max();
         Self {
             backups,
             prune: prune.record,
             check: check.record,
+            cluster_test,
             test_damage,
             unreachable,
             is_prune_held: false,
@@ -257,8 +269,10 @@ impl Plan {
         if !is_held && !self.is_prune_held && is_due(&self.prune, PRUNE_INTERVAL) {
             return vec![Job::Prune];
         }
-        let check = Job::Check { reads_all: is_damaged };
-        Vec::from_iter(is_due(&self.check, CHECK_INTERVAL).then_some(check))
+        if is_due(&self.check, CHECK_INTERVAL) {
+            return vec![Job::Check { reads_all: is_damaged }];
+        }
+        Vec::from_iter(self.cluster_test.is_due(settings, now).then_some(Job::Verify))
     }
 }
 

@@ -10,7 +10,8 @@ use pontoon_diagnosis::backup::jobs;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_manager::events::EventDetails;
 use pontoon_model::backups::{
-    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE, JobRecord,
+    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
+    JOB_VERIFY, JobRecord,
 };
 use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
@@ -101,7 +102,8 @@ impl BackupCoordinator {
 
     /// Removes the records that would describe a new repository with the facts of the former one.
     pub(super) async fn forget_former_repository(&self) {
-        let entries = json!({ JOB_CLUSTER: null, JOB_PRUNE: null, JOB_CHECK: null });
+        let entries =
+            json!({ JOB_CLUSTER: null, JOB_PRUNE: null, JOB_CHECK: null, JOB_VERIFY: null });
         if let Err(status) = self.write_status(entries).await {
             tracing::warn!(error = status.message, "cannot update the status of the backups");
         }

@@ -1,6 +1,7 @@
 //! Test restores, for the schedule and for `pontoon backup verify`. The node of a set of volumes
 //! restores its newest backup aside, and the manager records what that has proven.
 
+mod cluster;
 pub(super) mod rules;
 
 use std::collections::BTreeMap;
@@ -38,9 +39,22 @@ fn untried(verdict: Verdict) -> Tested {
     (None, Proof { verdict, seconds: 0 })
 }
 
+async fn within_limit<T>(
+    occasion: &Occasion,
+    test: impl Future<Output = Result<T, JobError>>,
+) -> Result<T, JobError> {
+    let limit = if occasion.is_awaited { Duration::MAX } else { SCHEDULED_TIMEOUT };
+    tokio::time::timeout(limit, test).await.map_err(|_| {
+        let why = "the test restore timed out after six hours; run `pontoon backup verify`, which \
+                   has no time limit";
+        JobError::new(FailureKind::Other, why)
+    })?
+}
+
 impl BackupCoordinator {
     /// Tests the backups of these volumes and of the others in their sets, one set at a time.
-    /// Without names, tests all that have not opted out. The result lists the failures, too.
+    /// Without names, tests the cluster state, its images, and all volumes that have not opted out.
+    /// The result lists the failures, too.
     ///
     /// # Errors
     /// When backups are not set up, or a name is not that of a volume that is saved.
@@ -71,6 +85,14 @@ impl BackupCoordinator {
             unreachable.clear();
         }
 
+        let mut cluster = None;
+        if names.is_empty() {
+            let report = Arc::clone(&report);
+            let report = Arc::new(move |step: String| report(format!("cluster: {step}")));
+            let occasion = Occasion { round: Timestamp::now(), is_awaited: true, report };
+            cluster = Some(self.verify_cluster(&occasion).await);
+        }
+
         let mut results = Vec::new();
         for (index, set) in sets.iter().enumerate() {
             let (report, name) = (Arc::clone(&report), set.volumes[0].0.saved.title());
@@ -84,7 +106,11 @@ impl BackupCoordinator {
             format!("{} was not tested: {why}", volume.saved.title())
         };
         let warning = Vec::from_iter(unreachable.iter().map(untested)).join("; ");
-        Ok(Verification { volumes: results, warning: (!warning.is_empty()).then_some(warning) })
+        Ok(Verification {
+            cluster,
+            volumes: results,
+            warning: (!warning.is_empty()).then_some(warning),
+        })
     }
 
     /// Tests a set, records the results, and describes them. Fails if the store does.
@@ -102,13 +128,8 @@ impl BackupCoordinator {
 
         let skipped =
             |error: JobError| vec![untried(Verdict::Skipped(error.message)); set.volumes.len()];
-        let limit = if occasion.is_awaited { Duration::MAX } else { SCHEDULED_TIMEOUT };
-        let tested = tokio::time::timeout(limit, self.prove(set, occasion)).await.map_err(|_| {
-            let why = "the test restore timed out after six hours; run `pontoon backup verify`, \
-                 which has no time limit";
-            JobError::new(FailureKind::Other, why)
-        });
-        let tested = tested.flatten().unwrap_or_else(skipped);
+        let tested =
+            within_limit(occasion, self.prove(set, occasion)).await.unwrap_or_else(skipped);
 
         let mut results = Vec::new();
         for ((volume, _), (snapshot, proof)) in set.volumes.iter().zip(tested) {

@@ -6,8 +6,8 @@ use pontoon_admin_types::data::backup_status::{
     BackupStatus, BackupSummary, PathStatus, TestRestore, VolumeStatus,
 };
 use pontoon_model::backups::{
-    FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE, JobRecord,
-    Retention,
+    FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE, JOB_VERIFY,
+    JobRecord, Retention,
 };
 
 use crate::cli::OutputFormat;
@@ -89,6 +89,7 @@ pub(super) fn print(
         if !status.summary.partial {
             lines.push(("Pruned", maintenance(&job_record(status, JOB_PRUNE))));
             lines.push(("Checked", maintenance(&job_record(status, JOB_CHECK))));
+            lines.push(("Tested", cluster_test(&job_record(status, JOB_VERIFY))));
         }
     }
     for (label, notes) in
@@ -183,6 +184,16 @@ fn last_restore(record: &TestRestore) -> String {
         _ if record.skipped.is_some() => "skipped".to_owned(),
         _ => "-".to_owned(),
     }
+}
+
+/// The last test restore of the cluster state and images.
+fn cluster_test(record: &JobRecord) -> String {
+    let result = match (&record.failure, record.succeeded) {
+        (Some(_), _) => "failed".to_owned(),
+        (None, None) => "not yet".to_owned(),
+        (None, time) => format!("{} ago", age(time)),
+    };
+    format!("{result} (cluster state and images)")
 }
 
 /// When a prune or a check last succeeded.

@@ -10,9 +10,10 @@ use crate::client::Whole;
 use crate::command::volume::cells::cell;
 use crate::output::{self, TextTable};
 
-/// Fails unless all volumes were restored.
+/// Fails unless everything was restored.
 pub(super) fn print(output: OutputFormat, result: &Whole<Verification>) -> anyhow::Result<()> {
-    let volumes = &result.known.volumes;
+    let volumes =
+        &Vec::from_iter(result.known.cluster.iter().chain(&result.known.volumes).cloned());
     let is_restored = |volume: &VerifiedVolume| volume.result == "restored";
 
     output::print(output, result.document(), |_| {
@@ -40,7 +41,7 @@ pub(super) fn print(output: OutputFormat, result: &Whole<Verification>) -> anyho
     let lines = Vec::from_iter(volumes.iter().filter(|volume| !is_restored(volume)).map(line));
     ensure!(
         lines.is_empty(),
-        "{} of {} volumes could not be verified\n{}",
+        "{} of {} backups could not be verified\n{}",
         lines.len(),
         volumes.len(),
         lines.join("\n")

@@ -50,6 +50,7 @@ fn due(nodes: &[(&str, i64, JobRecord)], prune: JobRecord, check: JobRecord, now
         backups,
         prune,
         check,
+        cluster_test: ClusterTest::default(),
         test_damage: None,
         unreachable: Vec::new(),
         is_prune_held: false,
@@ -90,6 +91,7 @@ fn a_new_volume_is_saved_within_minutes_with_the_state_that_knows_it() {
             backups,
             prune: succeeded(1),
             check: succeeded(1),
+            cluster_test: ClusterTest::default(),
             test_damage: None,
             unreachable: Vec::new(),
             is_prune_held: false,
@@ -209,4 +211,18 @@ fn a_new_node_is_saved_as_soon_as_it_is_ready() {
 
     let due = Plan::of(&cache).due(&settings(), at(2));
     assert_eq!(Vec::from_iter(due.iter().filter_map(Job::node)), ["heir"]);
+}
+
+#[test]
+fn the_cluster_is_tested_weekly_and_sooner_after_a_failure() {
+    let weekly = BackupSettings { verify_seconds: 7 * DAY * 60, ..settings() };
+    let first_due = |settings: &BackupSettings, record: JobRecord, saved: i64| {
+        let test = ClusterTest { record, saved: Some(at(saved)) };
+        (10..9 * DAY).find(|minute| test.is_due(settings, at(*minute)))
+    };
+    assert_eq!(first_due(&settings(), JobRecord::default(), 1), None);
+    assert_eq!(first_due(&weekly, JobRecord::default(), 1), Some(60));
+    assert_eq!(first_due(&weekly, succeeded(5), 9), Some(7 * DAY + 5));
+    assert_eq!(first_due(&weekly, failed(5, 1, FailureKind::Other), 1), Some(DAY + 5));
+    assert_eq!(first_due(&weekly, failed(5, 1, FailureKind::Other), 9), Some(65));
 }

@@ -1,11 +1,11 @@
-//! When a volume's backup is tested, which one, and what is recorded. Pure.
+//! When a backup is tested, which one, and what is recorded. Pure.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_model::backups::{
-    BackupSettings, ClaimOptions, Failure, FailureKind, RestoreRecord, VerifyScope,
+    BackupSettings, ClaimOptions, Failure, FailureKind, JobRecord, RestoreRecord, VerifyScope,
 };
 use pontoon_volumes::backup_layout::TaggedSnapshot;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
@@ -54,14 +54,41 @@ pub(crate) fn next_due(
     due.min_by_key(|(attempted, _)| *attempted).map(|(_, set)| set)
 }
 
+/// What decides when the cluster state and its images are tested.
+#[derive(Default)]
+pub(crate) struct ClusterTest {
+    pub record: JobRecord,
+    /// When the state was last backed up with all of its images.
+    pub saved: Option<Timestamp>,
+}
+
+impl ClusterTest {
+    pub(crate) fn is_due(&self, settings: &BackupSettings, now: Timestamp) -> bool {
+        let restored = self.record.succeeded;
+        let attempted = self.record.failure.as_ref().map(|failure| failure.at).or(restored);
+        let record = RestoreRecord { restored, attempted, ..RestoreRecord::default() };
+        is_test_due(settings, settings.since, self.saved, &record, now)
+    }
+}
+
 fn is_due(
     settings: &BackupSettings,
     volume: &BackupVolume,
     record: &RestoreRecord,
     now: Timestamp,
 ) -> bool {
+    is_test_due(settings, volume.created, volume.record.succeeded, record, now)
+}
+
+fn is_test_due(
+    settings: &BackupSettings,
+    created: Timestamp,
+    saved: Option<Timestamp>,
+    record: &RestoreRecord,
+    now: Timestamp,
+) -> bool {
     let interval = SignedDuration::from_secs(settings.verify_seconds);
-    let Some(saved) = volume.record.succeeded.filter(|_| interval.is_positive()) else {
+    let Some(saved) = saved.filter(|_| interval.is_positive()) else {
         return false;
     };
     // A time far ahead is that of a wrong clock.
@@ -73,7 +100,7 @@ fn is_due(
         Some(at) if record.restored >= Some(at) => is_past(at, interval),
         Some(at) => is_past(at, if saved > at { REST } else { RETRY }),
     };
-    has_waited && is_past(settings.since, REST) && is_past(volume.created, REST)
+    has_waited && is_past(settings.since, REST) && is_past(created, REST)
 }
 
 /// The backup that a restore of the volume would take. `history` has the newest first.
@@ -180,7 +207,7 @@ pub(super) fn after(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::backups::{JobRecord, ProofDepth};
+    use pontoon_model::backups::ProofDepth;
     use pontoon_restic::Snapshot;
     use serde_json::{from_value, json};
 
