@@ -8,7 +8,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::backup_proofs::{
-    a_backup_that_lacks_a_file_fails_its_test, a_volume_is_rebuilt_from_its_dump,
+    a_backup_that_lacks_a_file_fails_its_test, a_corrupt_image_is_named_until_it_is_repaired,
+    a_volume_is_rebuilt_from_its_dump,
 };
 use super::{Kubectl, assert_contains};
 use crate::harness::{require, scenario};
@@ -49,6 +50,7 @@ scenario!(directory: set_up => [
     a_prune_keeps_the_newest_backups
         (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
     damage_is_named_and_healed (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    a_corrupt_image_is_named_until_it_is_repaired (after damage_is_named_and_healed),
     a_backup_that_lacks_a_file_fails_its_test
         (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
     a_volume_is_rebuilt_from_its_dump (after a_backup_that_lacks_a_file_fails_its_test),

@@ -106,3 +106,34 @@ pub(super) fn a_volume_is_rebuilt_from_its_dump(kubectl: &Kubectl) {
     start_shop(kubectl);
     assert_eq!(kubectl.run("exec shop -- cat /data/orders").trim(), "dumped");
 }
+
+pub(super) fn a_corrupt_image_is_named_until_it_is_repaired(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let archive = world.machine_dir("a").join("box.tar");
+    let blobs = |node: &str| world.data_dir(node).join("images/blobs/sha256");
+    let import = ["image", "import", archive.to_str().unwrap(), "spare:1", "--env", "APP=spare"];
+    // With the schedule off, no backup has an intact copy from before the damage.
+    world.pontoon("a", &["backup", "off"]).expect_ok();
+    world.pontoon("a", &import).expect_ok();
+    let (name, config) = fs::read_dir(blobs("a"))
+        .unwrap()
+        .flatten()
+        .filter_map(|blob| Some((blob.file_name(), fs::read_to_string(blob.path()).ok()?)))
+        .find(|(_, content)| content.contains("APP=spare"))
+        .unwrap();
+    for node in ["a", "b"] {
+        fs::write(blobs(node).join(&name), config.replace("spare", "wrong")).unwrap();
+    }
+    kubectl.run("annotate pvc data wal pontoon.io/backup=verify=false");
+    let save = || world.pontoon("a", &["backup", "now", "data"]);
+    let test = || world.json_or_null("a", &["backup", "verify"])["cluster"].clone();
+
+    assert_contains(&save().expect_error(), "cannot find an intact copy of spare:1");
+    assert_contains(&text(&test()["message"]), "no intact copy of spare:1");
+
+    fs::write(blobs("b").join(&name), config).unwrap();
+    save().expect_ok();
+    assert_eq!(test()["result"], "restored");
+
+    kubectl.run("annotate pvc data wal pontoon.io/backup-");
+}
