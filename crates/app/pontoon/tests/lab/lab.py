@@ -28,6 +28,7 @@ import runtime
 import speed
 import storage
 import tunnel
+import year
 from machines import Failure, Kernel, create_network, has_kvm, run
 from servers import SHARE, Lab, Skipped, say
 
@@ -59,6 +60,7 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         speed.speed,
         tunnel.tunnel,
         clocks.clock,
+        year.year,
         clusters.readme,
         clusters.upgrade,
         arm.arm64,
