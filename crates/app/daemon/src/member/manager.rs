@@ -128,7 +128,6 @@ impl Manager {
         let objects = pontoon_webhooks::start(&objects, Arc::new(proxy()), stop);
         let view = View::new(settings(config, membership, dialects));
         let recorder = Arc::new(Recorder::new(objects.clone()));
-        let reports = report_handler(&objects, &view, &recorder);
         let (contact_sender, leader_contact) = watch::channel(false);
         let (keys_sender, gossip_keys) = watch::channel(None);
         let (ca_bundle_sender, ca_bundle) = watch::channel(None);
@@ -156,6 +155,7 @@ impl Manager {
         };
 
         let manager = Self {
+            report_handler: report_handler(&objects, &view, &recorder),
             usage: ClusterUsage::new(&membership.node, &dialer, &view, &node_records),
             store,
             records,
@@ -168,7 +168,6 @@ impl Manager {
             quorum,
             kube,
             stack_guard,
-            report_handler: reports,
             threads,
             access,
             snapshots: SnapshotSchedule::new(config, &membership.cluster),
