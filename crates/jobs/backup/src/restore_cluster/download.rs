@@ -15,7 +15,7 @@ use pontoon_config::{membership_in, secrets_keys_in};
 use pontoon_distribution::Images;
 use pontoon_distribution::records::images_in_state;
 use pontoon_distribution::shared::mark_all_as_own;
-use pontoon_files::LockedFile;
+use pontoon_files::{LockedFile, spare};
 use pontoon_image::ImageStore;
 use pontoon_manager::secrets_keys;
 use pontoon_restic::{Client, Reason, Restore};
@@ -291,7 +291,7 @@ impl NewManager {
             if !keys.is_empty() {
                 secrets_keys::save(&key_file, &keys)?;
             } else if former.is_some() && key_file.exists() {
-                std::fs::remove_file(&key_file).map_err(|it| io_error("remove", &key_file, &it))?;
+                spare::remove(&key_file).map_err(|it| io_error("remove", &key_file, &it))?;
             }
             Ok::<_, RpcError>((crate::install(&dir, manager)?, former))
         };
