@@ -178,7 +178,9 @@ impl<'w> Waiter<'w> {
     fn is_replaced(&self, stack: &Stack, request: &str) -> bool {
         match self.restore {
             // Nothing replaces a restore once the stack has stopped for it.
-            Some(restore) => request != restore.request && stack.spec.request != restore.request,
+            Some(restore) => {
+                request != restore.request && stack.spec.restore_data.as_ref() != Some(restore)
+            }
             None => stack.spec.request != request,
         }
     }
