@@ -1,7 +1,10 @@
 //! Admits the request to restore data with a rollback.
 
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use pontoon_model::stack::{STACK_APPS_PROTOCOL, Stack, StackDeployment};
+use pontoon_model::stack::{
+    DeploymentPhase, STACK_APPS_PROTOCOL, Stack, StackDeployment, StackSpec,
+};
+use pontoon_model::stack_rollback::has_same_source;
 use pontoon_model::status::Status;
 
 use super::Caller;
@@ -14,6 +17,9 @@ pub(super) fn admit(
     history: &[StackDeployment],
     protocol: u32,
 ) -> Result<(), Status> {
+    if let Some(old) = old {
+        protect_unfinished(&old.spec, &mut new.spec, history)?;
+    }
     let spec = &mut new.spec;
     let asked = spec.restore_data.take().filter(|restore| restore.request == spec.request);
     // An older leader would ignore the field. The client sees that it's gone, and runs the steps.
@@ -37,4 +43,69 @@ pub(super) fn admit(
     }
     spec.restore_data = Some(restore);
     Ok(())
+}
+
+/// Until the data is restored, a change of settings would start the old version on migrated data.
+fn protect_unfinished(
+    old: &StackSpec,
+    new: &mut StackSpec,
+    history: &[StackDeployment],
+) -> Result<(), Status> {
+    let changes_settings = new.rollback_to.is_none()
+        && old.version != new.version
+        && has_same_source(&old.version, &new.version);
+    let restore = old.restore_data.as_ref().filter(|restore| restore.request == old.request);
+    let Some(restore) = restore.filter(|_| changes_settings) else { return Ok(()) };
+
+    let last = history.iter().rfind(|one| one.spec.restore_data.as_ref() == Some(restore));
+    match last.map(|last| (last.status.phase, last.spec.request == restore.request)) {
+        Some((DeploymentPhase::Succeeded, true)) => {}
+        Some((DeploymentPhase::Failed | DeploymentPhase::RolledBack, _)) => {
+            new.version.stopped = true
+        }
+        _ => {
+            return Err(Status::unprocessable(
+                "a rollback is restoring this stack's data; try again when it has finished",
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::DataRestore;
+
+    use super::*;
+
+    #[test]
+    fn a_new_variable_starts_the_stack_only_after_its_data_is_restored() {
+        let restore = DataRestore { request: "r".to_owned(), deployment: 2 };
+        let old = StackSpec {
+            request: "r".to_owned(),
+            restore_data: Some(restore),
+            ..StackSpec::default()
+        };
+        for (request, phase, is_stopped) in [
+            ("r/stop", DeploymentPhase::Succeeded, None),
+            ("r", DeploymentPhase::Preparing, None),
+            ("r", DeploymentPhase::RolledBack, Some(true)),
+            ("r", DeploymentPhase::Succeeded, Some(false)),
+        ] {
+            let mut last = StackDeployment::default();
+            last.spec.request = request.to_owned();
+            last.spec.restore_data = old.restore_data.clone();
+            last.status.phase = phase;
+            let mut new = old.clone();
+            new.version.variables.insert("MODE".to_owned(), "new".to_owned());
+
+            let result = protect_unfinished(&old, &mut new, &[last]);
+
+            assert_eq!(
+                result.ok().map(|()| new.version.stopped),
+                is_stopped,
+                "{request} {phase:?}"
+            );
+        }
+    }
 }
