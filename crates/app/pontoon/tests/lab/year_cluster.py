@@ -18,7 +18,8 @@ NODES = ("manager", *WORKERS)
 #: What a /28 has left for pods, after the network, gateway, path probe and broadcast addresses.
 POD_IPS = 12
 #: The size of a node's disk, not counting the built-in image, which is a copy of the binary.
-DISK_MB = 400
+#: It must leave room for a manager's store and its snapshots, which grow to about 300 MB.
+DISK_MB = 900
 #: Other files fill each disk to this level, so that a few small builds make it run short.
 FILLED_PERCENT = 65
 BUILD_MB = 16
