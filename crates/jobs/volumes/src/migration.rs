@@ -131,8 +131,8 @@ impl LocalVolumes {
         copies.retain(|copy| copy.purpose == CopyPurpose::Migration);
         copies.sort_by_key(|copy| std::cmp::Reverse(copy.created));
         copies.retain(|copy| !seen.insert(ClaimName::of(copy)));
-        // Caches and old builds go first.
-        if copies.is_empty() || self.directories.space_goal(0, Urgency::Emergency)?.request() {
+        // Caches go first, and old builds if that saves the snapshots.
+        if copies.is_empty() || self.directories.space_goal(0, Urgency::Write)?.request() {
             return Ok(());
         }
 
