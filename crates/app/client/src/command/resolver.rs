@@ -298,9 +298,9 @@ mod tests {
 
         assert_eq!(chosen("web", Some("blog")).unwrap(), "blog_web");
         assert_eq!(chosen("db", None).unwrap(), "shop_db");
-        assert!(chosen("db", Some("undeployed")).unwrap_err().ends_with("use shop_db"));
+        assert!(chosen("db", Some("undeployed")).unwrap_err().ends_with("did you mean shop_db?"));
         assert!(chosen("web", None).unwrap_err().contains("could mean shop_web or blog_web"));
-        assert!(chosen("db", Some("blog")).unwrap_err().contains("blog has no service db"));
+        assert!(chosen("db", Some("blog")).unwrap_err().contains("(blog) has no service db"));
     }
 
     #[test]

@@ -53,6 +53,6 @@ mod tests {
         std::fs::write(&file, "x".repeat(1024)).unwrap();
         assert_eq!(read(&file).unwrap().len(), 1024);
         std::fs::write(&file, "x".repeat(1025)).unwrap();
-        assert!(read(&file).unwrap_err().to_string().contains("more than 1024 bytes"));
+        assert!(read(&file).unwrap_err().to_string().contains("over 1024 bytes"));
     }
 }

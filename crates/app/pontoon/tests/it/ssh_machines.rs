@@ -219,7 +219,7 @@ fn a_node_is_installed_upgraded_and_uninstalled(server: &SshServer) {
 
     let removed = server.run("pontoon uninstall").expect_ok().out;
     assert!(removed.contains("state and your images are still in /var/lib/pontoon"), "{removed}");
-    assert!(removed.contains("`rm -r /var/lib/pontoon` removes them"), "{removed}");
+    assert!(removed.contains("run `rm -r /var/lib/pontoon`"), "{removed}");
     server.run("test ! -e /usr/local/bin/pontoon && test -e /var/lib/pontoon").expect_ok();
 }
 

@@ -1,10 +1,10 @@
 //! Where the services of the stack `shop` are pinned, on the nodes `a` and `b`.
 
 use pontoon_cache::Cache;
+use pontoon_local_volumes::host::HostPath;
 use pontoon_model::names::ANNOTATION_SERVES_COMPOSE;
 use pontoon_model::resource::NODES;
 use pontoon_model::stack::Semantics;
-use pontoon_volumes::host::HostPath;
 
 use super::*;
 use crate::needs::tests::{cache_with, desired, insert};
@@ -94,7 +94,7 @@ fn a_directory_is_created_only_for_the_first_start() {
 #[test]
 fn no_directory_is_created_while_a_silent_node_may_have_it() {
     let error = locate(PATH, [Missing, Unknown], &Pins::new()).err().unwrap();
-    assert!(error.contains("node b doesn't respond"), "{error}");
+    assert!(error.contains("node b is not responding"), "{error}");
 }
 
 #[test]

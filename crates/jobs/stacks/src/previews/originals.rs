@@ -127,7 +127,7 @@ volumes: {{data: {{{fields}}}, new: {{}}, empty: {{labels: ['{LABEL_COPY}=false'
 
     #[test]
     fn a_volume_in_doubt_does_not_start_empty() {
-        assert!(originals("", "'new:/new'").unwrap_err().contains("may be shop_data"));
+        assert!(originals("", "'new:/new'").unwrap_err().contains("volume shop_data"));
         assert!(originals("external: true", "'data:/data'").unwrap_err().contains("is external"));
     }
 }

@@ -100,7 +100,7 @@ fn set_up() -> Option<OneNode> {
 
 fn run_refuses_a_name_in_use(OneNode { world, .. }: &OneNode) {
     let exists = world.pontoon("a", &["run", "hello"]).expect_error();
-    assert!(exists.contains("`pontoon service rm hello` removes it"), "{exists}");
+    assert!(exists.contains("`pontoon service rm hello`"), "{exists}");
 }
 
 fn logs_prints_the_last_line(OneNode { world, pod }: &OneNode) {
