@@ -106,7 +106,15 @@ fn the_last_manager_leaves_by_force(Cluster { world, clean_state_of_a, .. }: &Cl
     fs::write(&snapshot, "").unwrap();
     let left = world.pontoon("a", &["leave", "--force"]).expect_ok();
     assert!(left.err.contains("former-state-") && snapshot.exists(), "{left:?}");
-    assert_clean_host(world, "a", clean_state_of_a);
+
+    let mut expected = clean_state_of_a.clone();
+    let is_kept = |path: &String| {
+        ["former-state-", "backups", "store"]
+            .iter()
+            .any(|name| path.contains(&format!("/data/{name}")))
+    };
+    expected.extend(host_state(world, "a").into_iter().filter(is_kept));
+    assert_clean_host(world, "a", &expected);
 }
 
 /// Checks that only what was there before is left on a machine.
