@@ -144,6 +144,8 @@ impl Shared {
         if let State::Armed(client, step) | State::Holding(client, step) = *state
             && client == peer
             && step.matches(head)
+            // The leader also uploads the cluster state, which isn't what the tests interrupt.
+            && (step.0 != "PUT" || head.contains("/volume."))
         {
             let holding = State::Holding(client, step);
             *state = holding;
