@@ -102,8 +102,8 @@ impl ImageNames {
         self.write(files)?;
         damage::report(
             &path,
-            "it was rebuilt, but images that only this node knew are now named loaded:ID. Rename \
-             them with `docker tag`, then restart the daemon",
+            "it was rebuilt, but images that only this node knew are now named recovered:ID. \
+             Rename them with `docker tag`, then restart the daemon",
         );
         Ok(Self { was_rebuilt: true, ..self })
     }
