@@ -8,7 +8,7 @@ mod commands;
 mod failed_membership;
 mod forced;
 mod images;
-mod leftovers;
+pub(crate) mod leftovers;
 mod rejoin;
 mod removal;
 mod restored;

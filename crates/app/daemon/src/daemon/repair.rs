@@ -21,12 +21,16 @@ use pontoon_volumes::VolumeCopy;
 use serde::de::DeserializeOwned;
 
 use super::DaemonStartError;
+use crate::lifecycle::leftovers::finish_interrupted_leave;
 
 /// How long checking image layers may delay the pods after a reboot.
 const LAYER_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Repairs and reads `node.json`.
 pub(super) fn membership(config: &DaemonConfig) -> Result<Option<Membership>, DaemonStartError> {
+    if let Err(error) = finish_interrupted_leave(&config.data_dir) {
+        tracing::warn!(%error, "cannot finish the cleanup after leaving the cluster");
+    }
     let path = config.membership_file();
     match spare::repair(&path, &Membership::is_intact) {
         Ok(FileState::Damaged) => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_backoff::Schedule;
+use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
 use pontoon_files::write_private;
@@ -59,9 +60,14 @@ impl Lifecycle {
             problem,
         }));
         self.remove_member(&membership).await?;
-        let removal = RemovalNotice { cluster: membership.cluster, at: Timestamp::now() };
+        let removal = RemovalNotice { cluster: membership.cluster.clone(), at: Timestamp::now() };
         let bytes = serde_json::to_vec(&removal).expect("plain data becomes JSON");
         write_private(&self.config.removal_file(), &bytes).map_err(|e| RpcError::internal(&e))?;
+        // After a crash, a manager without its store couldn't start and learn of its removal again.
+        let membership = Membership { leaving: true, cluster_survives: true, ..membership };
+        if let Err(error) = membership.save(&self.config.membership_file()) {
+            tracing::warn!(%error, "failed to save that this node is leaving");
+        }
         self.delete_files()?;
         self.set_failed_membership(None);
         Ok(())
