@@ -349,11 +349,28 @@ impl Images {
         name: &ImageReference,
         image: &SharedImage,
     ) -> Result<Arc<Image>, ImageError> {
-        match self.store.get_any_platform(name).filter(|held| held.is(&image.digest)) {
+        let held = self.store.get_any_platform(name).filter(|held| held.is(&image.digest));
+        if let Some(held) = &held {
+            for digest in self.store.damaged_manifests(held).await? {
+                self.repair_manifest(digest).await;
+            }
+        }
+        match held {
             Some(held) if held.index.is_none() => Ok(held),
             // This node may have fetched only its own platform, or be the only one with the image.
             Some(held) => Ok(self.copy(name, image).await.unwrap_or(held)),
             None => self.copy(name, image).await,
+        }
+    }
+
+    async fn repair_manifest(&self, digest: Digest) {
+        for peer in self.replica_candidates(&digest) {
+            if let Some(source) = with_manifest(&peer, &digest).await
+                && self.store.repair_manifest(digest, &source.manifest).await.is_ok()
+            {
+                tracing::warn!(%digest, node = peer.node.name, "repaired an image manifest");
+                return;
+            }
         }
     }
 

@@ -15,10 +15,12 @@ pub use self::contents::LayoutArchive;
 use self::contents::{BlobDirectory, Contents};
 pub use self::restore::{UnnamedImage, images_in_layout};
 use super::files::Temporary;
-use super::{ImageStore, PinSession, StoreState};
+use super::{ExpectedBlob, ImageStore, PinSession, StoreState};
 use crate::archive::SavedArchive;
+use crate::digest::Digest;
 use crate::error::{ImageError, Result};
 use crate::image::{BlobInfo, Image};
+use crate::manifest::MAX_MANIFEST;
 use crate::progress::Progress;
 
 /// An image whose blobs stay in the store until all clones are dropped, even if it is removed.
@@ -82,6 +84,28 @@ impl ImageStore {
             let intact = intact.iter().map(|pinned| &*pinned.image);
             SavedArchive::with_blobs(store, intact, sizes)?.link(store, layout.path())?;
             Ok(layout)
+        })
+        .await
+    }
+
+    /// The image's index and manifest, if they are missing or corrupt. Deletes the corrupt files.
+    pub async fn damaged_manifests(&self, image: &Image) -> Result<Vec<Digest>> {
+        let mut digests = Vec::from_iter(image.index.into_iter().chain([image.digest]));
+        self.blocking(move |store| {
+            digests.retain(|digest| {
+                store.files.read_blob(digest, "a stored manifest", MAX_MANIFEST).is_err()
+            });
+            Ok(digests)
+        })
+        .await
+    }
+
+    /// Replaces one of the [`Self::damaged_manifests`]. The content must match the digest.
+    pub async fn repair_manifest(&self, digest: Digest, content: &[u8]) -> Result<()> {
+        let expected = ExpectedBlob::Exactly(BlobInfo { digest, size: content.len() as u64 });
+        let content = content.to_vec();
+        self.blocking(move |store| {
+            store.files.add_blob(&content[..], expected, &mut store.pins.session()).map(drop)
         })
         .await
     }

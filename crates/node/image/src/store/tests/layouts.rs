@@ -79,3 +79,16 @@ async fn a_test_and_a_restore_find_the_same_damage() {
     }
     assert_eq!(to.store.list().len(), 1);
 }
+
+#[tokio::test]
+async fn a_corrupt_manifest_can_be_repaired() {
+    let Some(from) = fixture() else { return };
+    let image = add(&from.store, "web:1").await.0.image;
+    let manifest = from.store.export_manifest(&image.reference).await.unwrap();
+    corrupt(&from.path(""), &manifest);
+
+    assert_eq!(from.store.damaged_manifests(&image).await.unwrap(), [image.digest]);
+    from.store.repair_manifest(image.digest, b"wrong").await.unwrap_err();
+    from.store.repair_manifest(image.digest, &manifest).await.unwrap();
+    from.store.pin_image(image).await.unwrap();
+}
