@@ -6,6 +6,7 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
@@ -26,6 +27,7 @@ use pontoon_model::status::Status;
 use pontoon_store::Read;
 
 use crate::history;
+use crate::keeper::BUILD_LIFETIME;
 use crate::volumes::retention::needed_deployments;
 
 /// How many good versions of each stack keep their images on a full disk.
@@ -67,7 +69,14 @@ pub async fn read_image_needs(objects: &Objects, view: &View) -> Result<ImageNee
         let history = by_owner.remove(&stack.metadata.uid).unwrap_or_default();
         (stack, history)
     }));
-    Ok(image_needs(&view.read(), &stacks, Timestamp::now()))
+    let records = ImageRecords(objects.store().clone());
+    let rebuilt = records.rebuilt_since(SystemTime::now() - BUILD_LIFETIME).await;
+    let rebuilt = rebuilt.map_err(|error| Status::service_unavailable(error.message))?;
+
+    let mut needs = image_needs(&view.read(), &stacks, Timestamp::now());
+    // An old build that was just built again is waiting for its deployment.
+    needs.required.extend(needs.retained.extract_if(.., |name| rebuilt.contains(name)));
+    Ok(needs)
 }
 
 /// The images that the workloads in `cache` and these stacks need. Pure.

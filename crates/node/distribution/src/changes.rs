@@ -225,13 +225,16 @@ pub async fn add_built(
     let store = &node.images().store;
     let _loading = node.images().loading.read().await;
 
+    let member = node.image_member().await;
+    if let Some(member) = &member {
+        member.images.protect_rebuilt(references).await;
+    }
     let image = store.name_layers(layers, config, references.first()).await?;
     for reference in references.iter().skip(1) {
         store.name_layers(layers, config, Some(reference)).await?;
     }
 
     // A build that has changed nothing writes nothing.
-    let member = node.image_member().await;
     let is_published = |reference: &ImageReference| {
         let shared = member.as_ref().and_then(|member| member.images.shared_image(reference));
         shared.is_some_and(|shared| shared.digest == image.digest)

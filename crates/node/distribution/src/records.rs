@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use pontoon_backoff::Schedule;
@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 const PREFIX: &str = "/pontoon/images/";
+/// When each old build was last built again.
+const REBUILT_PREFIX: &str = "/pontoon/rebuilt-images/";
 /// Written when the state is restored from a backup, or by `init --force-new-cluster`.
 const RESTORED: &str = "/pontoon/restored";
 /// First and longest backoff before a broken watch is reopened.
@@ -53,6 +55,12 @@ pub(crate) enum IfAssigned {
     Replace,
     /// Leaves it assigned to the old image.
     Keep,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Rebuilt {
+    name: ImageReference,
+    at: SystemTime,
 }
 
 /// The records of loaded images in the store.
@@ -95,8 +103,33 @@ impl ImageRecords {
     /// # Errors
     /// When the store cannot be written.
     pub(crate) async fn forget_image(&self, name: &ImageReference) -> Result<(), RpcError> {
-        let txn = Txn::new().then(DeleteRange::key(key(name)));
+        let txn =
+            Txn::new().then(DeleteRange::key(key(name))).then(DeleteRange::key(rebuilt_key(name)));
         self.0.txn(txn).await.map(drop).map_err(|e| RpcError::internal(&e))
+    }
+
+    /// Records that a new build is identical to this old build.
+    pub(crate) async fn mark_rebuilt(
+        &self,
+        name: &ImageReference,
+        at: SystemTime,
+    ) -> Result<(), RpcError> {
+        let put = Put::new(rebuilt_key(name), encode(&Rebuilt { name: name.clone(), at }));
+        self.0.txn(Txn::new().then(put)).await.map(drop).map_err(|e| RpcError::internal(&e))
+    }
+
+    /// The old builds that were built again after this time.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn rebuilt_since(&self, since: SystemTime) -> Result<Vec<ImageReference>, RpcError> {
+        let found = self.0.range(Range::prefix(REBUILT_PREFIX), Read::Linearizable).await;
+        let mut names = Vec::new();
+        for record in found.map_err(|e| RpcError::internal(&e))?.kvs {
+            let Rebuilt { name, at } = decode(&record.value)?;
+            names.extend((at > since).then_some(name));
+        }
+        Ok(names)
     }
 
     /// Publishes the loaded images to `updates`, and never returns.
@@ -224,6 +257,10 @@ fn key(name: &ImageReference) -> Bytes {
     format!("{PREFIX}{name}").into()
 }
 
+fn rebuilt_key(name: &ImageReference) -> Bytes {
+    format!("{REBUILT_PREFIX}{name}").into()
+}
+
 #[cfg(test)]
 mod tests {
     use pontoon_cluster::testing;
@@ -246,5 +283,20 @@ mod tests {
         let refused = records.share_image(&new_name, &image(NAMES_MAX), IfAssigned::Replace).await;
         assert!(refused.unwrap_err().message.contains("which is the limit"));
         store.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn a_rebuild_counts_until_it_is_old_or_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = ImageRecords(testing::store(StoreConfig::new(dir.path(), 1)).await);
+        let name: ImageReference = "stack.local/shop/web:1".parse().unwrap();
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+
+        records.mark_rebuilt(&name, at(2)).await.unwrap();
+        assert!(records.rebuilt_since(at(1)).await.unwrap().contains(&name));
+        assert!(records.rebuilt_since(at(3)).await.unwrap().is_empty());
+        records.forget_image(&name).await.unwrap();
+        assert!(records.rebuilt_since(at(1)).await.unwrap().is_empty());
+        records.0.shutdown().await;
     }
 }

@@ -4,7 +4,7 @@
 //! replicate and back up every listed image. A worker only ever drops its own copy.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -58,6 +58,21 @@ impl Images {
             Err(error) => {
                 tracing::warn!(%error, "cannot find out which images the cluster needs");
                 None
+            }
+        }
+    }
+
+    /// A stack's builds are named by their content, so a new build can have an old build's name.
+    /// Keeps all managers from freeing such a build before it is deployed.
+    pub(crate) async fn protect_rebuilt(&self, names: &[ImageReference]) {
+        let Some(records) = self.retention.as_ref().and_then(|it| it.records.as_ref()) else {
+            return;
+        };
+        let Some(needs) = self.read_needs().await else { return };
+        for name in names.iter().filter(|name| needs.retained.contains(name)) {
+            let marked = timeout(TIMEOUT, records.mark_rebuilt(name, SystemTime::now())).await;
+            if !matches!(marked, Ok(Ok(()))) {
+                tracing::warn!(image = %name, "cannot protect a build from garbage collection");
             }
         }
     }
