@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use pontoon_agent_state::ProblemKind;
 use pontoon_units::format_size;
 
+use super::images::known_reclaimable_bytes;
 use crate::agent::Agent;
 use crate::node::facts::Facts;
 
@@ -13,6 +14,8 @@ use crate::node::facts::Facts;
 const PLENTY_BYTES: u64 = 10 << 30;
 /// How long a measurement is valid while the free space hardly changes.
 const MEASUREMENT_LIFETIME: Duration = Duration::from_mins(10);
+/// The pause after no manager could tell which images are needed.
+const RETRY_DELAY: Duration = Duration::from_secs(20);
 /// How many checks in a row must find too little space. Builds take space only briefly.
 const CHECKS_BEFORE_WARNING: u32 = 2;
 
@@ -20,6 +23,7 @@ const CHECKS_BEFORE_WARNING: u32 = 2;
 pub(super) struct FillingWarning {
     low_checks: u32,
     measured: Option<Measured>,
+    failed_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -33,10 +37,12 @@ impl FillingWarning {
     pub(super) async fn update(&mut self, agent: &Agent) {
         let data_dir = &agent.config().data_dir;
         let facts = Facts::read(data_dir);
-        let mut usable = facts.disk_available_bytes;
-        if usable < self.limit(facts.disk_bytes) {
-            usable += self.reclaimable_bytes(agent, &facts).await;
-        }
+        let free = facts.disk_available_bytes;
+        let usable = if free < self.limit(facts.disk_bytes) {
+            self.reclaimable_bytes(agent, &facts).await.map(|reclaimable| free + reclaimable)
+        } else {
+            Some(free)
+        };
         self.observe(usable, facts.disk_bytes);
 
         // Names the limit rather than the amount, so that the node's status stays the same.
@@ -61,12 +67,17 @@ impl FillingWarning {
         if self.is_raised() { limit + limit / 10 } else { limit }
     }
 
-    fn observe(&mut self, usable_bytes: u64, disk_bytes: u64) {
+    /// While the usable space is unknown, the warning stays as it is.
+    fn observe(&mut self, usable_bytes: Option<u64>, disk_bytes: u64) {
+        let Some(usable_bytes) = usable_bytes else { return };
         let is_low = usable_bytes < self.limit(disk_bytes);
         self.low_checks = if is_low { self.low_checks.saturating_add(1) } else { 0 };
     }
 
-    async fn reclaimable_bytes(&mut self, agent: &Agent, facts: &Facts) -> u64 {
+    async fn reclaimable_bytes(&mut self, agent: &Agent, facts: &Facts) -> Option<u64> {
+        if self.failed_at.is_some_and(|at| at.elapsed() < RETRY_DELAY) {
+            return None;
+        }
         let free_bytes = facts.disk_available_bytes;
         // The check that raises the warning always measures again.
         if let Some(measured) = self.measured
@@ -74,11 +85,14 @@ impl FillingWarning {
             && measured.at.elapsed() < MEASUREMENT_LIFETIME
             && measured.free_bytes.abs_diff(free_bytes) < self.limit(facts.disk_bytes) / 20
         {
-            return measured.reclaimable_bytes;
+            return Some(measured.reclaimable_bytes);
         }
-        let reclaimable_bytes = agent.reclaimable_bytes().await;
+        let Some(reclaimable_bytes) = known_reclaimable_bytes(agent).await else {
+            self.failed_at = Some(Instant::now());
+            return None;
+        };
         self.measured = Some(Measured { at: Instant::now(), free_bytes, reclaimable_bytes });
-        reclaimable_bytes
+        Some(reclaimable_bytes)
     }
 }
 
@@ -90,10 +104,20 @@ mod tests {
     fn the_warning_ignores_spikes_and_does_not_flap() {
         let mut warning = FillingWarning::default();
         let raised = [10, 25, 24, 24, 26, 28].map(|usable| {
-            warning.observe(usable, 100);
+            warning.observe(Some(usable), 100);
             warning.is_raised()
         });
         assert_eq!(raised, [false, false, false, true, true, false]);
         assert_eq!(warning.limit(1 << 40), PLENTY_BYTES);
+    }
+
+    #[test]
+    fn unknown_space_neither_raises_nor_ends_the_warning() {
+        let mut warning = FillingWarning::default();
+        let raised = [Some(10), None, Some(10), None].map(|usable| {
+            warning.observe(usable, 100);
+            warning.is_raised()
+        });
+        assert_eq!(raised, [false, false, true, true]);
     }
 }

@@ -89,12 +89,11 @@ impl ImageGc {
             return Ok(());
         }
 
-        let mut victims = victims(agent).await;
+        let mut victims = find_victims(agent).await.images;
         let unused = self.unused(Timestamp::now());
         victims.retain(|(loss, image)| {
             loss.urgency() <= goal.urgency
-                && (matches!(loss, Loss::OldBuild(_) | Loss::OldPull(_))
-                    || unused.contains(&image.reference))
+                && (loss.is_old_version() || unused.contains(&image.reference))
         });
         victims.sort_by_key(|(loss, image)| (*loss, self.last_used.get(&image.reference)));
         let reclaimable = reclaimable(agent, &victims).await?;
@@ -102,9 +101,21 @@ impl ImageGc {
             // Don't give up rollbacks for a write that fails anyway.
             victims.retain(|(loss, _)| loss.urgency() == Urgency::Routine);
         }
+        let mut is_informed = true;
         for (loss, image) in victims {
             if goal.is_met() {
                 break;
+            }
+            if loss.is_old_version() {
+                if !is_informed {
+                    continue;
+                }
+                // A rollback or a build may have started while other images were being deleted.
+                let current = find_victims(agent).await;
+                is_informed = current.is_complete;
+                if !current.has_old_version(&image) {
+                    continue;
+                }
             }
             remove(agent, loss, &image).await?;
         }
@@ -147,11 +158,24 @@ impl Agent {
         if !has_images(self, &self.config().data_dir) {
             return 0;
         }
-        reclaimable(self, &victims(self).await).await.unwrap_or_else(|error| {
+        reclaimable(self, &find_victims(self).await.images).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot measure the unused images");
             0
         })
     }
+}
+
+/// Like [`Agent::reclaimable_bytes`], but `None` instead of an underestimate.
+pub(super) async fn known_reclaimable_bytes(agent: &Agent) -> Option<u64> {
+    if !has_images(agent, &agent.config().data_dir) {
+        return Some(0);
+    }
+    let victims = find_victims(agent).await;
+    if !victims.is_complete {
+        return None;
+    }
+    // The garbage collector can't free what it can't read.
+    Some(reclaimable(agent, &victims.images).await.unwrap_or(0))
 }
 
 fn image_dir(agent: &Agent) -> PathBuf {
@@ -190,18 +214,35 @@ fn background_goal(path: PathBuf) -> Option<SpaceGoal> {
 }
 
 /// The images that this node could delete, each with its cost.
-async fn victims(agent: &Agent) -> Vec<(Loss, Arc<Image>)> {
+#[derive(Default)]
+struct Victims {
+    images: Vec<(Loss, Arc<Image>)>,
+    /// False if no manager responded, or the pods aren't recovered yet.
+    is_complete: bool,
+}
+
+impl Victims {
+    fn has_old_version(&self, image: &Image) -> bool {
+        self.images
+            .iter()
+            .any(|(loss, victim)| loss.is_old_version() && victim.reference == image.reference)
+    }
+}
+
+async fn find_victims(agent: &Agent) -> Victims {
     let store = agent.images();
     // Listed first, so that no image is newer than the manager's response.
     let images = store.images();
     let needs = agent.node_images().source.needs().await;
     let needs = needs
         .map(|needs| LocalNeeds::new(&needs, |name| Some(store.get_any_platform(name)?.digest)));
-    let Ok(in_use) = agent.layers_in_use() else { return Vec::new() };
+    let Ok(in_use) = agent.layers_in_use() else { return Victims::default() };
 
     let idle = images.into_iter().filter(|image| !is_used(&image.layers, &in_use));
-    idle.filter_map(|image| Some((loss(provenance(&image), &image.digest, needs.as_ref())?, image)))
-        .collect()
+    let images = idle
+        .filter_map(|image| Some((loss(provenance(&image), &image.digest, needs.as_ref())?, image)))
+        .collect();
+    Victims { images, is_complete: needs.is_some() }
 }
 
 fn provenance(image: &Image) -> Provenance {

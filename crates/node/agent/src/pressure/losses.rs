@@ -21,6 +21,11 @@ pub(super) enum Loss {
 }
 
 impl Loss {
+    /// Whether a rollback could make the image required again.
+    pub(super) fn is_old_version(self) -> bool {
+        matches!(self, Self::OldPull(_) | Self::OldBuild(_))
+    }
+
     /// The lowest urgency that justifies the loss.
     pub(super) fn urgency(self) -> Urgency {
         match self {
