@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use http::{Method, Response};
 use pontoon_admin_types::data::backups::{CheckRequest, VolumeSelection};
-use pontoon_backup::offsite::ManualBackup;
-use pontoon_backup::offsite::SetupRequest;
+use pontoon_backup::offsite::{ManualBackup, SetupRequest};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_operations::perform;
-use pontoon_volumes::VolumeCoordinator;
+use pontoon_volumes::{BackupReader, VolumeCoordinator};
 use serde_json::Value;
 
 use crate::caller::Turn;
@@ -97,7 +96,7 @@ async fn read_files(
     let moment = option("time").unwrap_or("latest").parse().map_err(RpcError::bad_request)?;
 
     let claim = volumes.resolve(option("namespace").unwrap_or(NAMESPACE_DEFAULT), name).await?;
-    let backup = volumes.find_backup(&claim, &moment).await?;
+    let backup = BackupReader::new(volumes).find_backup(&claim, &moment).await?;
     match form {
         "files" => backup.list_files(path).await.map(|listed| json(&listed)),
         _ => backup.send_files(path, form == "archive").await,

@@ -18,7 +18,7 @@ use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
 use pontoon_dialect::ExtendedCommand;
 use pontoon_http::Body;
-use pontoon_volumes::RemainingData;
+use pontoon_local_volumes::RemainingData;
 use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, JoinOutcome};

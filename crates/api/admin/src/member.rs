@@ -20,6 +20,7 @@ use pontoon_dialect::{DialectContext, Dialects, ExtendedCommand, Requester};
 use pontoon_http::Body;
 use pontoon_index::SharedIndex;
 use pontoon_index::problem::Problem;
+use pontoon_local_volumes::RemainingData;
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
@@ -27,7 +28,7 @@ use pontoon_manager::view::View;
 use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_store::{Read, Store};
-use pontoon_volumes::{RemainingData, VolumeCoordinator};
+use pontoon_volumes::VolumeCoordinator;
 use serde_json::Value;
 
 /// A node that runs in a cluster, for the time of one request.

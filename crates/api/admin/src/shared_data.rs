@@ -16,7 +16,7 @@ use pontoon_http::{Body, UrlQuery};
 use pontoon_model::backup_moment::Moment;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use pontoon_volumes::DeletedChoice;
+use pontoon_volumes::{Claims, DeletedChoice, DeletedVolumes, Snapshots};
 
 use crate::caller::Caller;
 use crate::daemon::Daemon;
@@ -187,7 +187,7 @@ async fn require_own_copy(
     let claim = volumes.resolve(namespace, name).await?;
     let copy = query.first("copy").map(String::as_str);
     let only = query.first("only").is_some_and(|value| value == "true");
-    let is_own = volumes.choose_copy(&claim, copy, only).await?.1.created >= begin;
+    let is_own = Snapshots::new(volumes).choose_copy(&claim, copy, only).await?.1.created >= begin;
     is_own.then_some(()).ok_or_else(|| no_such_source(name))
 }
 
@@ -229,7 +229,7 @@ async fn own_snapshots(
 
 async fn list(caller: Caller<'_>, namespace: Option<&str>) -> Result<VolumeList, RpcError> {
     caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
-    let mut list = caller.manager.with_quorum()?.volumes.list(namespace).await?;
+    let mut list = Claims::new(&caller.manager.with_quorum()?.volumes).list(namespace).await?;
     keep_own_copies(&mut list.volumes, caller.past_begins(namespace.unwrap_or_default()));
     Ok(list)
 }
@@ -240,7 +240,8 @@ async fn list_deleted(
 ) -> Result<DeletedList, RpcError> {
     caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
     let choice = DeletedChoice { namespace: namespace.map(str::to_owned), name: None, id: None };
-    let mut list = caller.manager.with_quorum()?.volumes.list_deleted(&choice).await;
+    let mut list =
+        DeletedVolumes::new(&caller.manager.with_quorum()?.volumes).list_deleted(&choice).await;
 
     let begin = caller.past_begins(namespace.unwrap_or_default());
     list.deleted.retain(|volume| volume.deleted >= begin);

@@ -9,10 +9,13 @@ use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_admin_types::data::volumes::RemovedVolume;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
-use pontoon_volumes::restore_choice::Moment;
-use pontoon_volumes::{BindRestore, ClaimName, ReportStep, RestoreSource, VolumeCoordinator};
+use pontoon_local_volumes::ClaimName;
+use pontoon_volumes::restore::choice::Moment;
 use pontoon_volumes::{
-    DeletedChoice, UndeleteTarget, VolumeMove, VolumeRestore, parse_pause, parse_rate,
+    Archives, BackupReader, BindRestore, BindRestorer, Claims, Cutover, DeletedChoice,
+    DeletedVolumes, MigrationSnapshots, ReplicatedVolumes, ReportStep, RestoreSource, Restores,
+    Snapshots, UndeleteTarget, VolumeCoordinator, VolumeMove, VolumeRestore, parse_pause,
+    parse_rate,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -40,7 +43,8 @@ pub(crate) async fn serve(
     let pause = parse_option(query, "pause", parse_pause)?;
     let (namespace, name, request) = match (&parts.method, path) {
         (&Method::GET, []) => {
-            return volumes.list(option("namespace").as_deref()).await.map(|v| rpc::json(&v));
+            let list = Claims::new(&volumes).list(option("namespace").as_deref()).await?;
+            return Ok(rpc::json(&list));
         }
         (_, ["deleted"] | ["deleted", _]) => {
             return serve_deleted(volumes, parts, path, query).await;
@@ -61,27 +65,25 @@ pub(crate) async fn serve(
     if is_set("nodeIsOff") {
         if request == "restore"
             && copy.is_none()
-            && let Some(result) = volumes.restored_with_set(&claim).await
+            && let Some(result) = Restores::new(&volumes).restored_with_set(&claim).await
         {
             return Ok(stream_progress(|_| async { Ok(result) }));
         }
         if request == "restore" && option("archive").is_none() {
             // A restore that cannot begin must change nothing.
-            volumes.choose_copy(&claim, copy.as_deref(), is_set("only")).await?;
+            Snapshots::new(&volumes).choose_copy(&claim, copy.as_deref(), is_set("only")).await?;
         }
-        volumes.declare_node_off(&claim).await?;
+        Cutover::new(&volumes).declare_node_off(&claim).await?;
     }
+    let archives = Archives::new(&volumes);
     match request {
         "backup" => Ok(stream_progress(|report| async move {
             let pause = pause.map(|pause| Duration::try_from(pause).unwrap_or_default());
-            volumes.prepare_backup(&claim, pause, rate, &*report).await
+            Archives::new(&volumes).prepare_backup(&claim, pause, rate, &*report).await
         })),
-        "archive" => volumes.archive(&claim, &required("node")?, &required("copy")?, rate).await,
-        "remove-copy" => {
-            let (node, copy) = (required("node")?, required("copy")?);
-            volumes.remove_copy(&claim, &node, &copy).await.map(|v| rpc::json(&v))
-        }
-        "upload" => volumes.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v)),
+        "archive" => archives.archive(&claim, &required("node")?, &required("copy")?, rate).await,
+        "remove-copy" => remove_copy(&volumes, &claim, required("node")?, required("copy")?).await,
+        "upload" => archives.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v)),
         "restore" => {
             let from = match option("archive") {
                 Some(node) => RestoreSource::Archive { node, operation: required("operation")? },
@@ -122,9 +124,18 @@ async fn remove(
     let claim = volumes.resolve(namespace, name).await?;
     let is_forced = query.first("force").is_some_and(|value| value == "true");
     Ok(stream_progress(|_| async move {
-        volumes.remove(&claim, is_forced).await?;
+        Claims::new(&volumes).remove(&claim, is_forced).await?;
         Ok(RemovedVolume { namespace: claim.namespace, claim: claim.name })
     }))
+}
+
+async fn remove_copy(
+    volumes: &VolumeCoordinator,
+    claim: &ClaimName,
+    node: String,
+    copy: String,
+) -> Result<Response<Body>, RpcError> {
+    Snapshots::new(volumes).remove_copy(claim, &node, &copy).await.map(|v| rpc::json(&v))
 }
 
 fn no_such_request(method: &Method, path: &[&str]) -> RpcError {
@@ -132,7 +143,9 @@ fn no_such_request(method: &Method, path: &[&str]) -> RpcError {
 }
 
 fn check_copy(volumes: VolumeCoordinator, claim: ClaimName, copy: String) -> Response<Body> {
-    stream_progress(|_| async move { volumes.check_copy(&claim, &copy).await })
+    stream_progress(
+        |_| async move { MigrationSnapshots::new(&volumes).check_copy(&claim, &copy).await },
+    )
 }
 
 async fn serve_deleted(
@@ -147,10 +160,14 @@ async fn serve_deleted(
     let is_named = choice.namespace.is_some() && choice.name.is_some();
 
     match (&parts.method, path) {
-        (&Method::GET, [_]) => Ok(rpc::json(&volumes.list_deleted(&choice).await)),
-        (&Method::POST, [_, "erase"]) if is_named || is_set("all") => Ok(stream_progress(
-            |report| async move { volumes.erase_deleted(&choice, &*report).await },
-        )),
+        (&Method::GET, [_]) => {
+            Ok(rpc::json(&DeletedVolumes::new(&volumes).list_deleted(&choice).await))
+        }
+        (&Method::POST, [_, "erase"]) if is_named || is_set("all") => {
+            Ok(stream_progress(|report| async move {
+                DeletedVolumes::new(&volumes).erase_deleted(&choice, &*report).await
+            }))
+        }
         (&Method::POST, [_, "undelete"]) if is_named => {
             let target = match query.first("as") {
                 Some(name) => UndeleteTarget::NewName(name.clone()),
@@ -158,7 +175,7 @@ async fn serve_deleted(
                 None => UndeleteTarget::OwnName,
             };
             Ok(stream_progress(|report| async move {
-                volumes.undelete(&choice, &target, &*report).await
+                DeletedVolumes::new(&volumes).undelete(&choice, &target, &*report).await
             }))
         }
         (&Method::POST, [_, "erase" | "undelete"]) => {
@@ -175,19 +192,21 @@ fn serve_replication(
     node: Option<String>,
 ) -> Result<Response<Body>, RpcError> {
     Ok(match (request, node) {
-        ("replicate", _) => {
-            stream_progress(|report| async move { volumes.replicate(&claim, &*report).await })
-        }
-        ("unreplicate", _) => {
-            stream_progress(|report| async move { volumes.unreplicate(&claim, &*report).await })
-        }
+        ("replicate", _) => stream_progress(|report| async move {
+            ReplicatedVolumes::new(&volumes).replicate(&claim, &*report).await
+        }),
+        ("unreplicate", _) => stream_progress(|report| async move {
+            ReplicatedVolumes::new(&volumes).unreplicate(&claim, &*report).await
+        }),
         ("verify" | "repair", _) => {
             let repairs = request == "repair";
-            stream_progress(|report| async move { volumes.verify(&claim, repairs, &*report).await })
+            stream_progress(|report| async move {
+                ReplicatedVolumes::new(&volumes).verify(&claim, repairs, &*report).await
+            })
         }
-        ("promote", Some(node)) => {
-            stream_progress(|report| async move { volumes.promote(&claim, &node, &*report).await })
-        }
+        ("promote", Some(node)) => stream_progress(|report| async move {
+            ReplicatedVolumes::new(&volumes).promote(&claim, &node, &*report).await
+        }),
         ("promote", None) => return Err(RpcError::bad_request("the parameter node is missing")),
         _ => return Err(RpcError::not_found(format!("{request}: no such request"))),
     })
@@ -231,7 +250,9 @@ impl BackupRestore {
         report: Arc<ReportStep>,
     ) -> Result<RestoredVolume, RpcError> {
         report("reading the list of backups".to_owned());
-        let mut backup = volumes.find_backup_among(&self.claim, &self.moment, self.is_dump).await?;
+        let mut backup = BackupReader::new(volumes)
+            .find_backup_among(&self.claim, &self.moment, self.is_dump)
+            .await?;
         if self.skips_damaged {
             backup.skip_damaged()?;
         }
@@ -246,7 +267,7 @@ impl BackupRestore {
             }
             Some(_) => {
                 let wanted = BindRestore { path: name, node, overwrites: self.overwrites };
-                return volumes.restore_bind(&backup, wanted, &*report).await;
+                return BindRestorer::new(volumes).restore_bind(&backup, wanted, &*report).await;
             }
             None if self.overwrites => {
                 return Err(RpcError::bad_request("--overwrite is only for binds"));
@@ -255,11 +276,11 @@ impl BackupRestore {
         }
 
         if name.is_some() || !volumes.has_volume(&self.claim).await? {
-            return volumes.restore_as_new(&backup, name, node, &*report).await;
+            return Restores::new(volumes).restore_as_new(&backup, name, node, &*report).await;
         }
 
         if self.is_off {
-            volumes.declare_node_off(&self.claim).await?;
+            Cutover::new(volumes).declare_node_off(&self.claim).await?;
         }
         let from = RestoreSource::Backup { backup: Box::new(backup), only: self.only };
         VolumeRestore::perform(volumes, self.claim, from, self.node, report).await

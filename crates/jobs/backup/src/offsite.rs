@@ -1,5 +1,5 @@
 //! Backups off the cluster, in a repository of restic (decision 42). The crate's README has an
-//! overview, and `pontoon_volumes::backup_layout` says what the snapshots hold.
+//! overview, and `pontoon_local_volumes::backup_layout` says what the snapshots hold.
 
 mod clones;
 mod commands;
@@ -12,18 +12,15 @@ mod jobs;
 mod maintenance;
 mod manual;
 mod metrics;
-mod node;
 mod password;
 mod path_records;
 pub(crate) mod paths;
 mod plan;
 mod probe;
 mod records;
-mod requests;
 mod retention;
 mod schedule;
 mod setup;
-pub(crate) mod staging;
 mod state;
 mod status;
 mod vanished;
@@ -33,10 +30,7 @@ pub use clones::sweep::run as sweep_clones;
 pub use coordinator::BackupCoordinator;
 pub use manual::ManualBackup;
 pub use metrics::write_metrics;
-pub use node::LocalBackups;
 pub use password::PasswordRequest;
-pub use requests::PREFIX;
 pub use schedule::run as run_schedule;
 pub use setup::SetupRequest;
-pub use staging::remove_cache;
 pub use status::{partial_status, summarize};

@@ -8,11 +8,12 @@ use std::time::Duration;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::{StackEvent, StackReporter};
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::stack::{
     DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, StackDeployment, StackName, StackSpec,
 };
 use pontoon_operations::{OperationRun, StoredOperation};
-use pontoon_volumes::{ClaimName, VolumeCoordinator, VolumeRestore};
+use pontoon_volumes::{VolumeCoordinator, VolumeRestore};
 use tokio::time::{Instant, sleep};
 
 use crate::history;

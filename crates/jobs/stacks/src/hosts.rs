@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::pins_of;
+use pontoon_local_volumes::host::{HostChange, HostFacts, HostQuery};
 use pontoon_model::names::ANNOTATION_PINS;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{StackName, Takeover};
 use pontoon_model::stack_plan::DeploymentPlan;
 use pontoon_model::stack_volumes::Pins;
-use pontoon_volumes::host::{HostChange, HostFacts, HostQuery};
+use pontoon_volumes::Hosts;
 use serde_json::json;
 
 use self::locate::{Locations, Locator};
@@ -54,7 +55,7 @@ impl Survey {
         }
         let facts = match query == HostQuery::default() {
             true => Facts::new(),
-            false => host.volumes.inspect_hosts(&query).await,
+            false => Hosts::new(&host.volumes).inspect_hosts(&query).await,
         };
 
         takeover::check_writers(desired, &present, takeover, &facts, &host.view.read())?;
@@ -92,8 +93,9 @@ impl Survey {
     ) -> Result<(), String> {
         let host = account.host;
         for (path, node) in &self.locations.created {
-            let created =
-                host.volumes.change_host(node, HostChange::CreateDirectory(path.clone())).await;
+            let created = Hosts::new(&host.volumes)
+                .change_host(node, HostChange::CreateDirectory(path.clone()))
+                .await;
             created.map_err(|error| error.message)?;
             report(StackEvent::Done(format!("created {path} on node {node}")));
         }

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use pontoon_compose::{DesiredStack, ProjectPath, StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
+use pontoon_local_volumes::host::HostChange;
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::{Semantics, Stack, StackDeployment, StackVersion, Takeover};
-use pontoon_volumes::host::HostChange;
+use pontoon_volumes::Hosts;
 
 pub(crate) use self::plan::{check_writers, describe, has_path, writers_query};
 use crate::account::Account;
@@ -55,7 +56,7 @@ pub(crate) async fn find(
     query.paths = paths.iter().map(|path| path.source.display().to_string()).collect();
 
     let mut found: Option<Takeover> = None;
-    for (node, mut facts) in options.host.volumes.inspect_hosts(&query).await {
+    for (node, mut facts) in Hosts::new(&options.host.volumes).inspect_hosts(&query).await {
         for mount in facts.containers.iter_mut().flat_map(|container| &mut container.mounts) {
             mount.is_in_project = query.paths.contains(&mount.source);
         }
@@ -104,7 +105,8 @@ impl Handoff<'_> {
 
     async fn change(&self, what: String, change: HostChange) -> Result<(), String> {
         (self.report)(StackEvent::Done(what.clone()));
-        let changed = self.host().volumes.change_host(&self.takeover.node, change).await;
+        let changed =
+            Hosts::new(&self.host().volumes).change_host(&self.takeover.node, change).await;
         changed.map_err(|error| format!("{what}: {}", error.message))
     }
 

@@ -10,10 +10,10 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use pontoon_compose::ProjectPath;
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::stack::StackVersion;
 use pontoon_services::mounted::Mounted;
-use pontoon_volumes::ClaimName;
 
 pub(crate) use self::existing::overlapping;
 pub(crate) use self::rollout::{discard, number, plan, verify};

@@ -7,27 +7,19 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt};
-use http::Response;
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::rpc::lines::{self, JsonLines, KEEPALIVE_INTERVAL};
 use pontoon_cluster::tags;
-use pontoon_http::Body;
+use pontoon_local_volumes::loans::{incoming, keep_alive, outgoing};
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
-use pontoon_restic::{
-    Client, Lender, Purpose, Question, RemoteSigner, Reply, Repository, split_snapshot_id,
-};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use pontoon_restic::{Client, Lender, Purpose, Question, Reply, Repository, split_snapshot_id};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::coordinator::{VolumeCoordinator, new_operation};
-use crate::local::LocalVolumes;
 
-/// How many questions of one job a manager answers at a time, and how many can wait for that.
+/// How many questions of one job a manager answers at a time.
 const QUESTIONS_ANSWERED: usize = 8;
-const QUESTIONS_QUEUED: usize = 256;
 
 /// Access of one node to one repository. It ends when this is dropped.
 pub struct Loan {
@@ -46,11 +38,22 @@ impl Loan {
     }
 }
 
-impl VolumeCoordinator {
+/// Gives nodes temporary access to backups.
+#[derive(Clone, Copy)]
+pub struct Loans<'a> {
+    coordinator: &'a VolumeCoordinator,
+}
+
+impl<'a> Loans<'a> {
+    #[must_use]
+    pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
+        Self { coordinator }
+    }
+
     /// Whether a node has a version that can borrow a repository.
     #[must_use]
-    pub fn can_borrow(&self, node: &str) -> bool {
-        let members = self.gossip_members.borrow();
+    pub fn can_borrow(self, node: &str) -> bool {
+        let members = self.coordinator.gossip_members.borrow();
         let member = members.iter().find(|member| member.name == node);
         member.is_none_or(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
     }
@@ -60,7 +63,7 @@ impl VolumeCoordinator {
     /// # Errors
     /// When the target or the node does not answer.
     pub async fn lend_snapshot(
-        &self,
+        self,
         node: &str,
         target: &Repository,
         snapshot: &str,
@@ -85,7 +88,7 @@ impl VolumeCoordinator {
     /// # Errors
     /// When the node does not answer, or is too old.
     pub async fn lend(
-        &self,
+        self,
         node: &str,
         nested: &Repository,
         purpose: Purpose,
@@ -103,7 +106,8 @@ impl VolumeCoordinator {
         };
 
         let (id, (replies, body)) = (new_operation(), outgoing::<Reply>());
-        let response = self.send(node, &format!("borrow?{id}"), body.into_body()).await?;
+        let response =
+            self.coordinator.send(node, &format!("borrow?{id}"), body.into_body()).await?;
         let signing = answer(response.into_body(), Arc::clone(&lender), replies);
         Ok(Loan {
             repository: nested.for_borrower(Some(id)),
@@ -122,61 +126,5 @@ async fn answer(questions: Incoming, lender: Arc<Lender>, replies: mpsc::Sender<
     tokio::select! {
         () = answering => {}
         () = keep_alive(replies) => {}
-    }
-}
-
-impl LocalVolumes {
-    /// A client for a repository that a manager has sent.
-    pub fn backup_client(&self, repository: Repository) -> Client {
-        let signer = repository.loan.as_ref().and_then(|id| self.signers.lock().get(id)?.upgrade());
-        match signer {
-            Some(signer) => Client::new(repository).signed_by(signer),
-            None => Client::new(repository),
-        }
-    }
-
-    /// Keeps the way to a lender open until the manager disconnects.
-    pub(crate) fn serve_borrow(&self, id: &str, replies: Incoming) -> Response<Body> {
-        let (questions, response) = outgoing::<Question>();
-        let sender = questions.clone();
-        let signer = RemoteSigner::new(move |question| sender.try_send(Some(question)).is_ok());
-        let signer = Arc::new(signer);
-
-        let mut signers = self.signers.lock();
-        signers.retain(|_, signer| signer.strong_count() > 0);
-        signers.insert(id.to_owned(), Arc::downgrade(&signer));
-
-        let stop = self.stop.clone();
-        let serving = async move {
-            let receiving = incoming(replies).map(|reply| signer.receive(reply)).count();
-            tokio::select! {
-                _ = receiving => {}
-                () = keep_alive(&questions) => {}
-                () = stop.cancelled() => {}
-            }
-            signer.close();
-        };
-        tokio::spawn(serving.boxed());
-        response
-    }
-}
-
-/// A stream of lines, in which `None` is a keepalive.
-fn outgoing<T: Serialize + Send + 'static>() -> (mpsc::Sender<Option<T>>, Response<Body>) {
-    let (sender, receiver) = mpsc::channel(QUESTIONS_QUEUED);
-    (sender, lines::stream_response(receiver, std::future::pending()))
-}
-
-fn incoming<T: DeserializeOwned>(body: Incoming) -> impl futures::Stream<Item = T> {
-    let next = |mut lines: JsonLines| async move {
-        let line = lines.next::<Option<T>>().await.ok()??;
-        Some((line, lines))
-    };
-    futures::stream::unfold(JsonLines::new(body), next).filter_map(std::future::ready)
-}
-
-async fn keep_alive<T>(sender: &mpsc::Sender<Option<T>>) {
-    while sender.send(None).await.is_ok() {
-        tokio::time::sleep(KEEPALIVE_INTERVAL).await;
     }
 }

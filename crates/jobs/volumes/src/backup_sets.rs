@@ -2,8 +2,6 @@
 //! link are one set, which is saved in one pause. A volume with a dump is a set of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -11,6 +9,10 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::pods_saving;
 use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_local_volumes::ClaimName;
+use pontoon_local_volumes::backup_layout::SavedVolume;
+use pontoon_local_volumes::host_directory::HostDirectory;
+use pontoon_local_volumes::volume_files::{DumpSource, Place, VolumeFiles};
 use pontoon_model::backup_hooks::DumpOptions;
 use pontoon_model::backups::{ClaimOptions, JobRecord};
 use pontoon_model::binds::SavedBind;
@@ -18,13 +20,8 @@ use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP_STATUS};
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::volumes::{hold, only_node, volume_name};
-use serde::{Deserialize, Serialize};
 
-use crate::backup_layout::SavedVolume;
 use crate::coordinator::location;
-use crate::host_directory::HostDirectory;
-use crate::local::LocalVolumes;
-use crate::requests::{ClaimName, StoredTree, VolumeData};
 use crate::sets;
 
 /// A volume that is to be backed up.
@@ -69,38 +66,12 @@ pub struct BackupSet {
     pub is_partial: bool,
 }
 
-/// The pod that dumps a volume, and the volume's name in that pod.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DumpSource {
-    pub pod: String,
-    pub volume: String,
-}
-
 /// All volumes that have not opted out.
 #[derive(Clone, Debug, Default)]
 pub struct BackupVolumes {
     pub sets: Vec<BackupSet>,
     /// Those that no node can read at present, with the reason.
     pub unreachable: Vec<(BackupVolume, &'static str)>,
-}
-
-/// Tells a node where the files of a volume are.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumeFiles(Place);
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Place {
-    /// Among the volumes that the node keeps.
-    Kept(VolumeData),
-    /// In a directory of the host that an administrator has named.
-    Directory(PathBuf),
-    /// In a directory of the host that a pod with the label mounts.
-    Bind(HostDirectory),
-    /// On other storage, which a pod on the node has mounted.
-    Mounted,
-    /// In the claim with this name, which has a snapshot of the volume, and is mounted likewise.
-    Cloned(String),
 }
 
 /// A volume with what decides its set.
@@ -298,45 +269,6 @@ impl BackupSet {
                 && volume.record.bytes.is_some_and(|bytes| bytes > 0)
         });
         filled.map(|(volume, _)| volume.saved.claim.clone()).collect()
-    }
-}
-
-impl VolumeFiles {
-    /// The files in a claim that was made from a snapshot of the volume.
-    #[must_use]
-    pub fn of_clone(claim: String) -> Self {
-        Self(Place::Cloned(claim))
-    }
-
-    /// The name by which pods have the files of `claim`.
-    #[must_use]
-    pub fn mounted_claim<'a>(&'a self, claim: &'a ClaimName) -> &'a str {
-        match &self.0 {
-            Place::Cloned(clone) => clone,
-            _ => &claim.name,
-        }
-    }
-
-    /// Whether the files can only be read while a pod has them mounted.
-    #[must_use]
-    pub fn needs_pod(&self) -> bool {
-        matches!(self.0, Place::Mounted | Place::Cloned(_))
-    }
-}
-
-impl LocalVolumes {
-    /// The paths at which this node can read the files of a claim's volume. Blocking.
-    ///
-    /// # Errors
-    /// When the node has no such volume.
-    pub fn paths_of(&self, claim: &ClaimName, files: &VolumeFiles) -> io::Result<Vec<PathBuf>> {
-        Ok(match &files.0 {
-            Place::Kept(data) => vec![self.directories.path(&StoredTree::Volume(data.clone()))?],
-            Place::Directory(path) => vec![path.clone()],
-            Place::Bind(directory) => vec![self.path_of_bind(claim, directory)?],
-            Place::Cloned(clone) => self.agent.mounts_of_claim(&claim.namespace, clone),
-            Place::Mounted => self.agent.mounts_of_claim(&claim.namespace, &claim.name),
-        })
     }
 }
 

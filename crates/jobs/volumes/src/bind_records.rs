@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
-use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::binds::BindRecord;
+use pontoon_local_volumes::host_directory::check_name;
 use pontoon_model::binds::{NAME_PREFIX, SavedBind};
 use pontoon_model::docker_volumes::claim_names;
-use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish, normal_path};
+use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish};
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_BIND, ANNOTATION_DOCKER_NAME, NAMESPACE_SYSTEM,
 };
@@ -19,8 +19,6 @@ use serde_json::json;
 
 use crate::coordinator::{VolumeCoordinator, new_operation};
 use crate::hold::affinity;
-use crate::host_directory::check_name;
-use crate::requests::ClaimName;
 
 /// The most saved binds of one node, and the most users in a record.
 const BINDS_MAX: usize = 200;
@@ -59,10 +57,21 @@ fn wanted(present: Vec<SavedBind>, mounts: &[MountedPath]) -> BTreeMap<String, S
     binds
 }
 
-impl VolumeCoordinator {
+/// Keeps a claim for each bind mount that is backed up.
+#[derive(Clone, Copy)]
+pub struct BindClaims<'a> {
+    coordinator: &'a VolumeCoordinator,
+}
+
+impl<'a> BindClaims<'a> {
+    #[must_use]
+    pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
+        Self { coordinator }
+    }
+
     /// Makes a node's records follow its mounts. A mount that gets no record says why afterwards.
-    pub async fn record_binds(&self, node: &str, mounts: &mut [MountedPath]) {
-        let mut records: Vec<BindRecord> = BindRecord::all(&self.view.read()).collect();
+    pub async fn record_binds(self, node: &str, mounts: &mut [MountedPath]) {
+        let mut records: Vec<BindRecord> = BindRecord::all(&self.coordinator.view.read()).collect();
         records.retain(|record| record.node == node);
         let mut new = wanted(records.iter().map(|record| record.bind.clone()).collect(), mounts);
 
@@ -96,30 +105,31 @@ impl VolumeCoordinator {
     ///
     /// # Errors
     /// When the store cannot be written.
-    pub async fn forget_released_binds(&self) -> Result<(), Status> {
+    pub async fn forget_released_binds(self) -> Result<(), Status> {
         let is_released = |record: &BindRecord| {
             let status = record.volume.status.as_ref();
             status.is_some_and(|status| status.phase.as_deref() == Some("Released"))
         };
         let released: Vec<BindRecord> = {
-            let cache = self.view.read();
+            let cache = self.coordinator.view.read();
             let records = cache.list::<PersistentVolume>(None).filter_map(BindRecord::of);
             records.filter(is_released).collect()
         };
 
         for BindRecord { name, volume, .. } in released {
             let options = DeleteOptions { uid: volume.metadata.uid.clone(), ..Default::default() };
-            self.objects.delete(PERSISTENT_VOLUMES, None, &name, &options).await?;
+            self.coordinator.objects.delete(PERSISTENT_VOLUMES, None, &name, &options).await?;
         }
         Ok(())
     }
 
     /// Two managers choose the same name, and each completes what the other has begun.
-    async fn create_bind(&self, node: &str, bind: &SavedBind) -> Result<(), Status> {
-        let (objects, options) = (&self.objects, WriteOptions::default());
+    async fn create_bind(self, node: &str, bind: &SavedBind) -> Result<(), Status> {
+        let (objects, options) = (&self.coordinator.objects, WriteOptions::default());
         let stem = format!("{NAME_PREFIX}{}", bind.path.trim_start_matches('/'));
         let is_free = |name: &String| {
-            BindRecord::named(&self.view.read(), name).is_none_or(|other| other.node == node)
+            BindRecord::named(&self.coordinator.view.read(), name)
+                .is_none_or(|other| other.node == node)
         };
         let name = claim_names(&stem, node).skip(1).find(is_free).unwrap_or_default();
 
@@ -138,7 +148,7 @@ impl VolumeCoordinator {
         let namespace = Some(NAMESPACE_SYSTEM);
         match objects.create(PERSISTENT_VOLUME_CLAIMS, namespace, claim, &options).await {
             Err(status) if status.code == 409 => {}
-            created => self.view.apply_written(created?),
+            created => self.coordinator.view.apply_written(created?),
         }
         let claim: PersistentVolumeClaim = objects.get_as(namespace, &name).await?;
         if volume_name(&claim) != Some(name.as_str()) {
@@ -163,12 +173,12 @@ impl VolumeCoordinator {
         });
         match objects.create(PERSISTENT_VOLUMES, None, volume, &options).await {
             Err(status) if status.code == 409 => {}
-            created => self.view.apply_written(created?),
+            created => self.coordinator.view.apply_written(created?),
         }
         Ok(())
     }
 
-    async fn update_bind(&self, record: &BindRecord, bind: &SavedBind) -> Result<(), Status> {
+    async fn update_bind(self, record: &BindRecord, bind: &SavedBind) -> Result<(), Status> {
         let option = json!({ANNOTATION_BACKUP: bind.option});
         let of_claim = (PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), option);
         let of_claim = Some(of_claim).filter(|_| bind.option != record.bind.option);
@@ -178,39 +188,23 @@ impl VolumeCoordinator {
         for (resource, namespace, annotations) in of_claim.into_iter().chain([of_volume]) {
             let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
             let (name, options) = (&record.name, WriteOptions::default());
-            let written =
-                self.objects.patch(resource, namespace, name, &patch, WrittenPart::None, &options);
-            self.view.apply_written(written.await?);
+            let written = self.coordinator.objects.patch(
+                resource,
+                namespace,
+                name,
+                &patch,
+                WrittenPart::None,
+                &options,
+            );
+            self.coordinator.view.apply_written(written.await?);
         }
         Ok(())
     }
 
-    async fn delete_bind(&self, name: &str) -> Result<(), Status> {
-        let (objects, options) = (&self.objects, DeleteOptions::default());
+    async fn delete_bind(self, name: &str) -> Result<(), Status> {
+        let (objects, options) = (&self.coordinator.objects, DeleteOptions::default());
         objects.delete(PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), name, &options).await?;
         objects.delete(PERSISTENT_VOLUMES, None, name, &options).await.map(drop)
-    }
-
-    /// The claim of `PATH` or `PATH@NODE`. A bind without a claim keeps this name, because it may
-    /// still have backups.
-    pub(crate) fn resolve_bind(&self, typed: &str) -> Result<ClaimName, RpcError> {
-        let (path, node) = typed.split_once('@').map_or((typed, None), |(a, b)| (a, Some(b)));
-        let path = normal_path(path);
-        let mut records: Vec<BindRecord> = BindRecord::all(&self.view.read()).collect();
-        records.retain(|record| {
-            record.bind.path == path && node.is_none_or(|node| node == record.node)
-        });
-
-        if records.iter().any(|record| record.node != records[0].node) {
-            let choices =
-                Vec::from_iter(records.iter().map(|record| format!("{path}@{}", record.node)));
-            return Err(RpcError::conflict(format!(
-                "several nodes have {path}; choose one of {}",
-                choices.join(", ")
-            )));
-        }
-        let name = records.pop().map_or_else(|| normal_path(typed), |record| record.name);
-        Ok(ClaimName { namespace: NAMESPACE_SYSTEM.to_owned(), name })
     }
 }
 

@@ -1,7 +1,6 @@
 //! Lists and erases deleted volumes. Only their nodes know them: see [`pontoon_mounts::deleted`].
 
 mod claim;
-mod node;
 mod undelete;
 
 use std::cmp::Reverse;
@@ -17,16 +16,17 @@ use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{DeletedEntry, DeletedList, ErasedVolumes};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_volumes::ClaimName;
+use pontoon_local_volumes::deleted::{DeletedRequest, LISTED_MAX};
 use pontoon_model::volumes::{hold, is_provisioned_here, only_node};
 use pontoon_mounts::deleted::{DeletedKind, DeletedVolume, TakenData};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::node::{DeletedRequest, LISTED_MAX};
 pub use self::undelete::UndeleteTarget;
+use crate::coordinator::nodes::{LIST_TIMEOUT, NODES_ASKED};
 use crate::coordinator::{ReportStep, VolumeCoordinator, location};
-use crate::operations::{LIST_TIMEOUT, NODES_ASKED};
-use crate::requests::ClaimName;
+use crate::snapshots::Snapshots;
 
 /// How long a command waits for the volumes whose claims were just deleted, and how often it looks.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,18 +87,29 @@ impl Found {
     }
 }
 
-impl VolumeCoordinator {
+/// Lists, recovers and erases deleted volumes.
+#[derive(Clone, Copy)]
+pub struct DeletedVolumes<'a> {
+    coordinator: &'a VolumeCoordinator,
+}
+
+impl<'a> DeletedVolumes<'a> {
+    #[must_use]
+    pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
+        Self { coordinator }
+    }
+
     /// The deleted volumes that can be brought back, the newest first.
-    pub async fn list_deleted(&self, choice: &DeletedChoice) -> DeletedList {
+    pub async fn list_deleted(self, choice: &DeletedChoice) -> DeletedList {
         let (all, warnings) = self.find_deleted(choice).await;
         let volumes = Vec::from_iter(all.iter().map(Found::describe));
         DeletedList { deleted: volumes, warning: joined(&warnings) }
     }
 
     /// The names of a namespace's deleted volumes, on the live nodes that answer within this time.
-    pub async fn deleted_names(&self, namespace: &str, patience: Duration) -> BTreeSet<String> {
+    pub async fn deleted_names(self, namespace: &str, patience: Duration) -> BTreeSet<String> {
         let request = DeletedRequest::List { namespace: Some(namespace.to_owned()), name: None };
-        let nodes = self.live_nodes();
+        let nodes = self.coordinator.live_nodes();
         let calls = Vec::from_iter(nodes.iter().map(|node| self.deleted_on(node, &request)));
 
         let answers = stream::iter(calls).buffer_unordered(NODES_ASKED);
@@ -111,7 +122,7 @@ impl VolumeCoordinator {
     /// # Errors
     /// When no deleted volume has the name, or a node fails.
     pub async fn erase_deleted(
-        &self,
+        self,
         choice: &DeletedChoice,
         report: &ReportStep,
     ) -> Result<ErasedVolumes, RpcError> {
@@ -122,14 +133,17 @@ impl VolumeCoordinator {
 
         // The copies go first, because a second attempt would not find them without the volume.
         let volumes = BTreeSet::from_iter(all.iter().flat_map(|found| &found.volume.volume));
-        let mut copies = self.all_copies().await;
+        let mut copies = Snapshots::new(self.coordinator).all_copies().await;
         copies.retain(|(_, copy)| {
             // A node is not believed about a volume that exists.
-            let is_gone = |name| self.view.read().get::<PersistentVolume>(None, name).is_none();
+            let is_gone =
+                |name| self.coordinator.view.read().get::<PersistentVolume>(None, name).is_none();
             copy.volume.as_ref().is_some_and(|name| volumes.contains(name) && is_gone(name))
         });
         for (node, copy) in &copies {
-            self.remove_copy(&ClaimName::of(copy), node, &copy.name).await?;
+            Snapshots::new(self.coordinator)
+                .remove_copy(&ClaimName::of(copy), node, &copy.name)
+                .await?;
         }
 
         for found in &all {
@@ -141,22 +155,26 @@ impl VolumeCoordinator {
     }
 
     async fn ask<A: DeserializeOwned>(
-        &self,
+        self,
         found: &Found,
         request: DeletedRequest,
     ) -> Result<A, RpcError> {
-        self.call(&found.node, "deleted", &request).await
+        self.coordinator.call(&found.node, "deleted", &request).await
     }
 
     /// The chosen volumes, the newest first, and why there may be others.
-    async fn find_deleted(&self, choice: &DeletedChoice) -> (Vec<Found>, Vec<String>) {
-        let (live, namespace) = (self.live_nodes(), choice.namespace.clone());
+    async fn find_deleted(self, choice: &DeletedChoice) -> (Vec<Found>, Vec<String>) {
+        let (live, namespace) = (self.coordinator.live_nodes(), choice.namespace.clone());
         self.wait_briefly(|cache| !is_deleting(cache, namespace.as_deref(), &live)).await;
 
         let (name, at) = choice.name_and_node();
         let request = DeletedRequest::List { namespace, name: name.map(str::to_owned) };
         let mut nodes = Vec::from_iter(
-            self.view.read().list::<Node>(None).filter_map(|node| node.metadata.name.clone()),
+            self.coordinator
+                .view
+                .read()
+                .list::<Node>(None)
+                .filter_map(|node| node.metadata.name.clone()),
         );
         nodes.retain(|node| at.is_none_or(|at| at == node));
         let (asked, mut silent): (Vec<_>, Vec<_>) =
@@ -191,8 +209,8 @@ impl VolumeCoordinator {
     }
 
     /// `None` if the node does not answer. A node of an older version keeps nothing.
-    async fn deleted_on(&self, node: &str, request: &DeletedRequest) -> Option<Vec<DeletedVolume>> {
-        match timeout(LIST_TIMEOUT, self.call(node, "deleted", request)).await.ok()? {
+    async fn deleted_on(self, node: &str, request: &DeletedRequest) -> Option<Vec<DeletedVolume>> {
+        match timeout(LIST_TIMEOUT, self.coordinator.call(node, "deleted", request)).await.ok()? {
             Err(error) if error.status == StatusCode::NOT_FOUND.as_u16() => Some(Vec::new()),
             answer => answer.ok(),
         }
@@ -200,7 +218,7 @@ impl VolumeCoordinator {
 
     /// Like [`Self::find_deleted`], after it has cleared up what interrupted commands have left.
     async fn find_settled(
-        &self,
+        self,
         choice: &DeletedChoice,
     ) -> Result<(Vec<Found>, Vec<String>), RpcError> {
         let (all, warnings) = self.find_deleted(choice).await;
@@ -230,11 +248,12 @@ impl VolumeCoordinator {
     }
 
     /// Forgets a deleted volume if a PersistentVolume has got its files, and else puts them back.
-    async fn settle(&self, found: &Found, taken: &TakenData) -> Result<(), RpcError> {
-        let volume = match self.objects.get_as::<PersistentVolume>(None, &taken.volume).await {
-            Err(status) if status.is_not_found() => PersistentVolume::default(),
-            volume => volume?,
-        };
+    async fn settle(self, found: &Found, taken: &TakenData) -> Result<(), RpcError> {
+        let volume =
+            match self.coordinator.objects.get_as::<PersistentVolume>(None, &taken.volume).await {
+                Err(status) if status.is_not_found() => PersistentVolume::default(),
+                volume => volume?,
+            };
         let is_bound = volume.status.iter().any(|status| status.phase.as_deref() == Some("Bound"));
         let has_files = location(&volume)
             .is_some_and(|(_, data)| data.directory == taken.directory)
@@ -257,10 +276,10 @@ impl VolumeCoordinator {
     }
 
     /// Waits until the view meets a condition, and returns whether it does.
-    async fn wait_briefly(&self, condition: impl Fn(&Cache) -> bool) -> bool {
+    async fn wait_briefly(self, condition: impl Fn(&Cache) -> bool) -> bool {
         let deadline = Instant::now() + DELETION_TIMEOUT;
         loop {
-            let is_met = condition(&self.view.read());
+            let is_met = condition(&self.coordinator.view.read());
             if is_met || Instant::now() >= deadline {
                 return is_met;
             }

@@ -1,25 +1,14 @@
-//! Measures what uses each node's disk, for `pontoon node df`. It walks the data directory, so it
-//! only runs on request.
-
-use std::os::unix::fs::MetadataExt;
-use std::{fs, io};
+//! Asks the nodes what uses their disks, for `pontoon node df`.
 
 use futures::future::join_all;
 use http::StatusCode;
 use pontoon_admin_types::data::disks::{DiskBreakdown, DiskList, DiskReport};
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_VOLUMES_DIRECTORY};
-use pontoon_model::replicated::COPIES_DIRECTORY;
-use pontoon_mounts::disk_usage::DiskUsage;
 use pontoon_store::Read;
-use tokio::runtime::Handle;
 
 use crate::coordinator::VolumeCoordinator;
-use crate::local::LocalVolumes;
-use crate::operations::NODES_ASKED;
-
-const BLOCK_BYTES: u64 = 512;
+use crate::coordinator::nodes::NODES_ASKED;
 
 /// Measures the disk of one node, or of all. Works without a quorum, which a full disk can cost.
 ///
@@ -51,41 +40,4 @@ async fn ask(volumes: &VolumeCoordinator, node: &str) -> DiskReport {
         }
     });
     DiskReport { name: node.to_owned(), disk: disk.ok(), error }
-}
-
-impl LocalVolumes {
-    /// Blocking.
-    pub(crate) fn measure_disk(&self) -> io::Result<DiskBreakdown> {
-        let data_dir = &self.directories.data_dir;
-        let device = fs::metadata(data_dir)?.dev();
-        let stat = rustix::fs::statvfs(data_dir)?;
-        let mut disk = DiskBreakdown {
-            size_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
-            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-            other_bytes: stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize),
-            reclaimable_bytes: Handle::current().block_on(self.agent.reclaimable_bytes()),
-            deleted_volume_bytes: self.directories.deleted_bytes(),
-            ..DiskBreakdown::default()
-        };
-
-        for entry in fs::read_dir(data_dir)?.flatten() {
-            let own = entry.metadata().map_or(0, |metadata| metadata.blocks() * BLOCK_BYTES);
-            let bytes = own + DiskUsage::on_device(&entry.path(), device).bytes;
-            let category = match entry.file_name().to_str().unwrap_or_default() {
-                "images" => &mut disk.image_bytes,
-                "volumes" | DOCKER_VOLUMES_DIRECTORY | COPIES_DIRECTORY => &mut disk.volume_bytes,
-                "volume-copies" => &mut disk.snapshot_bytes,
-                "containers"
-                | "pods"
-                | "log-archive"
-                | "task-logs"
-                | DOCKER_CONTAINERS_DIRECTORY => &mut disk.container_bytes,
-                _ => &mut disk.system_bytes,
-            };
-            *category += bytes;
-            disk.other_bytes = disk.other_bytes.saturating_sub(bytes);
-        }
-        disk.volume_bytes = disk.volume_bytes.saturating_sub(disk.deleted_volume_bytes);
-        Ok(disk)
-    }
 }

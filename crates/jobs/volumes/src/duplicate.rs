@@ -6,6 +6,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_volumes::migration::Measurement;
+use pontoon_local_volumes::requests::{IncomingTree, StoredTree};
+use pontoon_local_volumes::{ClaimName, CopyPurpose};
 use pontoon_model::names::ANNOTATION_SELECTED_NODE;
 use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_model::volumes::{requested_size, volume_name};
@@ -13,13 +16,10 @@ use pontoon_units::format_size;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::coordinator::{
-    ClaimedVolume, CopyOptions, ReportStep, TreeTransfer, VolumeCoordinator, new_operation,
-};
-use crate::copy_rules::CopyPurpose;
-use crate::directories::PARTIAL_VOLUME;
-use crate::migration::Measurement;
-use crate::requests::{ClaimName, IncomingTree, StoredTree};
+use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
+use crate::cutover::Cutover;
+use crate::snapshots::{CopyOptions, Snapshots};
+use crate::transfer::TreeTransfer;
 
 /// How long a claim may take to get its volume, and how often that is checked.
 const BINDING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,23 +41,34 @@ impl Original {
     }
 }
 
-impl VolumeCoordinator {
+/// Copies volumes into other claims.
+#[derive(Clone, Copy)]
+pub struct Duplicates<'a> {
+    coordinator: &'a VolumeCoordinator,
+}
+
+impl<'a> Duplicates<'a> {
+    #[must_use]
+    pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
+        Self { coordinator }
+    }
+
     /// Finds and measures the volume of a claim.
-    pub async fn original(&self, claim: &ClaimName) -> Result<Original, RpcError> {
-        let volume = self.find(claim).await?;
-        if let Some(why) = self.why_no_copy(&volume.node) {
+    pub async fn original(self, claim: &ClaimName) -> Result<Original, RpcError> {
+        let volume = self.coordinator.find(claim).await?;
+        if let Some(why) = Snapshots::new(self.coordinator).why_no_copy(&volume.node) {
             return Err(RpcError::conflict(why));
         }
 
         let Measurement { bytes, free_bytes, .. } =
-            self.call(&volume.node, "measure", &vec![volume.data.clone()]).await?;
+            self.coordinator.call(&volume.node, "measure", &vec![volume.data.clone()]).await?;
         Ok(Original { volume, bytes, free_bytes })
     }
 
     /// Gives each claim the data of its original, and erases what the claim had. The originals are
     /// on one node, and are copied in one pause.
     pub async fn duplicate(
-        &self,
+        self,
         pairs: &[(Original, ClaimName)],
         pause: Duration,
         report: &ReportStep,
@@ -73,7 +84,7 @@ impl VolumeCoordinator {
         let operation = new_operation();
         let originals = Vec::from_iter(pairs.iter().map(|(original, _)| original.volume.clone()));
         let transfers = Vec::from_iter(pairs.iter().map(|(original, claim)| TreeTransfer {
-            coordinator: self,
+            coordinator: self.coordinator,
             claim,
             tree: StoredTree::Volume(original.volume.data.clone()),
             source: node,
@@ -84,31 +95,37 @@ impl VolumeCoordinator {
             report,
         }));
         let options = CopyOptions { purpose: CopyPurpose::Backup, pause, rate: None };
-        self.copy_paused(&originals, &transfers, options).await?;
-        self.check_unmoved(&originals).await?;
+        Snapshots::new(self.coordinator).copy_paused(&originals, &transfers, options).await?;
+        self.coordinator.check_unmoved(&originals).await?;
 
-        let holds = self.stop_application(&targets, &drop).await?;
-        let placed = self.replace(&targets, node, &operation).await;
-        self.end_holds(&holds, placed).await?;
-        for former in self.retire_now(&targets).await {
-            self.remove_copy(&ClaimName::of(&former), node, &former.name).await?;
+        let holds = Cutover::new(self.coordinator).stop_application(&targets, &drop).await?;
+        let placed = Cutover::new(self.coordinator).replace(&targets, node, &operation).await;
+        Cutover::new(self.coordinator).end_holds(&holds, placed).await?;
+        for former in Snapshots::new(self.coordinator).retire_now(&targets).await {
+            Snapshots::new(self.coordinator)
+                .remove_copy(&ClaimName::of(&former), node, &former.name)
+                .await?;
         }
         Ok(())
     }
 
     /// Lets a claim get its volume on this node, although no pod uses it.
-    async fn provision_on(&self, name: &ClaimName, node: &str) -> Result<ClaimedVolume, RpcError> {
+    async fn provision_on(self, name: &ClaimName, node: &str) -> Result<ClaimedVolume, RpcError> {
         let annotations = json!({ANNOTATION_SELECTED_NODE: node});
         let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
         let (claims, namespace) = (PERSISTENT_VOLUME_CLAIMS, Some(name.namespace.as_str()));
         let (part, options) = (WrittenPart::None, WriteOptions::default());
-        self.objects.patch(claims, namespace, &name.name, &patch, part, &options).await?;
+        self.coordinator
+            .objects
+            .patch(claims, namespace, &name.name, &patch, part, &options)
+            .await?;
 
         let deadline = Instant::now() + BINDING_TIMEOUT;
         loop {
-            let claim: PersistentVolumeClaim = self.objects.get_as(namespace, &name.name).await?;
+            let claim: PersistentVolumeClaim =
+                self.coordinator.objects.get_as(namespace, &name.name).await?;
             if volume_name(&claim).is_some() {
-                return self.find(name).await;
+                return self.coordinator.find(name).await;
             }
             if Instant::now() > deadline {
                 let size = format_size(requested_size(&claim).unsigned_abs());
@@ -118,24 +135,6 @@ impl VolumeCoordinator {
                 )));
             }
             tokio::time::sleep(BINDING_INTERVAL).await;
-        }
-    }
-
-    /// Removes the copies of a claim's present volume, and an unfinished duplicate for the claim.
-    /// What a node that is down has of those expires later.
-    pub async fn remove_copies(&self, claim: &ClaimName) {
-        let Ok(ClaimedVolume { data, node, .. }) = self.find(claim).await else { return };
-        let copies = self.all_copies().await.into_iter();
-        let own = copies.filter(|(_, copy)| copy.volume.as_ref() == Some(&data.volume));
-        let mut names = Vec::from_iter(own.map(|(node, copy)| (node, copy.name)));
-        if self.live_nodes().contains(&node) {
-            names.push((node, PARTIAL_VOLUME.to_owned()));
-        }
-
-        for (node, name) in names {
-            if let Err(error) = self.remove_copy(claim, &node, &name).await {
-                tracing::warn!(%claim, error = error.message, "a copy stays until it expires");
-            }
         }
     }
 }

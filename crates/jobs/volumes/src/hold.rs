@@ -15,6 +15,7 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_apiserver::Objects;
+use pontoon_local_volumes::requests::VolumeData;
 use pontoon_manager::view::View;
 use pontoon_model::names::{
     ANNOTATION_AWAITS_RESTORE, ANNOTATION_VOLUME_HOLD as ANNOTATION, LABEL_HOSTNAME,
@@ -27,8 +28,6 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
-
-use crate::requests::VolumeData;
 
 /// How often a hold is renewed, how often the leader checks that, and when an unrenewed hold
 /// expires.
@@ -358,7 +357,7 @@ mod tests {
     fn a_volume_that_awaits_its_data_is_held_until_it_has_some() {
         let spec = json!({"local": {"path": "/data/volumes/v/x"}});
         let mut volume = json!({"metadata": {"name": "v"}, "spec": spec});
-        crate::restore_awaited::Awaited::Decision.mark(&mut volume);
+        crate::restore::awaited::Awaited::Decision.mark(&mut volume);
         let awaiting = volume.clone();
         let data = VolumeData { volume: "v".to_owned(), directory: "x".to_owned() };
 

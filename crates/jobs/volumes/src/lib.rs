@@ -1,74 +1,58 @@
-//! The data of volumes: copies on other nodes, archives, and moves. `pontoon_tree` copies files.
+//! A manager's operations on the data of volumes: snapshots, moves, restores and replication.
 //!
-//! Each node serves the trees on its disk, and copies trees from other nodes (`local`, `api`). A
-//! manager coordinates that (`coordinator`, `operations`), keeps the application stopped if
-//! necessary (`stopping`, `hold`), and repeats copies by the schedules of the claims (`schedules`).
+//! [`VolumeCoordinator`] finds volumes and sends requests to nodes, where `pontoon_local_volumes`
+//! handles them. Each job has its own type that borrows the coordinator, such as [`Snapshots`]. The
+//! crate's README lists these types.
 
-mod api;
-mod aside;
+mod archives;
 pub mod backup_access;
-mod backup_files;
-pub mod backup_layout;
 pub mod backup_loans;
+mod backup_reader;
 pub mod backup_sets;
 mod bind_records;
-mod client;
+mod claims;
 mod coordinator;
-mod copy_health;
-mod copy_rules;
+mod cutover;
 mod deleted;
-mod directories;
 mod disks;
 mod duplicate;
 mod hold;
-pub mod hook_command;
-pub mod host;
-pub mod host_directory;
-mod local;
-mod local_binds;
+mod hosts;
 mod metrics;
 mod migration;
-mod named;
-mod operations;
-mod remaining;
-mod remote;
-mod removal;
+mod moves;
+mod placement;
 mod replication;
-pub mod requests;
-mod restore;
-pub mod restore_awaited;
-mod restore_backup;
-mod restore_bind;
-pub mod restore_choice;
-mod restore_claim;
-mod restore_download;
-mod restore_replicated;
-mod schedules;
+pub mod restore;
 mod sets;
-mod stopping;
-mod stream;
-pub mod uploads;
-mod volume_move;
-mod volume_restore;
+mod snapshots;
+mod transfer;
+mod uploads;
 
-pub use aside::{Proof, Verdict, VerifyRequest};
+pub use archives::Archives;
+pub use backup_loans::Loans;
+pub use backup_reader::{BackupReader, VolumeBackup};
+pub use bind_records::BindClaims;
+pub use claims::Claims;
+pub use coordinator::named::shown_name;
 pub use coordinator::{ReportStep, VolumeCoordinator};
-pub use copy_rules::{CopyPurpose, CopySchedule, VolumeCopy, parse_pause, parse_rate};
-pub use deleted::{DeletedChoice, UndeleteTarget};
+pub use cutover::Cutover;
+pub use deleted::{DeletedChoice, DeletedVolumes, UndeleteTarget};
 pub use disks::measure_disks;
-pub use duplicate::Original;
-pub use local::LocalVolumes;
+pub use duplicate::{Duplicates, Original};
+pub use hosts::Hosts;
 pub use metrics::write_metrics;
 pub use migration::{
     DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, MigrationForecast,
-    MigrationSet, SnapshotRanking,
+    MigrationSet, MigrationSnapshots, SnapshotRanking,
 };
-pub use named::shown_name;
-pub use remaining::RemainingData;
-pub use requests::{ClaimName, PREFIX};
-pub use restore::RestoreSource;
-pub use restore_backup::VolumeBackup;
-pub use restore_bind::{AwaitedBind, BindRestore};
-pub use schedules::run as run_schedules;
-pub use volume_move::VolumeMove;
-pub use volume_restore::VolumeRestore;
+pub use moves::operation::VolumeMove;
+pub use replication::ReplicatedVolumes;
+pub use restore::awaited::AwaitedRestores;
+pub use restore::bind::{AwaitedBind, BindRestore, BindRestorer};
+pub use restore::operation::VolumeRestore;
+pub use restore::{RestoreSource, Restores};
+pub use snapshots::Snapshots;
+pub use snapshots::rules::{CopySchedule, parse_pause, parse_rate};
+pub use snapshots::schedules::run as run_schedules;
+pub use uploads::Uploads;

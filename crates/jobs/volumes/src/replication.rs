@@ -1,6 +1,8 @@
 //! What administrators do with replicated volumes: turn a local one into one and back, move the
 //! writer, compare the copies, and choose a copy by hand.
 
+mod restore;
+
 use std::slice::from_ref;
 use std::time::Duration;
 
@@ -10,6 +12,8 @@ use pontoon_admin_types::data::volumes::{ReplicaComparison, VolumePlacement};
 use pontoon_apiserver::STORAGE_PROTOCOL;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::replication::placement::{self, Wanted};
+use pontoon_local_volumes::ClaimName;
+use pontoon_local_volumes::requests::IncomingTree;
 use pontoon_model::docker_volumes::is_record;
 use pontoon_model::names::ANNOTATION_MOVE_TO;
 use pontoon_model::replicated::{BYTES_MAX, Choice, Phase, Recovery, Replication, is_replicated};
@@ -21,7 +25,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
-use crate::requests::{ClaimName, IncomingTree};
+use crate::cutover::Cutover;
+use crate::moves::Moves;
+use crate::snapshots::Snapshots;
 
 /// How long the nodes may take for a step that copies no data, and how often that is checked.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -34,28 +40,41 @@ pub(crate) enum FormerData {
     Deleted,
 }
 
-impl VolumeCoordinator {
+/// Converts, verifies and promotes replicated volumes.
+#[derive(Clone, Copy)]
+pub struct ReplicatedVolumes<'a> {
+    coordinator: &'a VolumeCoordinator,
+}
+
+impl<'a> ReplicatedVolumes<'a> {
+    #[must_use]
+    pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
+        Self { coordinator }
+    }
+
     /// Turns a local volume into a replicated one. Its data is copied on its own node.
     pub async fn replicate(
-        &self,
+        self,
         claim: &ClaimName,
         report: &ReportStep,
     ) -> Result<VolumePlacement, RpcError> {
-        let was_wanted =
-            self.replication_of(&self.find(claim).await?).is_some_and(|it| !it.is_unwanted);
+        let was_wanted = self
+            .coordinator
+            .replication_of(&self.coordinator.find(claim).await?)
+            .is_some_and(|it| !it.is_unwanted);
         self.convert(claim, was_wanted, FormerData::Kept, report).await
     }
 
     /// `is_wanted` says whether the volume has a problem if that fails.
     pub(crate) async fn convert(
-        &self,
+        self,
         claim: &ClaimName,
         is_wanted: bool,
         former: FormerData,
         report: &ReportStep,
     ) -> Result<VolumePlacement, RpcError> {
-        let volume = self.find(claim).await?;
-        self.check_application(&volume).await?;
+        let volume = self.coordinator.find(claim).await?;
+        Cutover::new(self.coordinator).check_application(&volume).await?;
         let mirror = self.begin_copies(&volume).await?;
 
         report(format!("creating copies on the nodes {} and {mirror}", volume.node));
@@ -65,7 +84,9 @@ impl VolumeCoordinator {
         };
         let moved = async {
             self.wait_for(&volume, "the copies are created", is_ready).await?;
-            self.move_data(&volume, &volume.node, IncomingTree::Replicated, None, report).await
+            Moves::new(self.coordinator)
+                .move_data(&volume, &volume.node, IncomingTree::Replicated, None, report)
+                .await
         };
 
         let seconds = match moved.await {
@@ -76,9 +97,10 @@ impl VolumeCoordinator {
             }
         };
 
-        let copy = self.retire_now(from_ref(&volume)).await.pop();
+        let copy = Snapshots::new(self.coordinator).retire_now(from_ref(&volume)).await.pop();
         if let Some(copy) = copy.filter(|_| former == FormerData::Deleted)
-            && let Err(error) = self.remove_copy(claim, &volume.node, &copy.name).await
+            && let Err(error) =
+                Snapshots::new(self.coordinator).remove_copy(claim, &volume.node, &copy.name).await
         {
             tracing::warn!(error = error.message, "cannot delete the former data of a volume");
         }
@@ -91,8 +113,9 @@ impl VolumeCoordinator {
     }
 
     /// Orders two empty copies, unless an interrupted command has. Returns the mirror's node.
-    async fn begin_copies(&self, volume: &ClaimedVolume) -> Result<String, RpcError> {
-        let found = self.objects.get_as::<PersistentVolume>(None, &volume.data.volume).await?;
+    async fn begin_copies(self, volume: &ClaimedVolume) -> Result<String, RpcError> {
+        let found =
+            self.coordinator.objects.get_as::<PersistentVolume>(None, &volume.data.volume).await?;
         self.check_convertible(volume, &found)?;
         let old = Replication::of(&found);
         if let Some(begun) = old.as_ref().filter(|it| it.record.phase != Phase::Off) {
@@ -100,8 +123,8 @@ impl VolumeCoordinator {
         }
 
         let mirror = {
-            let cache = self.view.read();
-            let live = self.live_nodes();
+            let cache = self.coordinator.view.read();
+            let live = self.coordinator.live_nodes();
             let nodes = old.iter().flat_map(Replication::nodes);
             let taken = nodes.filter(|node| !live.iter().any(|live| live == node));
             let wanted = Wanted::of(&cache, &found, &volume.node, taken.collect());
@@ -132,17 +155,19 @@ impl VolumeCoordinator {
             new.write_to(value);
             Ok(())
         };
-        self.view.apply_written(self.objects.relocate_volume(&volume.data.volume, begin).await?);
+        self.coordinator.view.apply_written(
+            self.coordinator.objects.relocate_volume(&volume.data.volume, begin).await?,
+        );
         Ok(mirror)
     }
 
     fn check_convertible(
-        &self,
+        self,
         volume: &ClaimedVolume,
         found: &PersistentVolume,
     ) -> Result<(), RpcError> {
-        let name = self.shown(&volume.claim);
-        let why = if self.objects.store().protocol() < STORAGE_PROTOCOL {
+        let name = self.coordinator.shown(&volume.claim);
+        let why = if self.coordinator.objects.store().protocol() < STORAGE_PROTOCOL {
             "volumes can only be replicated after all managers have run this version for an hour"
                 .to_owned()
         } else if is_replicated(found) {
@@ -163,11 +188,7 @@ impl VolumeCoordinator {
     }
 
     /// Ends the replication of a volume whose data is not in its copies.
-    async fn give_up_copies(
-        &self,
-        volume: &ClaimedVolume,
-        is_wanted: bool,
-    ) -> Result<(), RpcError> {
+    async fn give_up_copies(self, volume: &ClaimedVolume, is_wanted: bool) -> Result<(), RpcError> {
         let give_up = |value: &mut Value| {
             let path = value["spec"]["local"]["path"].as_str().unwrap_or_default();
             let is_local = !pontoon_model::replicated::is_data_path(path);
@@ -178,24 +199,30 @@ impl VolumeCoordinator {
             }
             Ok(())
         };
-        self.view.apply_written(self.objects.relocate_volume(&volume.data.volume, give_up).await?);
+        self.coordinator.view.apply_written(
+            self.coordinator.objects.relocate_volume(&volume.data.volume, give_up).await?,
+        );
         Ok(())
     }
 
     /// Turns a replicated volume into a local one on its writer's node.
     pub async fn unreplicate(
-        &self,
+        self,
         claim: &ClaimName,
         report: &ReportStep,
     ) -> Result<VolumePlacement, RpcError> {
-        let volume = self.find(claim).await?;
+        let volume = self.coordinator.find(claim).await?;
         let mut seconds = 0;
         if volume.data.is_replicated() {
-            self.check_application(&volume).await?;
-            seconds =
-                self.move_data(&volume, &volume.node, IncomingTree::Volume, None, report).await?;
-        } else if self.replication_of(&volume).is_none() {
-            return Err(RpcError::conflict(format!("{} is not replicated", self.shown(claim))));
+            Cutover::new(self.coordinator).check_application(&volume).await?;
+            seconds = Moves::new(self.coordinator)
+                .move_data(&volume, &volume.node, IncomingTree::Volume, None, report)
+                .await?;
+        } else if self.coordinator.replication_of(&volume).is_none() {
+            return Err(RpcError::conflict(format!(
+                "{} is not replicated",
+                self.coordinator.shown(claim)
+            )));
         }
 
         self.give_up_copies(&volume, false).await?;
@@ -209,7 +236,7 @@ impl VolumeCoordinator {
 
     /// Makes the mirror the writer. No data is copied.
     pub(crate) async fn hand_over(
-        &self,
+        self,
         volume: &ClaimedVolume,
         target: &str,
         report: &ReportStep,
@@ -235,19 +262,24 @@ impl VolumeCoordinator {
             value["metadata"]["annotations"][ANNOTATION_MOVE_TO] = json!(target);
             Ok(())
         };
-        ask(&mut json!(self.objects.get_as::<PersistentVolume>(None, &volume.data.volume).await?))?;
+        ask(&mut json!(
+            self.coordinator.objects.get_as::<PersistentVolume>(None, &volume.data.volume).await?
+        ))?;
 
         let stopped = Instant::now();
-        let holds = self.stop_application(from_ref(volume), report).await?;
+        let holds =
+            Cutover::new(self.coordinator).stop_application(from_ref(volume), report).await?;
         let moved = async {
-            self.view.apply_written(self.objects.relocate_volume(&volume.data.volume, ask).await?);
+            self.coordinator.view.apply_written(
+                self.coordinator.objects.relocate_volume(&volume.data.volume, ask).await?,
+            );
             let has_moved = |_: &Replication, it: &PersistentVolume| {
                 (only_node(it) == Some(target)).then_some(())
             };
             self.wait_for(volume, &format!("node {target} has the volume"), has_moved).await
         };
         let moved = moved.await;
-        self.end_holds(&holds, moved.map(|()| Vec::new())).await?;
+        Cutover::new(self.coordinator).end_holds(&holds, moved.map(|()| Vec::new())).await?;
         Ok(VolumePlacement {
             node: target.to_owned(),
             from: Some(volume.node.clone()),
@@ -257,7 +289,7 @@ impl VolumeCoordinator {
     }
 
     /// Gives the mirror the writer's data where a comparison has found them to differ.
-    async fn repair(&self, volume: &ClaimedVolume, report: &ReportStep) -> Result<(), RpcError> {
+    async fn repair(self, volume: &ClaimedVolume, report: &ReportStep) -> Result<(), RpcError> {
         self.edit(volume, |it| it.repaired_link = it.record.link).await?;
 
         report("copying data from the active copy to the mirror".to_owned());
@@ -269,14 +301,17 @@ impl VolumeCoordinator {
 
     /// Compares the copies, and waits for the result.
     pub async fn verify(
-        &self,
+        self,
         claim: &ClaimName,
         repairs: bool,
         report: &ReportStep,
     ) -> Result<ReplicaComparison, RpcError> {
-        let volume = self.find(claim).await?;
+        let volume = self.coordinator.find(claim).await?;
         if !volume.data.is_replicated() {
-            return Err(RpcError::conflict(format!("{} is not replicated", self.shown(claim))));
+            return Err(RpcError::conflict(format!(
+                "{} is not replicated",
+                self.coordinator.shown(claim)
+            )));
         }
         if repairs {
             self.repair(&volume, report).await?;
@@ -292,10 +327,12 @@ impl VolumeCoordinator {
             replication.write_to(value);
             Ok(())
         };
-        self.view.apply_written(self.objects.relocate_volume(&volume.data.volume, order).await?);
+        self.coordinator.view.apply_written(
+            self.coordinator.objects.relocate_volume(&volume.data.volume, order).await?,
+        );
 
-        let round = self.replication_of(&volume).map_or(0, |it| it.verify_round);
-        while let Some(now) = self.replication_of(&volume) {
+        let round = self.coordinator.replication_of(&volume).map_or(0, |it| it.verify_round);
+        while let Some(now) = self.coordinator.replication_of(&volume) {
             if let Some(result) = now.verified.filter(|result| result.round >= round) {
                 return Ok(ReplicaComparison { differing_bytes: result.differing_bytes });
             }
@@ -312,12 +349,12 @@ impl VolumeCoordinator {
 
     /// Makes the copy on a node the only one, although it may lack writes.
     pub async fn promote(
-        &self,
+        self,
         claim: &ClaimName,
         node: &str,
         report: &ReportStep,
     ) -> Result<VolumePlacement, RpcError> {
-        let (volume, id) = (self.find(claim).await?, new_operation());
+        let (volume, id) = (self.coordinator.find(claim).await?, new_operation());
         let was_recovering = self.check_promotable(&volume, node)?;
         let until = Timestamp::now() + 2 * STEP_TIMEOUT;
         self.edit(&volume, |it| {
@@ -360,12 +397,13 @@ impl VolumeCoordinator {
     }
 
     /// Fails unless the volume cannot go on by itself. Returns whether it is in a recovery.
-    fn check_promotable(&self, volume: &ClaimedVolume, node: &str) -> Result<bool, RpcError> {
-        let name = self.shown(&volume.claim);
-        let replication = self.replication_of(volume).filter(|_| volume.data.is_replicated());
+    fn check_promotable(self, volume: &ClaimedVolume, node: &str) -> Result<bool, RpcError> {
+        let name = self.coordinator.shown(&volume.claim);
+        let replication =
+            self.coordinator.replication_of(volume).filter(|_| volume.data.is_replicated());
         let replication =
             replication.ok_or_else(|| RpcError::conflict(format!("{name} is not replicated")))?;
-        if !self.live_nodes().iter().any(|live| live == node) {
+        if !self.coordinator.live_nodes().iter().any(|live| live == node) {
             return Err(RpcError::conflict(format!(
                 "node {node} does not respond; see `pontoon node ls`"
             )));
@@ -381,21 +419,17 @@ impl VolumeCoordinator {
     }
 
     /// Whether no current copy responds. Only the leader's view knows which nodes are lost.
-    pub(crate) fn is_unusable(&self, volume: &ClaimedVolume, with_recovery: bool) -> bool {
-        let Some(mut replication) = self.replication_of(volume) else { return false };
+    fn is_unusable(self, volume: &ClaimedVolume, with_recovery: bool) -> bool {
+        let Some(mut replication) = self.coordinator.replication_of(volume) else { return false };
         replication.recovery = replication.recovery.take().filter(|_| with_recovery);
 
-        let live = self.live_nodes();
+        let live = self.coordinator.live_nodes();
         let trouble = replication.trouble("", |node| !live.iter().any(|live| live == node));
         trouble.is_some_and(|trouble| trouble.is_unusable)
     }
 
-    pub(crate) fn replication_of(&self, volume: &ClaimedVolume) -> Option<Replication> {
-        Replication::of(self.view.read().get::<PersistentVolume>(None, &volume.data.volume)?)
-    }
-
     async fn edit(
-        &self,
+        self,
         volume: &ClaimedVolume,
         change: impl Fn(&mut Replication) + Send + Sync,
     ) -> Result<(), RpcError> {
@@ -406,21 +440,27 @@ impl VolumeCoordinator {
             replication.write_to(value);
             Ok(())
         };
-        self.view.apply_written(self.objects.relocate_volume(&volume.data.volume, edit).await?);
+        self.coordinator.view.apply_written(
+            self.coordinator.objects.relocate_volume(&volume.data.volume, edit).await?,
+        );
         Ok(())
     }
 
     /// Waits until the view shows what `found` looks for.
     async fn wait_for<T>(
-        &self,
+        self,
         volume: &ClaimedVolume,
         goal: &str,
         found: impl Fn(&Replication, &PersistentVolume) -> Option<T>,
     ) -> Result<T, RpcError> {
         let started = Instant::now();
         loop {
-            let object =
-                self.view.read().get::<PersistentVolume>(None, &volume.data.volume).cloned();
+            let object = self
+                .coordinator
+                .view
+                .read()
+                .get::<PersistentVolume>(None, &volume.data.volume)
+                .cloned();
             let replication = object.as_deref().and_then(Replication::of);
             let Some((replication, object)) = replication.zip(object) else {
                 return Err(RpcError::conflict("the volume was deleted meanwhile"));

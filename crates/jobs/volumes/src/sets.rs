@@ -6,11 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{claims_used_by, pods_using_claim};
+use pontoon_local_volumes::{ClaimName, VolumeCopy};
 use pontoon_model::volumes::volume_name;
 
 use crate::coordinator::location;
-use crate::copy_rules::VolumeCopy;
-use crate::requests::ClaimName;
 
 /// The other claims of the pods that use a claim, if their volumes are on a node.
 pub(crate) fn other_claims(cache: &Cache, claim: &ClaimName) -> BTreeSet<String> {

@@ -8,12 +8,12 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_http::{Body, full};
-use pontoon_tree::{CopyTotals, SourceUser};
-use pontoon_volumes::VolumeCopy;
-use pontoon_volumes::requests::{
-    FinishRequest, PREFIX, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
+use pontoon_local_volumes::requests::{
+    FinishRequest, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
     StoredVolumes, TicketRequest, TransferReport, TransferRequest, VolumeData,
 };
+use pontoon_local_volumes::{PREFIX, VolumeCopy};
+use pontoon_tree::{CopyTotals, SourceUser};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

@@ -9,11 +9,12 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_apiserver::Objects;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::PROVISIONER_LOCAL;
 use pontoon_model::stack::{DataRestore, DeploymentPhase, Stack, StackDeployment, StackSpec};
 use pontoon_model::volumes::hold;
 use pontoon_stacks::read_history;
-use pontoon_volumes::{ClaimName, RestoreSource, VolumeCoordinator, VolumeMove, VolumeRestore};
+use pontoon_volumes::{RestoreSource, VolumeCoordinator, VolumeMove, VolumeRestore};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

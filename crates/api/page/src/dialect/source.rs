@@ -5,8 +5,9 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::{ClusterRecords, NodeRecord};
 use pontoon_dialect::{DialectContext, ManagerContext};
+use pontoon_local_volumes::CopyPurpose;
 use pontoon_model::rehearsal::Rehearsal;
-use pontoon_volumes::{CopyPurpose, VolumeCoordinator};
+use pontoon_volumes::{Snapshots, VolumeCoordinator};
 
 use crate::live::{CopyOfVolume, Manager, Managers, Source};
 
@@ -44,7 +45,7 @@ impl Source for ManagerSource {
             operation: None,
         };
         Box::pin(async move {
-            let all = volumes.all_copies().await.into_iter();
+            let all = Snapshots::new(&volumes).all_copies().await.into_iter();
             let describe = all.map(|(node, copy)| CopyOfVolume {
                 namespace: copy.namespace,
                 claim: copy.claim,

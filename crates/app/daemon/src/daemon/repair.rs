@@ -14,10 +14,10 @@ use pontoon_distribution::disk_cache::SharedImagesCache;
 use pontoon_files::damage;
 use pontoon_files::spare::{self, FileState};
 use pontoon_image::ImageStore;
+use pontoon_local_volumes::VolumeCopy;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_mounts::NamedVolumes;
 use pontoon_mounts::deleted::{DeletedVolume, DeletedVolumes};
-use pontoon_volumes::VolumeCopy;
 use serde::de::DeserializeOwned;
 
 use super::DaemonStartError;

@@ -9,11 +9,11 @@ use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_deletions::State;
 use pontoon_diagnosis::node::Conditions;
+use pontoon_local_volumes::RemainingData;
 use pontoon_model::paths::{PathReport, PathStatuses};
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
 use pontoon_rewind::RewindRecords;
-use pontoon_volumes::RemainingData;
 
 use super::ClusterMember;
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use http::Response;
 use hyper::body::Incoming;
-use pontoon_backup::offsite::{BackupCoordinator, LocalBackups};
-use pontoon_backup::restore_cluster::containers;
+use pontoon_backup::offsite::BackupCoordinator;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::Body;
-use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
+use pontoon_local_backups::{LocalBackups, containers};
+use pontoon_local_volumes::LocalVolumes;
+use pontoon_volumes::VolumeCoordinator;
 
 use super::ClusterMember;
 

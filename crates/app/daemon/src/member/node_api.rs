@@ -9,8 +9,6 @@ use hyper::body::Incoming;
 use pontoon_admin::{RunningMember, upgrade};
 use pontoon_api_docker::forward;
 use pontoon_assignments::reboots;
-use pontoon_backup::offsite::{self, LocalBackups};
-use pontoon_backup::restore_cluster::containers;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits};
@@ -20,10 +18,11 @@ use pontoon_cluster::{clock, readiness};
 use pontoon_distribution::Images;
 use pontoon_http::Body;
 use pontoon_join::trial::member as join_trial;
+use pontoon_local_backups::{LocalBackups, containers};
+use pontoon_local_volumes::LocalVolumes;
 use pontoon_manager::path_survey;
 use pontoon_model::node_paths::NodePaths;
 use pontoon_model::tunnel::trial;
-use pontoon_volumes::LocalVolumes;
 use tokio::net::TcpListener;
 
 use super::scrapers::{Scrapers, Subresource};
@@ -99,7 +98,7 @@ async fn handle(
             false => forbidden("this node does not know that node"),
         };
     }
-    let volumes_path = path.strip_prefix(pontoon_volumes::PREFIX);
+    let volumes_path = path.strip_prefix(pontoon_local_volumes::PREFIX);
     // For nodes with a ticket from a manager.
     if let Some(tree) = volumes_path.and_then(|path| path.strip_prefix("tree/")) {
         return match member.is_known_node(peer) {
@@ -117,7 +116,7 @@ async fn handle(
     if let Some(path) = volumes_path {
         return served.volumes.handle(path, request).await;
     }
-    if let Some(path) = path.strip_prefix(offsite::PREFIX) {
+    if let Some(path) = path.strip_prefix(pontoon_local_backups::PREFIX) {
         return served.backups.handle(path, request).await;
     }
     if path.starts_with(forward::PREFIX) {

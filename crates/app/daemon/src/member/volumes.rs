@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Images;
-use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
+use pontoon_local_volumes::LocalVolumes;
+use pontoon_volumes::VolumeCoordinator;
 
 use super::ClusterMember;
 

@@ -16,7 +16,7 @@ use pontoon_files::write_private;
 use pontoon_http::percent::encode;
 use pontoon_join::host;
 use pontoon_join::trial::addresses::describe_choice;
-use pontoon_volumes::RemainingData;
+use pontoon_local_volumes::RemainingData;
 use serde_json::{Value, json};
 
 use super::secret;

@@ -25,7 +25,7 @@ use pontoon_join::host;
 use pontoon_model::names::{NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
 use pontoon_restic::{Credentials, Repository, Secret};
 use pontoon_volumes::ReportStep;
-use pontoon_volumes::restore_choice::short_id;
+use pontoon_volumes::restore::choice::short_id;
 use serde_json::{Value, json};
 
 use super::install::{EnvironmentFile, Layout, systemd};

@@ -21,6 +21,8 @@ use pontoon_cache::Key;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_controllers::EventType;
+use pontoon_local_backups::requests::{JobError, NodeRequest, Outcome, client};
+use pontoon_local_volumes::volume_files::VolumeFiles;
 use pontoon_model::backups::FailureKind;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names::{ANNOTATION_BACKUP_SNAPSHOTS, ANNOTATION_SNAPSHOT_FAILED};
@@ -32,14 +34,13 @@ use pontoon_model::resource::{
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_sets::{BackupSet, VolumeFiles};
+use pontoon_volumes::backup_sets::BackupSet;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use self::objects::ClonePlan;
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
-use super::requests::{JobError, NodeRequest, Outcome, client};
 
 /// A shorter pause is cheaper than a snapshot, which takes about as long to cut.
 const LONG_PAUSE_MILLISECONDS: u64 = 2_000;

@@ -14,19 +14,19 @@ use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::{is_restoring, jobs};
 use pontoon_docker_types::names::object_name;
+use pontoon_local_backups::requests::{JobError, Outcome, client};
+use pontoon_local_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_model::backups::{BackupSettings, JOB_CHECK, JOB_IMAGES};
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_restic::split_snapshot_id;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, read_settings};
-use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::{Occasion, sized};
 use super::paths::{self, Reports};
 use super::plan::{Job, Plan, is_damaged};
 use super::records::images_result;
-use super::requests::{JobError, Outcome, client};
 use crate::restore_cluster::is_rehearsal;
 
 pub(super) const REHEARSAL_REFUSAL: &str = "this cluster is a rehearsal (a disaster recovery \

@@ -14,11 +14,10 @@ use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::tags;
 use pontoon_distribution::Images;
 use pontoon_http::full;
+use pontoon_local_backups::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
 use pontoon_manager::events::Recorder;
 use pontoon_model::backups::FailureKind;
 use pontoon_volumes::{ReportStep, VolumeCoordinator};
-
-use super::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
 
 /// How long a node may take to accept a job, or to answer a question.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);

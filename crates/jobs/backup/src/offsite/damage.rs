@@ -10,15 +10,15 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::data::backups::Checked;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::jobs;
+use pontoon_local_backups::requests::{JobError, client};
+use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
 use pontoon_model::backups::{FailureKind, JOB_IMAGES, JobRecord};
 use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
 use super::plan::{Job, Plan, RecordPlace};
-use super::requests::{JobError, client};
 use super::vanished::{Listing, describe_missing};
 use crate::restore_cluster::is_rehearsal;
 

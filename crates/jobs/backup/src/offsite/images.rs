@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use pontoon_distribution::Images;
 use pontoon_distribution::records::SharedImage;
 use pontoon_image::{BlobInfo, Digest, ImageLayout, ImageReference, PinnedImage};
-use pontoon_model::backups::FailureKind;
+use pontoon_local_backups::images::require_none_missing;
+use pontoon_local_backups::requests::{JobError, Outcome, SnapshotJob};
+use pontoon_local_volumes::backup_layout::{BackupKind, IMAGES_PATH, TaggedSnapshot};
 use pontoon_restic::{Backup, Client, Source};
-use pontoon_volumes::backup_layout::{BackupKind, IMAGES_PATH, TaggedSnapshot};
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
-use super::requests::{JobError, Outcome, SnapshotJob};
 
 /// The size of the pipe between a download and its reader.
 pub(crate) const PIPE_BYTES: usize = 256 << 10;
-/// The most images that a message names.
-const NAMED_MAX: usize = 3;
 /// How many earlier snapshots are searched for a damaged blob.
 const REPAIR_SNAPSHOTS_MAX: usize = 3;
 
@@ -181,26 +179,4 @@ impl<'a> ImageBackup<'a> {
 fn list_digest(images: &ImageList) -> String {
     let lines = images.values().map(|image| format!("{} {}\n", image.reference, image.digest));
     Digest::of(format!("verified\n{}", String::from_iter(lines)).as_bytes()).hex()
-}
-
-/// Fails a backup that had to leave these images out.
-pub(super) fn require_none_missing(missing: &[ImageReference]) -> Result<(), JobError> {
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "cannot find an intact copy of {}. All other images were backed up. Load each missing \
-         image again, or remove it with `pontoon image rm` and redeploy any app that uses it",
-        name_some(missing)
-    );
-    Err(JobError::new(FailureKind::Node, message))
-}
-
-/// Such as `web:1, web:2, web:3 and 4 more`.
-pub(super) fn name_some(images: &[ImageReference]) -> String {
-    let names = Vec::from_iter(images.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
-    match images.len().saturating_sub(NAMED_MAX) {
-        0 => names,
-        others => format!("{names} and {others} more"),
-    }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use pontoon_local_backups::requests::{JobError, Need, NodeRequest, Outcome, client};
+use pontoon_local_volumes::backup_layout::{BackupTags, SavedVolume};
 use pontoon_model::backups::{BackupSettings, FailureKind, Isolation};
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_restic::{Nested, Purpose, Repository};
-use pontoon_volumes::ReportStep;
-use pontoon_volumes::backup_layout::{BackupTags, SavedVolume};
 use pontoon_volumes::backup_loans::Loan;
+use pontoon_volumes::{Loans, ReportStep};
 
 use super::coordinator::BackupCoordinator;
-use super::requests::{JobError, Need, NodeRequest, Outcome, client};
 
 /// The repository that a probe looks for. It never exists.
 const PROBED_NAME: &str = "probe";
@@ -23,7 +23,7 @@ impl BackupCoordinator {
     /// Whether all nodes have a version that works with nested repositories.
     pub(super) fn can_isolate(&self) -> bool {
         self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
-            && self.live_nodes().iter().all(|node| self.volumes.can_borrow(node))
+            && self.live_nodes().iter().all(|node| Loans::new(&self.volumes).can_borrow(node))
     }
 
     /// Lets a node run a job with no more access than that needs, and waits for its end. Dropping
@@ -72,15 +72,17 @@ impl BackupCoordinator {
             _ if !target.is_root => Ok(Loan::unsigned(target.clone())),
             Need::Probe => {
                 let nested = target.below(Nested { name: PROBED_NAME.to_owned(), key: "".into() });
-                self.volumes.lend(node, &nested, Purpose::Restore).await
+                Loans::new(&self.volumes).lend(node, &nested, Purpose::Restore).await
             }
-            Need::Read { snapshot } => self.volumes.lend_snapshot(node, target, snapshot).await,
+            Need::Read { snapshot } => {
+                Loans::new(&self.volumes).lend_snapshot(node, target, snapshot).await
+            }
             Need::Save { tags, is_awaited } => {
                 let (name, silent) = (self.repository_for(tags), Arc::new(drop::<String>) as _);
                 let nested = client(target, is_awaited, &silent).create_nested(&name).await?;
                 let purpose =
                     Purpose::Backup { host: self.cluster.clone(), tags: tags.to_strings() };
-                self.volumes.lend(node, &nested, purpose).await
+                Loans::new(&self.volumes).lend(node, &nested, purpose).await
             }
         };
         loan.map_err(|error| JobError::new(FailureKind::Node, error.message))

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use pontoon_cluster::tags;
 use pontoon_distribution::records::{ImageRecords, SharedImages};
+use pontoon_local_backups::requests::{JobError, NodeRequest, Outcome, SnapshotJob};
+use pontoon_local_volumes::backup_layout::{BackupKind, BackupTags};
 use pontoon_model::backups::FailureKind;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_store::Read;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_layout::{BackupKind, BackupTags};
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolumes};
 
 use super::coordinator::BackupCoordinator;
 use super::plan::Job;
-use super::requests::{JobError, NodeRequest, Outcome, SnapshotJob};
 
 /// Why a job runs, and who hears of its progress.
 #[derive(Clone)]

@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_admin_types::data::backups::Pruned;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_backups::requests::{JobError, client};
 use pontoon_model::backups::FailureKind;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_restic::{Client, Reason};
@@ -18,7 +19,6 @@ use super::coordinator::BackupCoordinator;
 use super::damage::KnownDamage;
 use super::inventory::{Inventory, UnusedPacks};
 use super::jobs::Occasion;
-use super::requests::{JobError, client};
 use super::retention::{Owner, expired, missing, own_snapshots};
 use super::vanished::{Listing, describe_missing};
 

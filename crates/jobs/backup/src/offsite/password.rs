@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pontoon_admin_types::data::backups::{self, PasswordResult};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_backups::requests::{JobError, client};
 use pontoon_restic::{Repository, Secret};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{
@@ -11,7 +12,6 @@ use pontoon_volumes::backup_access::{
 };
 
 use super::coordinator::BackupCoordinator;
-use super::requests::{JobError, client};
 
 const PASSWORD_BYTES_MAX: usize = 1024;
 

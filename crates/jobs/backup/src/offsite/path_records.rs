@@ -12,16 +12,18 @@ use pontoon_cache::Cache;
 use pontoon_cluster::rpc::read_json;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_diagnosis::backup::paths::{PATHS_KEY, recorded};
+use pontoon_local_backups::mounts::limit;
 use pontoon_model::mounted_paths::{CONTAINER_PREFIX, MountedPath, PathKind, Wish};
 use pontoon_model::names::{BACKUP_PATHS_PREFIX, NAMESPACE_SYSTEM};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_model::status::Status;
+use pontoon_volumes::BindClaims;
 use serde_json::json;
 
 use super::coordinator::BackupCoordinator;
-use super::paths::{Reports, limit};
+use super::paths::Reports;
 
 /// How often the leader asks.
 pub(super) const RECORD_INTERVAL: Duration = Duration::from_secs(30);
@@ -70,12 +72,12 @@ impl BackupCoordinator {
 
     async fn record_paths_of(&self, nodes: Vec<String>, target: &str) -> Reports {
         let mut reports = self.ask_nodes(nodes).await;
-        let mut result = self.volumes.forget_released_binds().await;
+        let mut result = BindClaims::new(&self.volumes).forget_released_binds().await;
         for (node, mounts) in &mut reports {
             refuse_target(mounts, target);
             // A leader of an earlier version could not save them.
             if self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL {
-                self.volumes.record_binds(node, mounts).await;
+                BindClaims::new(&self.volumes).record_binds(node, mounts).await;
             }
             result = result.and(self.write_paths(node, mounts).await);
         }

@@ -11,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use pontoon_cache::Cache;
 use pontoon_diagnosis::backup::jobs;
+use pontoon_local_backups::requests::JOBS_PER_NODE;
 use pontoon_model::backups::{
     BackupSettings, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
     JOB_VERIFY, JobRecord, RestoreRecord,
@@ -20,8 +21,7 @@ use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 
 use super::verify::rules::ClusterTest;
 
-/// The most jobs at the same time, on one node and in the cluster.
-pub(super) const JOBS_PER_NODE: usize = 2;
+/// The most jobs at the same time, in the whole cluster.
 const JOBS_MAX: usize = 8;
 
 /// The pause after the first failure, which doubles up to the longest one.

@@ -10,12 +10,12 @@ use futures::StreamExt;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::new_id;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_backups::requests::{JobError, NodeRequest};
 use pontoon_restic::{Repository, Target};
 use pontoon_store::Read;
 use pontoon_volumes::backup_sets::BackupVolumes;
 
 use super::coordinator::BackupCoordinator;
-use super::requests::{JobError, NodeRequest};
 
 /// How many nodes try the target at the same time, and how long each may take.
 const NODES_PROBED: usize = 16;

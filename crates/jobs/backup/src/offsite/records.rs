@@ -8,6 +8,7 @@ use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_controllers::EventType;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_diagnosis::words::cut_at;
+use pontoon_local_backups::requests::{JobError, Outcome};
 use pontoon_manager::events::EventDetails;
 use pontoon_model::backups::{
     Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
@@ -21,7 +22,6 @@ use serde_json::{Map, Value, json};
 
 use super::coordinator::BackupCoordinator;
 use super::plan::{Job, RecordPlace, is_damaged};
-use super::requests::{JobError, Outcome};
 
 /// The source of events.
 const COMPONENT: &str = "backups";

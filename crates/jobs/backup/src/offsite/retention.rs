@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
 use pontoon_model::backups::Retention;
-use pontoon_volumes::backup_layout::{BackupKind, TaggedSnapshot};
 
 const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_admin_types::data::backups::{self, SetupResult, TurnedOff};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_backups::requests::client;
 use pontoon_model::backups::{BackupSettings, EVERY_SECONDS, VERIFY_SECONDS};
 use pontoon_restic::{Credentials, Reason, Repository, Secret, Target};
 use pontoon_volumes::ReportStep;
@@ -24,7 +25,6 @@ use super::commands::REHEARSAL_REFUSAL;
 use super::coordinator::BackupCoordinator;
 use super::isolation::isolation_of;
 use super::paths;
-use super::requests::client;
 use crate::restore_cluster::original_repository;
 
 const DAY_SECONDS: i64 = 86_400;

@@ -11,18 +11,18 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::secrets_keys_in;
 use pontoon_distribution::records::images_in_state;
+use pontoon_local_backups::requests::{JobError, Outcome};
+use pontoon_local_backups::staging::Staging;
+use pontoon_local_volumes::backup_layout::{
+    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, SECRETS_KEYS_FILE, STORE_FILE,
+};
 use pontoon_manager::secrets_keys;
 use pontoon_restic::{Backup, Source};
 use pontoon_store::{DetachedState, Read};
-use pontoon_volumes::backup_layout::{
-    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, SECRETS_KEYS_FILE, STORE_FILE,
-};
 
 use super::coordinator::BackupCoordinator;
 use super::images::{ImageBackup, ImageList, NeededImages};
 use super::jobs::Occasion;
-use super::requests::{JobError, Outcome};
-use super::staging::Staging;
 
 /// How often the store snapshot is taken if images keep disappearing before they are pinned.
 const CAPTURE_ATTEMPTS: u32 = 5;

@@ -17,6 +17,7 @@ use pontoon_diagnosis::backup::{Protection, Survey, VolumeBackups, dump_offers, 
 use pontoon_diagnosis::cause::{BackupCause, Saved};
 use pontoon_diagnosis::words::clause;
 use pontoon_diagnosis::{Clock, Finding};
+use pontoon_local_backups::mounts::PATHS_MAX;
 use pontoon_model::backups::{BackupSettings, FailureKind, JOB_CLUSTER, JOB_NODE_PREFIX};
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::VolumeUse;
@@ -27,7 +28,7 @@ use pontoon_model::volumes::{only_node, volume_name};
 
 use super::coordinator::BackupCoordinator;
 use super::path_records::refuse_target;
-use super::paths::{self, PATHS_MAX, Reports, WritablePath};
+use super::paths::{self, Reports, WritablePath};
 
 /// What `pontoon status` says about backups, besides their problems.
 pub fn summarize(cache: &Cache) -> BackupSummary {

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use pontoon_apiserver::DeleteOptions;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_backups::requests::JobError;
+use pontoon_local_volumes::backup_layout::TaggedSnapshot;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_restic::{Client, Repository};
-use pontoon_volumes::backup_layout::TaggedSnapshot;
 
 use super::coordinator::BackupCoordinator;
 use super::inventory::Inventory;
-use super::requests::JobError;
 
 /// The ConfigMap in which a prune of 0.5.0 notes the newest `WRITER/SNAPSHOT` of each repository.
 const OLDER_RECORD_NAME: &str = "pontoon-backup-kept";

@@ -13,21 +13,22 @@ use pontoon_admin_types::data::backups::{Verification, VerifiedVolume};
 use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
+use pontoon_local_backups::requests::{JobError, NodeRequest, client};
+use pontoon_local_volumes::backup_layout::TaggedSnapshot;
+use pontoon_local_volumes::{Proof, Verdict, VerifyRequest};
 use pontoon_model::backups::{FailureKind, RestoreRecord, VerifyScope};
 use pontoon_model::names::ANNOTATION_RESTORE_STATUS;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
+use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_layout::TaggedSnapshot;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
-use pontoon_volumes::restore_choice::history;
-use pontoon_volumes::{Proof, ReportStep, Verdict, VerifyRequest};
+use pontoon_volumes::restore::choice::history;
 use serde_json::json;
 
 use self::rules::{after, choose, record_of, scope_of, tested_part, weigh};
 use super::commands::is_meant;
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
-use super::requests::{JobError, NodeRequest, client};
 
 /// How long a scheduled test may take. Prunes and all other tests wait for it.
 const SCHEDULED_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);

@@ -17,17 +17,18 @@ use pontoon_distribution::records::images_in_state;
 use pontoon_distribution::shared::mark_all_as_own;
 use pontoon_files::{LockedFile, spare};
 use pontoon_image::ImageStore;
+use pontoon_local_backups::staging::{Staging, remove_leftovers};
+use pontoon_local_volumes::backup_layout::{
+    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
+    TaggedSnapshot,
+};
 use pontoon_manager::secrets_keys;
 use pontoon_restic::{Client, Reason, Restore};
 use pontoon_store::{DetachedState, PROTOCOL};
 use pontoon_units::format_size;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, write_repository};
-use pontoon_volumes::backup_layout::{
-    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
-    TaggedSnapshot,
-};
-use pontoon_volumes::restore_choice::{
+use pontoon_volumes::restore::choice::{
     Moment, choose_state, companions, history, notes_on_late_backups, short_id,
 };
 use serde_json::{Value, json};
@@ -35,7 +36,6 @@ use serde_json::{Value, json};
 use super::request::RestoreRequest;
 use super::status::{self, RestorePlan};
 use super::{images, state};
-use crate::offsite::staging::{Staging, remove_leftovers};
 use crate::{DialectKeys, SoleManager, former_state, io_error};
 
 /// How long the command waits for a target that does not answer at all.

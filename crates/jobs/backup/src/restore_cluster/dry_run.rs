@@ -4,9 +4,9 @@ use std::path::Path;
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::records::images_in_state;
+use pontoon_local_volumes::backup_layout::TaggedSnapshot;
 use pontoon_restic::Repository;
-use pontoon_volumes::backup_layout::TaggedSnapshot;
-use pontoon_volumes::restore_choice::Moment;
+use pontoon_volumes::restore::choice::Moment;
 
 use super::download::open_state;
 use super::request::RestoreRequest;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_volumes::VolumeCoordinator;
-use pontoon_volumes::restore_awaited::AwaitedVolume;
+use pontoon_volumes::restore::awaited::AwaitedVolume;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

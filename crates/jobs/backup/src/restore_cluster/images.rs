@@ -1,12 +1,12 @@
-//! Restores the images of a backup one at a time, and continues past damaged images.
+//! Restores the images that the cluster state needs, and lists the missing images in the plan.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Images;
 use pontoon_distribution::records::ImageRecords;
-use pontoon_image::{Digest, ImageReference, ImageStore, images_in_layout};
+use pontoon_image::{ImageReference, ImageStore};
+use pontoon_local_backups::images::{LoadedImages, has, load};
 use pontoon_store::{Read, Store};
 
 use super::status::RestorePlan;
@@ -14,61 +14,6 @@ use crate::offsite::images::ImageList;
 
 /// The most missing images that a plan names.
 const MISSING_MAX: usize = 200;
-
-#[derive(Default)]
-pub(super) struct LoadedImages {
-    pub loaded: BTreeSet<ImageReference>,
-    /// The images that neither the layout nor the store has intact.
-    pub missing: Vec<ImageReference>,
-}
-
-impl LoadedImages {
-    /// Fails on anything but damage, such as a full disk, because then a retry can get the image.
-    async fn add(
-        &mut self,
-        store: &ImageStore,
-        layout: &Path,
-        reference: &ImageReference,
-        digest: Digest,
-    ) -> Result<(), RpcError> {
-        match store.load_from_layout(layout, digest, reference).await {
-            Ok(()) => {
-                tracing::info!(image = %reference, "restored an image");
-                self.loaded.insert(store.fully_qualified(reference));
-            }
-            Err(error) if !error.is_damaged_layout() => {
-                let why = error_chain(&error);
-                return Err(RpcError::unavailable(format!("restore the image {reference}: {why}")));
-            }
-            Err(_) if has(store, reference, digest) => {}
-            Err(error) => {
-                tracing::warn!(image = %reference, %error, "the backup has no intact copy");
-                self.missing.push(reference.clone());
-            }
-        }
-        Ok(())
-    }
-}
-
-fn has(store: &ImageStore, reference: &ImageReference, digest: Digest) -> bool {
-    store.get_any_platform(reference).is_some_and(|image| image.is(&digest))
-}
-
-/// Loads the images that an OCI layout lists. The layout may be incomplete or missing.
-pub(super) async fn load(store: &ImageStore, layout: &Path) -> Result<LoadedImages, RpcError> {
-    let path = layout.to_owned();
-    let listed = tokio::task::spawn_blocking(move || images_in_layout(&path)).await;
-    let listed = match listed.map_err(|error| RpcError::internal(&error))? {
-        Err(error) if error.is_damaged_layout() => Vec::new(),
-        listed => listed.map_err(|error| RpcError::internal(&error))?,
-    };
-
-    let mut images = LoadedImages::default();
-    for (reference, digest) in listed {
-        images.add(store, layout, &reference, digest).await?;
-    }
-    Ok(images)
-}
 
 /// Like [`load`], but only the images that the cluster state needs count as missing. They are also
 /// looked up by digest, in case the layout's list is damaged.

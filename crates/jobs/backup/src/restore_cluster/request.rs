@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use pontoon_restic::Repository;
-use pontoon_volumes::restore_choice::Moment;
+use pontoon_volumes::restore::choice::Moment;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use pontoon_cluster::records::{
     CLUSTER_KEY, NODES_PREFIX, NodeRecord, address_key, decode, encode, node_key, put_tombstone,
 };
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
 use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE,
@@ -24,8 +25,7 @@ use pontoon_model::resource::{
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
 use pontoon_volumes::backup_access::{from_entries, to_entries};
-use pontoon_volumes::backup_layout::{BackupKind, TaggedSnapshot};
-use pontoon_volumes::restore_awaited::keep_on_node;
+use pontoon_volumes::restore::awaited::keep_on_node;
 use serde_json::{Value, json};
 
 use super::lost::lost_paths;

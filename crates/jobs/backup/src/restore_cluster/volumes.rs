@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_local_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_model::backups::JobRecord;
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::is_record;
 use pontoon_model::names::ANNOTATION_BACKUP_STATUS;
 use pontoon_model::volumes::{VolumeState, is_kept_by_node, is_provisioned_here, only_node};
-use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
-use pontoon_volumes::restore_awaited::Awaited;
-use pontoon_volumes::restore_choice::short_id;
+use pontoon_volumes::restore::awaited::Awaited;
+use pontoon_volumes::restore::choice::short_id;
 
 use super::request::RestoreRequest;
 

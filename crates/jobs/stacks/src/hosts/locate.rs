@@ -10,12 +10,12 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::{nodes_meeting, serves_compose};
 use pontoon_docker_types::app::AppService;
+use pontoon_local_volumes::host::HostPath;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::stack::{Semantics, Takeover};
 use pontoon_model::stack_plan::{PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_volumes::{Pin, Pins};
 use pontoon_services::mounted::{Mounted, constraints};
-use pontoon_volumes::host::HostPath;
 
 use super::Facts;
 use super::needs::{HostNeeds, running_nodes};

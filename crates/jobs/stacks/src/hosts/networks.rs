@@ -12,11 +12,12 @@ use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::network_manifest;
 use pontoon_docker_types::networks::{NewNetworkBody, RangeBody, builtin, parse_subnet};
 use pontoon_docker_types::spec::{InNamespace, ReferenceKind, References};
+use pontoon_local_volumes::host::HostChange;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::networks::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetwork};
 use pontoon_model::resource::NETWORKS;
 use pontoon_model::stack::{ContainerEngine, Semantics, Takeover};
-use pontoon_volumes::host::HostChange;
+use pontoon_volumes::Hosts;
 
 use super::Facts;
 use crate::account::Account;
@@ -158,8 +159,9 @@ impl SharedNetwork {
         created.map_err(|error| format!("create the network {}: {}", self.name, error.message))?;
         // Containers that name the network then join the new one.
         for (node, id) in &self.replaced {
-            let removed =
-                account.host.volumes.change_host(node, HostChange::RemoveNetwork(id.clone())).await;
+            let removed = Hosts::new(&account.host.volumes)
+                .change_host(node, HostChange::RemoveNetwork(id.clone()))
+                .await;
             removed
                 .map_err(|error| format!("remove the bridge {}: {}", self.name, error.message))?;
         }

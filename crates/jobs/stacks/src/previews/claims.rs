@@ -10,6 +10,7 @@ use pontoon_backoff::Schedule;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY, STORAGE_CLASS_LOCAL,
 };
@@ -20,7 +21,7 @@ use pontoon_model::status::Status;
 use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
 use pontoon_services::mounted::Mounted;
 use pontoon_units::format_size;
-use pontoon_volumes::{ClaimName, Original};
+use pontoon_volumes::{Duplicates, Original, Snapshots};
 use serde_json::json;
 use tokio::sync::Mutex;
 
@@ -55,7 +56,7 @@ async fn owned(host: &StackHost, stack: &Stack) -> Result<BTreeMap<String, Strin
 pub(super) async fn erase(host: &StackHost, stack: &Stack) -> Result<(), Status> {
     for (name, uid) in owned(host, stack).await? {
         let claim = ClaimName { namespace: StackName::of(stack).namespace, name };
-        host.volumes.remove_copies(&claim).await;
+        Snapshots::new(&host.volumes).remove_copies(&claim).await;
 
         let options = DeleteOptions { uid: Some(uid), ..DeleteOptions::default() };
         let (claims, namespace) = (PERSISTENT_VOLUME_CLAIMS, Some(claim.namespace.as_str()));
@@ -189,10 +190,13 @@ impl Provision<'_> {
 
         let why = match claims.as_slice() {
             [] => "no node has that volume".to_owned(),
-            [claim] => match host.volumes.original(&self.claim_name(claim.clone())).await {
-                Ok(original) => return Ok(original),
-                Err(error) => error.message,
-            },
+            [claim] => {
+                match Duplicates::new(&host.volumes).original(&self.claim_name(claim.clone())).await
+                {
+                    Ok(original) => return Ok(original),
+                    Err(error) => error.message,
+                }
+            }
             _ => "several nodes have a volume of that name".to_owned(),
         };
         Err(format!("copy {}: {why}; {}", source.name(), originals::opt_out()))
@@ -245,7 +249,8 @@ impl Provision<'_> {
         let sets = Vec::from_iter(pairs.chunk_by(|a, b| a.0.node() == b.0.node()));
         for set in sets {
             let pause = Duration::from_secs(seconds);
-            let copied = self.account.host.volumes.duplicate(set, pause, &drop).await;
+            let copied =
+                Duplicates::new(&self.account.host.volumes).duplicate(set, pause, &drop).await;
             copied.map_err(|error| format!("copy {names}: {}", error.message))?;
         }
         (self.report)(StackEvent::Done(format!("copied {names}, {size}")));

@@ -10,6 +10,7 @@ use pontoon_controllers::volumes::{nodes_meeting, records_named};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_image::ImageReference;
+use pontoon_local_volumes::host::{HostQuery, ImportedPath, LABEL_IMPORT, VolumeImport};
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::{
@@ -18,7 +19,6 @@ use pontoon_model::stack::{
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
-use pontoon_volumes::host::{HostQuery, ImportedPath, LABEL_IMPORT, VolumeImport};
 
 use crate::hosts::Facts;
 use crate::volumes::list;

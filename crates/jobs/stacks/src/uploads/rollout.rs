@@ -5,11 +5,12 @@ use std::path::Path;
 
 use pontoon_compose::{DesiredStack, ProjectPath};
 use pontoon_docker_types::app::AppService;
+use pontoon_local_volumes::uploads::UploadName;
 use pontoon_model::docker::VolumeUpload;
 use pontoon_model::stack::{ProjectVolume, StackVersion};
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_units::format_size;
-use pontoon_volumes::uploads::UploadName;
+use pontoon_volumes::Uploads;
 
 use super::claim_of;
 use crate::StackHost;
@@ -160,7 +161,9 @@ pub(crate) async fn verify(
         else {
             continue;
         };
-        let state = host.volumes.compare_upload(&claim, path.top(), None, Vec::new(), false).await;
+        let state = Uploads::new(&host.volumes)
+            .compare_upload(&claim, path.top(), None, Vec::new(), false)
+            .await;
         let status = state
             .map_err(|why| format!("check the upload of {}: {}", path.shown(), why.message))?
             .status;
@@ -184,6 +187,6 @@ pub(crate) async fn verify(
 pub(crate) async fn discard(host: &StackHost, desired: &DesiredStack) {
     for (volume, upload) in newest(desired.services.iter().map(|service| &service.spec)) {
         let name = UploadName { namespace: desired.name.namespace.clone(), volume, id: upload.id };
-        host.volumes.discard_upload(&upload.node, &name).await;
+        Uploads::new(&host.volumes).discard_upload(&upload.node, &name).await;
     }
 }

@@ -5,11 +5,12 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use pontoon_compose::{ProjectPath, preview_filter};
+use pontoon_local_volumes::uploads::{UploadName, UploadSpool, VolumeState};
 use pontoon_model::stack::ProjectVolume;
 use pontoon_services::mounted::Mounted;
 use pontoon_units::format_size;
 use pontoon_uploads::{Manifest, Upload, digest_of};
-use pontoon_volumes::uploads::{UploadName, UploadSpool, VolumeState};
+use pontoon_volumes::Uploads;
 use tokio::task::spawn_blocking;
 
 use super::{Note, claim_of, offline_node};
@@ -89,7 +90,7 @@ impl Uploader<'_> {
         match claim? {
             None => state.comparison.target = project.unwrap_or_default(),
             Some(claim) => {
-                let comparing = self.host.volumes.compare_upload(
+                let comparing = Uploads::new(&self.host.volumes).compare_upload(
                     &claim,
                     self.path.top(),
                     project,

@@ -9,6 +9,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
 use pontoon_docker_types::names::object_name;
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::{ANNOTATION_PRE_DEPLOY_COPY, NAMESPACE_DEFAULT};
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::settings::PRE_DEPLOY_COPIES;
@@ -18,7 +19,7 @@ use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
 use pontoon_model::volumes::{is_kept_by_node, volume_name};
 use pontoon_services::mounted::{Mounted, Storage};
 use pontoon_units::format_size;
-use pontoon_volumes::{ClaimName, MigrationSet, shown_name};
+use pontoon_volumes::{MigrationSet, MigrationSnapshots, shown_name};
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -63,7 +64,9 @@ impl Copies {
         }
 
         let ranking = ranking(earlier);
-        let forecast = host.volumes.forecast_migration(&copies.pauses, &ranking, patience).await;
+        let forecast = MigrationSnapshots::new(&host.volumes)
+            .forecast_migration(&copies.pauses, &ranking, patience)
+            .await;
         let forecast = forecast.map_err(|error| format!("find the volumes: {}", error.message))?;
 
         for (claim, why) in forecast.skipped {
@@ -182,7 +185,9 @@ impl Copies {
             let volumes = self.names_in(set);
             let (names, (steps, mut step)) = (volumes.join(", "), watch::channel(String::new()));
             let note_step = move |text| drop(steps.send_replace(text));
-            let mut copying = Box::pin(host.volumes.copy_for_migration(set, &note_step));
+            let mut copying = Box::pin(
+                MigrationSnapshots::new(&host.volumes).copy_for_migration(set, &note_step),
+            );
             let copied = loop {
                 tokio::select! {
                     copied = &mut copying => break copied,

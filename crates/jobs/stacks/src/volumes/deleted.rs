@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedKind};
+use pontoon_volumes::DeletedVolumes;
 
 use crate::StackHost;
 
@@ -22,7 +23,7 @@ pub(crate) async fn undelete_warnings(
         return Vec::new();
     }
 
-    let deleted = host.volumes.deleted_names(namespace, PATIENCE).await;
+    let deleted = DeletedVolumes::new(&host.volumes).deleted_names(namespace, PATIENCE).await;
     added.intersection(&deleted).map(|name| warning(namespace, name)).collect()
 }
 

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use pontoon_local_volumes::CopyPurpose;
 use pontoon_model::stack::{DataCopy, DeploymentPhase, StackDeployment};
 use pontoon_model::stack_rollback::has_same_source;
-use pontoon_volumes::{CopyPurpose, MIGRATION_SNAPSHOTS_MAX, SnapshotRanking};
+use pontoon_volumes::{MIGRATION_SNAPSHOTS_MAX, SnapshotRanking};
 
 /// The most deployments that are kept for their snapshots. It exceeds a volume's limit, because the
 /// history still lists the snapshots that a user or a full node has deleted.

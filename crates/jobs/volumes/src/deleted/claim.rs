@@ -6,6 +6,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_apiserver::WriteOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::why_pods_avoid;
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::PROVISIONER_LOCAL;
 use pontoon_model::replicated::is_replicated_class;
 use pontoon_model::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
@@ -15,11 +16,10 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::undelete::Undelete;
-use crate::named::shown_name;
-use crate::replication::FormerData;
-use crate::requests::ClaimName;
-use crate::restore_awaited::keep_on_node;
-use crate::restore_claim::reference;
+use crate::claims::{Claims, reference};
+use crate::coordinator::named::shown_name;
+use crate::replication::{FormerData, ReplicatedVolumes};
+use crate::restore::awaited::keep_on_node;
 
 impl Undelete<'_> {
     /// A claim that waits for its first volume gets the data. Otherwise the claim is created.
@@ -62,7 +62,7 @@ impl Undelete<'_> {
         (self.report)(format!("creating {claim}"));
         let objects = &coordinator.objects;
         objects.create(PERSISTENT_VOLUMES, None, volume, &WriteOptions::default()).await?;
-        coordinator.bind(&claim, &name, new_claim).await?;
+        Claims::new(coordinator).bind(&claim, &name, new_claim).await?;
         let as_before = |volume: &mut Value| {
             volume["spec"]["persistentVolumeReclaimPolicy"] = json!("Delete");
             Ok(())
@@ -120,7 +120,12 @@ impl Undelete<'_> {
     }
 
     async fn replicate(&mut self, claim: &ClaimName) {
-        let converted = self.coordinator.convert(claim, true, FormerData::Deleted, self.report);
+        let converted = ReplicatedVolumes::new(self.coordinator).convert(
+            claim,
+            true,
+            FormerData::Deleted,
+            self.report,
+        );
         if let Err(RpcError { message, .. }) = converted.await {
             let until = format!("until `pontoon volume replicate {}` succeeds", claim.name);
             self.warnings.push(format!("the volume has one copy {until}: {message}"));

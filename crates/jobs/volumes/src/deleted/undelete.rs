@@ -9,18 +9,22 @@ use pontoon_admin_types::data::volumes::UndeletedVolume;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::{record_on, records_named};
+use pontoon_local_volumes::ClaimName;
+use pontoon_local_volumes::deleted::DeletedRequest;
+use pontoon_local_volumes::requests::{IncomingTree, PlaceRequest, StoredTree};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_mounts::deleted::{DeletedKind, TakenData};
 use pontoon_tree::SourceUser;
 use serde_json::Value;
 
-use super::node::DeletedRequest;
-use super::{DeletedChoice, Found, joined};
-use crate::coordinator::{
-    ClaimedVolume, ReportStep, TreeTransfer, VolumeCoordinator, new_operation,
-};
+use super::{DeletedChoice, DeletedVolumes, Found, joined};
+use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
+use crate::cutover::Cutover;
 use crate::hold::VolumeLocation;
-use crate::requests::{ClaimName, IncomingTree, PlaceRequest, StoredTree};
+use crate::placement::Placement;
+use crate::replication::ReplicatedVolumes;
+use crate::snapshots::Snapshots;
+use crate::transfer::TreeTransfer;
 
 /// What a deleted volume becomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,13 +50,13 @@ pub(super) struct Undelete<'u> {
     taken: Option<TakenData>,
 }
 
-impl VolumeCoordinator {
+impl DeletedVolumes<'_> {
     /// Brings back the newest of the chosen volumes.
     ///
     /// # Errors
     /// When there is none, its name is taken, or a node fails. Its data is kept then.
     pub async fn undelete(
-        &self,
+        self,
         choice: &DeletedChoice,
         target: &UndeleteTarget,
         report: &ReportStep,
@@ -75,7 +79,7 @@ impl VolumeCoordinator {
         }
 
         let mut undelete = Undelete {
-            coordinator: self,
+            coordinator: self.coordinator,
             result: UndeletedVolume { volume: found.describe(), ..UndeletedVolume::default() },
             found,
             report,
@@ -146,11 +150,13 @@ impl Undelete<'_> {
     /// The node makes one of Docker's volumes, and then reports its record.
     async fn revive(&mut self, name: &str) -> Result<(), RpcError> {
         let (coordinator, found) = (self.coordinator, &self.found);
-        coordinator.ask::<()>(found, DeletedRequest::Revive(found.id(), name.to_owned())).await?;
+        DeletedVolumes::new(coordinator)
+            .ask::<()>(found, DeletedRequest::Revive(found.id(), name.to_owned()))
+            .await?;
 
         // Until then, the scheduler would not send a service to the volume.
         let is_recorded = |cache: &Cache| record_on(cache, &found.node, name).is_some();
-        if !coordinator.wait_briefly(is_recorded).await {
+        if !DeletedVolumes::new(coordinator).wait_briefly(is_recorded).await {
             let advice = "deploy its services once `pontoon volume ls` shows it";
             self.warnings.push(format!("the volume has no claim yet; {advice}"));
         }
@@ -160,22 +166,24 @@ impl Undelete<'_> {
     /// Swaps the data of a volume as a restore does.
     async fn replace(&mut self, volume: &ClaimedVolume) -> Result<(), RpcError> {
         let (coordinator, report, volumes) = (self.coordinator, self.report, from_ref(volume));
-        coordinator.check_application(volume).await?;
-        coordinator.check_target(volume, &volume.node)?;
+        Cutover::new(coordinator).check_application(volume).await?;
+        Placement::new(coordinator).check_target(volume, &volume.node)?;
         self.fetch(&volume.claim, &volume.data.volume, &volume.node).await?;
 
-        let holds = coordinator.stop_application(volumes, report).await?;
-        self.warnings.extend(coordinator.copy_replicated(volumes, report).await);
+        let holds = Cutover::new(coordinator).stop_application(volumes, report).await?;
+        self.warnings
+            .extend(ReplicatedVolumes::new(coordinator).copy_replicated(volumes, report).await);
         let placed = async {
             // The scheduler may have placed a pod before it knew of the hold.
-            coordinator.evict_pods(volume).await?;
+            Cutover::new(coordinator).evict_pods(volume).await?;
             let path = self.place(&volume.claim, &volume.data.volume, &volume.node).await?;
             Ok(vec![VolumeLocation { node: volume.node.clone(), path }])
         };
-        coordinator.end_holds(&holds, placed.await).await?;
+        Cutover::new(coordinator).end_holds(&holds, placed.await).await?;
 
-        let former = coordinator.retire_now(volumes).await.pop();
-        self.warnings.extend(coordinator.replicate_again(volumes, report).await);
+        let former = Snapshots::new(coordinator).retire_now(volumes).await.pop();
+        self.warnings
+            .extend(ReplicatedVolumes::new(coordinator).replicate_again(volumes, report).await);
         self.result.volume.node = volume.node.clone();
         self.result.replaced = true;
         self.result.former_copy = former.map(|copy| copy.name).into();
@@ -197,7 +205,7 @@ impl Undelete<'_> {
         }
 
         self.is_copied = true;
-        coordinator.ask::<()>(found, DeletedRequest::Open(found.id())).await?;
+        DeletedVolumes::new(coordinator).ask::<()>(found, DeletedRequest::Open(found.id())).await?;
         let transfer = TreeTransfer {
             coordinator,
             claim,
@@ -214,7 +222,10 @@ impl Undelete<'_> {
         transfer.run(SourceUser::Stopped).await?;
 
         // If a user has begun to erase the volume meanwhile, the copy lacks files.
-        coordinator.ask::<Value>(found, DeletedRequest::Get(found.id())).await.map(drop)
+        DeletedVolumes::new(coordinator)
+            .ask::<Value>(found, DeletedRequest::Get(found.id()))
+            .await
+            .map(drop)
     }
 
     /// Puts the files into a new directory of a PersistentVolume, and returns its path.
@@ -233,23 +244,29 @@ impl Undelete<'_> {
 
         let taken = TakenData { volume, directory: operation, since: Timestamp::now() };
         self.taken = Some(taken.clone());
-        self.coordinator.ask(&self.found, DeletedRequest::Take(self.found.id(), taken)).await
+        DeletedVolumes::new(self.coordinator)
+            .ask(&self.found, DeletedRequest::Take(self.found.id(), taken))
+            .await
     }
 
     /// Removes what is left of the deleted volume or, after a failure, leaves it as it was.
     async fn clear_up(&self, all: &[Found], has_succeeded: bool) -> Result<(), RpcError> {
         let Self { coordinator, found, .. } = self;
         match (&self.taken, self.is_copied) {
-            (Some(taken), _) => coordinator.settle(found, taken).await,
+            (Some(taken), _) => DeletedVolumes::new(coordinator).settle(found, taken).await,
             (None, true) if has_succeeded => {
                 for source in all {
                     if source.volume.id == found.volume.id {
-                        coordinator.ask::<()>(source, DeletedRequest::Erase(source.id())).await?;
+                        DeletedVolumes::new(coordinator)
+                            .ask::<()>(source, DeletedRequest::Erase(source.id()))
+                            .await?;
                     }
                 }
                 Ok(())
             }
-            (None, true) => coordinator.ask(found, DeletedRequest::Close(found.id())).await,
+            (None, true) => {
+                DeletedVolumes::new(coordinator).ask(found, DeletedRequest::Close(found.id())).await
+            }
             (None, false) => Ok(()),
         }
     }

@@ -3,6 +3,7 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_apiserver::{ListOptions, Objects};
+use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::ANNOTATION_VOLUME_OPERATIONS;
 use pontoon_model::status::Status;
 use pontoon_model::volumes;
@@ -10,7 +11,6 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{hold_text, remove_hold};
-use crate::requests::ClaimName;
 
 /// Other operations may finish before an interrupted one is resumed.
 const RECORDED_MAX: usize = 8;

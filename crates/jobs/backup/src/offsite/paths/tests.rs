@@ -1,6 +1,7 @@
 //! Which mounts are listed, and in which state.
 
-use pontoon_model::names::ANNOTATION_CONTAINER;
+use pontoon_local_backups::mounts::{MISTAKES_MAX, select};
+use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_CONTAINER};
 use serde_json::{Value, json};
 
 use super::*;

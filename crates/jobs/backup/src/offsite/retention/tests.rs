@@ -1,8 +1,8 @@
 //! Examples of what is forgotten, and properties of random histories.
 
+use pontoon_local_volumes::ClaimName;
+use pontoon_local_volumes::backup_layout::{BackupTags, SavedVolume};
 use pontoon_restic::Snapshot;
-use pontoon_volumes::ClaimName;
-use pontoon_volumes::backup_layout::{BackupTags, SavedVolume};
 use proptest::prelude::*;
 
 use super::*;

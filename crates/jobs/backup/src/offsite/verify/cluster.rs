@@ -8,21 +8,22 @@ use pontoon_admin_types::data::backups::VerifiedVolume;
 use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_image::{LayoutArchive, headroom};
+use pontoon_local_backups::images::name_some;
+use pontoon_local_backups::requests::{JobError, Outcome, client};
+use pontoon_local_backups::staging::Staging;
+use pontoon_local_volumes::backup_layout::{BackupKind, CLUSTER_PATH, IMAGES_PATH, TaggedSnapshot};
 use pontoon_model::backups::{FailureKind, ProofDepth};
 use pontoon_restic::{Client, Restore};
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_layout::{BackupKind, CLUSTER_PATH, IMAGES_PATH, TaggedSnapshot};
-use pontoon_volumes::restore_choice::history;
+use pontoon_volumes::restore::choice::history;
 use tokio::task::spawn_blocking;
 use tokio_util::io::SyncIoBridge;
 
 use super::within_limit;
 use crate::offsite::coordinator::BackupCoordinator;
-use crate::offsite::images::{PIPE_BYTES, name_some};
+use crate::offsite::images::PIPE_BYTES;
 use crate::offsite::jobs::Occasion;
 use crate::offsite::plan::Job;
-use crate::offsite::requests::{JobError, Outcome, client};
-use crate::offsite::staging::Staging;
 use crate::restore_cluster::dry_run;
 
 impl BackupCoordinator {

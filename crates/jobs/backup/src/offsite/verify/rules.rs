@@ -4,13 +4,13 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_diagnosis::words::cut_at;
+use pontoon_local_volumes::backup_layout::TaggedSnapshot;
+use pontoon_local_volumes::{ClaimName, Proof, Verdict};
 use pontoon_model::backups::{
     BackupSettings, ClaimOptions, Failure, FailureKind, JobRecord, RestoreRecord, VerifyScope,
 };
-use pontoon_volumes::backup_layout::TaggedSnapshot;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
-use pontoon_volumes::restore_choice::short_id;
-use pontoon_volumes::{ClaimName, Proof, Verdict};
+use pontoon_volumes::restore::choice::short_id;
 
 /// The time for which new settings and volumes are left alone, and the least between two tests.
 const REST: SignedDuration = SignedDuration::from_hours(1);

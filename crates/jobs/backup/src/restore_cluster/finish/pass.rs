@@ -9,16 +9,17 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_local_backups::containers::ContainersRequest;
 use pontoon_model::resource::NODES;
 use pontoon_restic::Repository;
-use pontoon_volumes::VolumeCoordinator;
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::restore_awaited::{Awaited, AwaitedVolume, NodeDisk};
+use pontoon_volumes::restore::awaited::{Awaited, AwaitedVolume, NodeDisk};
+use pontoon_volumes::{AwaitedRestores, VolumeCoordinator};
 use serde_json::json;
 
 use self::binds::{awaited_binds, awaited_volumes};
 use super::survey;
-use crate::restore_cluster::containers::{self, ContainersRequest};
+use crate::restore_cluster::containers;
 use crate::restore_cluster::placement::{Load, Obstacle, Site, choose_heirs, place};
 use crate::restore_cluster::status::{RestorePlan, RestoreProgress, add_line};
 
@@ -69,7 +70,7 @@ impl Pass<'_> {
     }
 
     pub(super) async fn run(&self) -> Result<Outcome, RpcError> {
-        let disks = self.volumes.disks().await;
+        let disks = AwaitedRestores::new(self.volumes).disks().await;
         let sites = survey::sites(&self.volumes.view.read(), &disks);
         let wanted = if self.change(|it| it.has_nodes) { 1 } else { self.plan.nodes.max(1) };
         if sites.len() < wanted as usize {
@@ -109,7 +110,7 @@ impl Pass<'_> {
             let has_survived = disks.values().any(|disk| disk.survivors.contains(&name));
             match volume.awaited {
                 Awaited::Decision | Awaited::Scratch if has_survived => {
-                    self.volumes.stop_awaiting(&volume).await?;
+                    AwaitedRestores::new(self.volumes).stop_awaiting(&volume).await?;
                     self.note(format!("{volume} has no backup, but its node still has its data"));
                 }
                 Awaited::Decision if !self.plan.allow_empty => problems.add(format!(
@@ -118,7 +119,7 @@ impl Pass<'_> {
                      Otherwise, add --allow-empty to start without its data"
                 )),
                 Awaited::Decision if !volume.is_kept_by_node() => {
-                    self.volumes.stop_awaiting(&volume).await?;
+                    AwaitedRestores::new(self.volumes).stop_awaiting(&volume).await?;
                     self.note(format!(
                         "{volume} has no backup, so it will use the files that are already in its \
                          directory"
@@ -227,7 +228,9 @@ impl Pass<'_> {
         repository: &Repository,
     ) -> Result<(), String> {
         let report = |step: String| self.change(|it| it.step = format!("restoring {step}"));
-        let restored = self.volumes.restore_awaited(set, node, repository, &report).await;
+        let restored = AwaitedRestores::new(self.volumes)
+            .restore_awaited(set, node, repository, &report)
+            .await;
         restored.map_err(|error| format!("cannot restore {}: {}", names(set), error.message))?;
 
         for volume in set {

@@ -12,7 +12,7 @@ use pontoon_model::names::{
     TAINT_UNSCHEDULABLE,
 };
 use pontoon_model::node_state::NodeExt;
-use pontoon_volumes::restore_awaited::{AwaitedVolume, NodeDisk};
+use pontoon_volumes::restore::awaited::{AwaitedVolume, NodeDisk};
 
 use crate::restore_cluster::placement::{Load, Site};
 

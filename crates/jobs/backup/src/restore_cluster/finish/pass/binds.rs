@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_restic::Repository;
-use pontoon_volumes::AwaitedBind;
-use pontoon_volumes::restore_awaited::AwaitedVolume;
+use pontoon_volumes::restore::awaited::AwaitedVolume;
+use pontoon_volumes::{AwaitedBind, BindRestorer};
 
 use super::{Pass, Problems};
 
@@ -51,8 +51,13 @@ impl Pass<'_> {
                 self.change(|progress| progress.step = format!("restoring {name}, {step}"))
             };
             let (bind, accepts_any) = ((volume, record), self.plan.allow_empty);
-            let restored =
-                self.volumes.restore_awaited_bind(bind, node, repository, accepts_any, &report);
+            let restored = BindRestorer::new(self.volumes).restore_awaited_bind(
+                bind,
+                node,
+                repository,
+                accepts_any,
+                &report,
+            );
             match (restored.await, volume.backup()) {
                 (Ok(AwaitedBind::Restored), _) => {
                     self.change(|progress| progress.volumes += 1);

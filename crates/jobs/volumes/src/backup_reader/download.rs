@@ -1,0 +1,92 @@
+//! Has a node download a volume's files from a backup, and follows its progress.
+
+use pontoon_admin_types::data::restores::SkippedFile;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::lines::JsonLines;
+use pontoon_http::full;
+use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
+use pontoon_local_volumes::requests::TransferReport;
+use pontoon_restic::LEFT_OUT_MAX;
+use pontoon_units::format_progress;
+
+use super::BackupReader;
+use crate::backup_loans::Loans;
+use crate::coordinator::{ClaimedVolume, ReportStep, new_operation};
+
+/// Describes the files that a download has left out of a volume, for the result of a restore.
+pub(crate) fn describe_left_out(volume: &str, paths: &[String]) -> Vec<SkippedFile> {
+    paths.iter().map(|path| SkippedFile { volume: volume.to_owned(), path: path.clone() }).collect()
+}
+
+impl BackupReader<'_> {
+    /// Has a node fill an incoming tree, and waits until it is complete. Returns the paths of the
+    /// damaged files that it has left out.
+    pub(crate) async fn download(
+        self,
+        node: &str,
+        request: &DownloadRequest,
+        report: &(dyn Fn(String) + Send + Sync + '_),
+    ) -> Result<Vec<String>, RpcError> {
+        let mut request = request.clone();
+        let _loan = match &mut request.files {
+            BackupFiles::Saved { repository, snapshot, .. }
+            | BackupFiles::Dump { repository, snapshot, .. } => {
+                let loan = Box::pin(
+                    Loans::new(self.coordinator).lend_snapshot(node, repository, snapshot),
+                )
+                .await?;
+                **repository = loan.repository.clone();
+                Some(loan)
+            }
+            BackupFiles::Empty { .. } => None,
+        };
+
+        let body = serde_json::to_vec(&request).expect("plain data becomes JSON");
+        let mut lines =
+            JsonLines::new(self.coordinator.send(node, "download", full(body)).await?.into_body());
+        let mut left_out = Vec::new();
+        while let Some(line) = lines.next::<TransferReport>().await? {
+            match line {
+                TransferReport::Progress { written, missing } => {
+                    report(format_progress(written, missing));
+                }
+                TransferReport::LeftOut(_) if left_out.len() >= LEFT_OUT_MAX => break,
+                TransferReport::LeftOut(path) => left_out.push(format!("{path:.4096}")),
+                TransferReport::Done(_) => return Ok(left_out),
+                TransferReport::Failed(error) => return Err(error),
+            }
+        }
+        Err(RpcError::unavailable(format!(
+            "node {node} has stopped restoring; check that it is online with `pontoon node ls`"
+        )))
+    }
+
+    /// Frees the room of complete downloads, after another one of their set has failed.
+    pub(crate) async fn discard_downloads(self, node: &str, volumes: &[ClaimedVolume]) {
+        for ClaimedVolume { claim, .. } in volumes {
+            let files = BackupFiles::Empty { mode: 0o700 };
+            let request = DownloadRequest {
+                claim: claim.clone(),
+                operation: new_operation(),
+                files,
+                host: None,
+            };
+            // Otherwise the node removes the trees when they expire.
+            if self.download(node, &request, &drop::<String>).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Like [`Self::download`], for a command that shows one step at a time.
+    pub(crate) async fn download_for_user(
+        self,
+        node: &str,
+        request: &DownloadRequest,
+        report: &ReportStep,
+    ) -> Result<Vec<String>, RpcError> {
+        let name = self.coordinator.shown(&request.claim);
+        let report = |size: String| report(format!("restoring {name} on node {node}, {size}"));
+        self.download(node, request, &report).await
+    }
+}

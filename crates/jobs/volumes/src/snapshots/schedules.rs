@@ -1,0 +1,447 @@
+//! Copies volumes to other nodes by the schedules of their claims, while this manager is the
+//! leader, and deletes expired copies. The copies are recorded only on their nodes, so the
+//! leader asks the nodes for them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::EventType;
+use pontoon_controllers::volumes::why_pods_avoid;
+use pontoon_local_volumes::requests::{StoredVolumes, VolumeData};
+use pontoon_local_volumes::{ClaimName, CopyPurpose, VolumeCopy};
+use pontoon_manager::events::{EventDetails, Recorder};
+use pontoon_model::volumes::hold;
+use pontoon_supervisor::PeriodicJob;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::health::CopyHealth;
+use super::rules::{
+    CopyChange, CopySchedule, CopyTarget, KeptCopies, choose_targets, is_due, review_copies,
+};
+use super::{CopyOptions, Snapshots};
+use crate::coordinator::{ClaimedVolume, VolumeCoordinator, location};
+use crate::hold::{end_expired, held_volumes};
+use crate::sets;
+
+/// The annotation of a claim with its [`CopySchedule`].
+pub(crate) const ANNOTATION: &str = pontoon_model::names::ANNOTATION_COPIES;
+/// How often schedules are checked, and how often the nodes are asked for their copies if no claim
+/// has a schedule.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const REVIEW_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The most copies at the same time.
+const COPIES_MAX: usize = 4;
+/// The pause after a failed copy, before the next copy to the same node.
+const RETRY_AFTER: Duration = Duration::from_secs(5 * 60);
+/// The source of events.
+const COMPONENT: &str = "volume-copies";
+
+/// Runs until it is dropped.
+pub async fn run(coordinator: &VolumeCoordinator, recorder: &Arc<Recorder>) {
+    let schedules = Schedules {
+        coordinator: coordinator.clone(),
+        recorder: recorder.clone(),
+        running: JoinSet::new(),
+        busy: BTreeSet::new(),
+        failed: HashMap::new(),
+        reported: HashMap::new(),
+        reviewed_at: None,
+        health: CopyHealth::default(),
+    };
+
+    tokio::select! {
+        () = schedules.run() => {}
+        // Separate from the schedules: nodes may take long to answer, and applications wait for the
+        // end of a hold.
+        () = end_expired(&coordinator.objects, &coordinator.view) => {}
+    }
+}
+
+/// A copy that is being made: the claims of its set, and the target node.
+type CopyKey = (Vec<ClaimName>, String);
+
+struct Schedules {
+    coordinator: VolumeCoordinator,
+    recorder: Arc<Recorder>,
+    /// The tasks that make copies. They are aborted when this is dropped.
+    running: JoinSet<(CopyKey, Vec<ObjectReference>, Result<VolumeCopy, RpcError>)>,
+    /// The claims whose volumes are being copied. Each volume is copied to one node at a time: a
+    /// copy must not end the pause of another copy.
+    busy: BTreeSet<ClaimName>,
+    /// When copies have failed.
+    failed: HashMap<CopyKey, Instant>,
+    /// The invalid schedules that were reported.
+    reported: HashMap<ClaimName, String>,
+    /// When the nodes were last asked for their copies.
+    reviewed_at: Option<Instant>,
+    health: CopyHealth,
+}
+
+/// The volumes that are copied together: those whose claims have a schedule and share a pod.
+struct ScheduledSet {
+    /// At least one; all are on the same node.
+    volumes: Vec<ClaimedVolume>,
+    schedule: CopySchedule,
+    /// The claims, for events.
+    references: Vec<ObjectReference>,
+    /// The nodes on which the pods could not start.
+    avoided: BTreeSet<String>,
+}
+
+impl ScheduledSet {
+    fn merge(mut self, other: Self) -> Self {
+        self.volumes.extend(other.volumes);
+        self.references.extend(other.references);
+        self.avoided.extend(other.avoided);
+        Self { schedule: self.schedule.together_with(other.schedule), ..self }
+    }
+
+    /// When a node got its last scheduled copy of the whole set. A copy from the future does not
+    /// count: the clock of another leader was wrong.
+    fn newest_copy(&self, stored: &StoredVolumes, now: Timestamp) -> Option<Timestamp> {
+        let newest = |volume: &ClaimedVolume| {
+            let copies = stored.copies.iter().filter(|copy| {
+                copy.purpose == CopyPurpose::Schedule && ClaimName::of(copy) == volume.claim
+            });
+            copies.map(|copy| copy.created).filter(|created| *created <= now).max()
+        };
+        self.volumes.iter().map(newest).min().flatten()
+    }
+}
+
+impl Schedules {
+    async fn run(mut self) {
+        let mut interval = tokio::time::interval(CHECK_INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut job = PeriodicJob::register("copy-schedules");
+        let mut needs_review = false;
+        loop {
+            if self.running.is_empty() && !needs_review {
+                job.mark_idle();
+            }
+            tokio::select! {
+                _ = interval.tick() => needs_review = false,
+                () = job.requested() => self.reviewed_at = None,
+                Some(ended) = self.running.join_next() => {
+                    if let Ok((key, reference, result)) = ended {
+                        if result.is_ok() {
+                            // The oldest copy is one too many now.
+                            interval.reset_immediately();
+                            needs_review = true;
+                        }
+                        self.finish(key, &reference, result);
+                    }
+                    // A task that panicked does not say which copy it made.
+                    if self.running.is_empty() {
+                        self.busy.clear();
+                    }
+                    continue;
+                }
+            }
+            if self.coordinator.check_protocol().is_err() {
+                continue;
+            }
+            let scheduled = self.scheduled_sets();
+            let is_due = self.reviewed_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL);
+            if scheduled.is_empty() && self.reported.is_empty() && !is_due {
+                continue;
+            }
+            let stored = self.coordinator.stored_volumes().await;
+            self.review(&scheduled, &stored).await;
+            self.retire_former(&stored).await;
+            self.health.review(&self.coordinator, &stored).await;
+            self.reviewed_at = Some(Instant::now());
+            let held = held_volumes(&self.coordinator.view);
+            let is_free = |set: &&ScheduledSet| {
+                set.volumes.iter().all(|volume| !held.contains_key(&volume.data.volume))
+            };
+            for scheduled in scheduled.iter().filter(is_free) {
+                self.start_due(scheduled, &stored);
+            }
+        }
+    }
+
+    /// The claims with a valid schedule and a volume on a node, in sets. Invalid schedules are
+    /// reported.
+    fn scheduled_sets(&mut self) -> Vec<ScheduledSet> {
+        let live_nodes = self.coordinator.live_nodes();
+        let cache = self.coordinator.view.read();
+        let reported = std::mem::take(&mut self.reported);
+        let mut scheduled = BTreeMap::new();
+        for claim in cache.list::<PersistentVolumeClaim>(None) {
+            let annotations = claim.metadata.annotations.as_ref();
+            let Some(text) = annotations.and_then(|all| all.get(ANNOTATION)) else { continue };
+            let (name, reference) = (name_of(claim), reference_to(claim));
+            let schedule = match text.parse::<CopySchedule>() {
+                Ok(schedule) => schedule,
+                Err(problem) => {
+                    if reported.get(&name) != Some(text) {
+                        let message = format!("{ANNOTATION}: {problem}");
+                        let event = event(EventType::Warning, "InvalidCopySchedule", message);
+                        self.recorder.record(reference, event);
+                    }
+                    self.reported.insert(name, text.clone());
+                    continue;
+                }
+            };
+            let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
+            let volume = volume.and_then(|volume| cache.get::<PersistentVolume>(None, volume));
+            let Some((node, data)) = volume.and_then(|volume| location(volume)) else { continue };
+            let avoids = |node: &&String| {
+                why_pods_avoid(&cache, node, &name.namespace, &name.name).is_some()
+            };
+            let avoided = live_nodes.iter().filter(avoids).cloned().collect();
+            let volumes = vec![ClaimedVolume { claim: name.clone(), data, node: node.to_owned() }];
+            let set = ScheduledSet { volumes, schedule, references: vec![reference], avoided };
+            scheduled.insert((name, node.to_owned()), set);
+        }
+        let linked = |set: &ScheduledSet| {
+            let ClaimedVolume { claim, node, .. } = &set.volumes[0];
+            let others = sets::other_claims(&cache, claim).into_iter();
+            others.map(|name| (ClaimName { name, ..claim.clone() }, node.clone())).collect()
+        };
+        let sets = sets::group(scheduled, linked).into_iter();
+        sets.filter_map(|set| set.into_iter().reduce(ScheduledSet::merge)).collect()
+    }
+
+    /// Starts the copies of a set that are due.
+    fn start_due(&mut self, set: &ScheduledSet, stored: &BTreeMap<String, StoredVolumes>) {
+        let ScheduledSet { volumes, schedule, references, .. } = set;
+        // The volumes' node does not answer.
+        if !stored.contains_key(&volumes[0].node) {
+            return;
+        }
+        let now = Timestamp::now();
+        // A copy is made a little after a check. Without this, each one would wait for another.
+        let soon = now + CHECK_INTERVAL / 2;
+        let claims: Vec<ClaimName> = volumes.iter().map(|volume| volume.claim.clone()).collect();
+        for node in choose_nodes(set, stored, now) {
+            let newest = stored.get(&node).and_then(|stored| set.newest_copy(stored, now));
+            let key = (claims.clone(), node.clone());
+            let has_failed = self.failed.get(&key).is_some_and(|at| at.elapsed() < RETRY_AFTER);
+            let is_busy = claims.iter().any(|claim| self.busy.contains(claim));
+            let is_possible = !has_failed && !is_busy && self.running.len() < COPIES_MAX;
+            if !is_possible || !is_due(schedule, newest, soon) {
+                continue;
+            }
+            self.busy.extend(claims.iter().cloned());
+            let options = CopyOptions {
+                purpose: CopyPurpose::Schedule,
+                pause: Duration::try_from(schedule.pause).unwrap_or_default(),
+                rate: schedule.rate,
+            };
+            let (coordinator, volumes) = (self.coordinator.clone(), volumes.clone());
+            let references = references.clone();
+            self.running.spawn(async move {
+                let report = |step: String| tracing::debug!(step, "copying a volume");
+                let copied =
+                    Snapshots::new(&coordinator).copy(&volumes, &node, options, &report).await;
+                (key, references, copied)
+            });
+        }
+    }
+
+    /// Reports the end of a copy as an event of its claims.
+    fn finish(
+        &mut self,
+        key: CopyKey,
+        references: &[ObjectReference],
+        result: Result<VolumeCopy, RpcError>,
+    ) {
+        let (claims, node) = &key;
+        self.busy.retain(|claim| !claims.contains(claim));
+        self.health.note(claims, node, result.as_ref().err());
+        let (kind, reason, message) = match result {
+            Ok(copy) => {
+                self.failed.remove(&key);
+                let mut left = sets::other_claims(&self.coordinator.view.read(), &claims[0]);
+                left.retain(|name| !copy.set.contains(name));
+                let message = format!("Copied the volume to node {node} as {}", copy.name);
+                match left.first() {
+                    None => (EventType::Normal, "VolumeCopied", message),
+                    Some(other) => {
+                        let message = format!(
+                            "{message}. The same pod also uses {other}, which was not copied; to \
+                             copy both volumes, add the annotation {ANNOTATION} to {other}"
+                        );
+                        (EventType::Warning, "VolumeCopied", message)
+                    }
+                }
+            }
+            Err(error) => {
+                let message = format!("Error copying to node {node}: {}", error.message);
+                self.failed.insert(key, Instant::now());
+                (EventType::Warning, "VolumeCopyFailed", message)
+            }
+        };
+        for reference in references {
+            self.recorder.record(reference.clone(), event(kind, reason, message.clone()));
+        }
+    }
+
+    /// The claims with a schedule, be it valid or not.
+    fn annotated_claims(&self) -> BTreeSet<ClaimName> {
+        let cache = self.coordinator.view.read();
+        let claims = cache.list::<PersistentVolumeClaim>(None).filter(|claim| {
+            let annotations = claim.metadata.annotations.as_ref();
+            annotations.is_some_and(|annotations| annotations.contains_key(ANNOTATION))
+        });
+        claims.map(|claim| name_of(claim)).collect()
+    }
+
+    /// Deletes expired copies, and updates the expiry times of other copies.
+    async fn review(&self, scheduled: &[ScheduledSet], stored: &BTreeMap<String, StoredVolumes>) {
+        let now = Timestamp::now();
+        let schedules: BTreeMap<&ClaimName, (KeptCopies<'_>, Vec<String>)> = scheduled
+            .iter()
+            .flat_map(|set| {
+                let (count, nodes) = (set.schedule.keep, choose_nodes(set, stored, now));
+                set.volumes.iter().map(move |volume| {
+                    let kept = KeptCopies { volume: &volume.data.volume, count };
+                    (&volume.claim, (kept, nodes.clone()))
+                })
+            })
+            .collect();
+        let annotated = self.annotated_claims();
+        let all_stored = stored;
+        for (node, stored) in all_stored {
+            let mut by_claim: BTreeMap<(ClaimName, bool), Vec<VolumeCopy>> = BTreeMap::new();
+            for copy in &stored.copies {
+                let key = (ClaimName::of(copy), sets::is_whole(copy, &stored.copies));
+                by_claim.entry(key).or_default().push(copy.clone());
+            }
+            for ((claim, is_whole), copies) in by_claim {
+                let schedule = schedules.get(&claim);
+                // Nothing is lost because of a typing error, or because the volume is missing.
+                if schedule.is_none() && annotated.contains(&claim) {
+                    continue;
+                }
+                // A part of a set must not replace a whole one.
+                let schedule = schedule.filter(|(_, nodes)| is_whole && nodes.contains(node));
+                let kept = schedule.map(|(kept, _)| *kept);
+                for change in review_copies(&copies, kept, now, pontoon_clock::expiry_time()) {
+                    let changed = match &change {
+                        CopyChange::Remove(_) if !pontoon_deletions::are_allowed() => continue,
+                        CopyChange::Remove(_) if self.has_lost_data(&claim, all_stored).await => {
+                            continue;
+                        }
+                        CopyChange::Remove(name) => {
+                            Snapshots::new(&self.coordinator).remove_copy(&claim, node, name).await
+                        }
+                        CopyChange::Describe(copy) => {
+                            self.coordinator.call(node, "describe", copy).await
+                        }
+                    };
+                    if let Err(error) = changed {
+                        tracing::warn!(
+                            error = error.message,
+                            "cannot let a copy of a volume expire"
+                        );
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether the node of a claim's volume answers without it, as after the restore of an older
+    /// store. One of its copies may be all that is left.
+    async fn has_lost_data(
+        &self,
+        claim: &ClaimName,
+        stored: &BTreeMap<String, StoredVolumes>,
+    ) -> bool {
+        let Ok(volume) = self.coordinator.find(claim).await else { return false };
+        if volume.data.is_replicated() {
+            return self
+                .coordinator
+                .replication_of(&volume)
+                .is_none_or(|it| it.current_mirror().is_none());
+        }
+        stored.get(&volume.node).is_some_and(|stored| !stored.volumes.contains(&volume.data))
+    }
+
+    /// Makes data a copy that was a volume until the volume was restored or moved while this node
+    /// was off, or the command was interrupted.
+    async fn retire_former(&self, stored: &BTreeMap<String, StoredVolumes>) {
+        for (node, stored) in stored {
+            for data in &stored.volumes {
+                if let Err(error) = self.retire(node, data).await {
+                    tracing::warn!(
+                        error = error.message,
+                        "cannot keep the former data of a volume as a copy"
+                    );
+                }
+            }
+        }
+    }
+
+    async fn retire(&self, node: &str, data: &VolumeData) -> Result<(), RpcError> {
+        let is_former = |volume: &PersistentVolume| {
+            let present = location(volume).filter(|_| hold(volume).is_none());
+            present.is_some_and(|(present_node, present)| (present_node, &present) != (node, data))
+        };
+        let is_candidate = {
+            let cache = self.coordinator.view.read();
+            cache.get::<PersistentVolume>(None, &data.volume).is_some_and(|v| is_former(v))
+        };
+        if !is_candidate {
+            return Ok(());
+        }
+        // The cache may lag behind a move.
+        let volume = self.coordinator.objects.get_as::<PersistentVolume>(None, &data.volume).await;
+        let volume = volume?;
+        let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+        let Some(owner) = owner.filter(|_| is_former(&volume)) else { return Ok(()) };
+        let claim = ClaimName {
+            namespace: owner.namespace.clone().unwrap_or_default(),
+            name: owner.name.clone().unwrap_or_default(),
+        };
+        let former = ClaimedVolume { claim, data: data.clone(), node: node.to_owned() };
+        Snapshots::new(&self.coordinator).retire(&[former]).await.map(drop)
+    }
+}
+
+/// The nodes that get copies of a set.
+fn choose_nodes(
+    set: &ScheduledSet,
+    stored: &BTreeMap<String, StoredVolumes>,
+    now: Timestamp,
+) -> Vec<String> {
+    let others = stored.iter().filter(|(node, _)| **node != set.volumes[0].node);
+    let targets = others.map(|(node, stored)| CopyTarget {
+        node: node.clone(),
+        can_run_pods: !set.avoided.contains(node),
+        newest: set.newest_copy(stored, now),
+        free_bytes: stored.free_bytes,
+    });
+    choose_targets(&set.schedule, targets.collect())
+}
+
+fn name_of(claim: &PersistentVolumeClaim) -> ClaimName {
+    let metadata = &claim.metadata;
+    ClaimName {
+        namespace: metadata.namespace.clone().unwrap_or_default(),
+        name: metadata.name.clone().unwrap_or_default(),
+    }
+}
+
+fn reference_to(claim: &PersistentVolumeClaim) -> ObjectReference {
+    ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("PersistentVolumeClaim".to_owned()),
+        namespace: claim.metadata.namespace.clone(),
+        name: claim.metadata.name.clone(),
+        uid: claim.metadata.uid.clone(),
+        ..ObjectReference::default()
+    }
+}
+
+fn event(kind: EventType, reason: &'static str, message: String) -> EventDetails {
+    let (at, host) = (Timestamp::now(), None);
+    EventDetails { kind, reason: reason.into(), message, at, component: COMPONENT, host }
+}

@@ -1,0 +1,339 @@
+//! Reads and replaces a directory that belongs to the host. None of its files is ever deleted.
+//!
+//! ```text
+//! /srv/photos                             the directory
+//! /srv/.photos.pontoon-restore/OPERATION  its new files, until they are complete
+//! /srv/photos.before-restore-TIME         its former files
+//! ```
+//!
+//! A mount point cannot be renamed, so it has the last two inside. All of this is blocking.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::path::{Component, Path, PathBuf};
+
+use jiff::Timestamp;
+use pontoon_files::{is_safe_file_name, remove_tree, sync_dir};
+use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
+use serde::{Deserialize, Serialize};
+
+/// The kernel and the system keep no data of applications below these.
+const SYSTEM: [&str; 7] =
+    ["/dev", "/proc", "/sys", "/run", "/var/run", "/var/lib/kubelet", "/lib/modules"];
+/// The host runs what is below these, or takes its settings from there.
+const CONFIGURATION: [&str; 8] =
+    ["/etc", "/usr", "/lib", "/lib64", "/bin", "/sbin", "/boot", "/var/spool"];
+/// Exists in the staging directory while the files change places in several steps.
+const UNFINISHED: &str = "unfinished";
+const PATH_BYTES_MAX: usize = 512;
+const STAGING_SUFFIX: &str = ".pontoon-restore";
+const FORMER_INFIX: &str = ".before-restore-";
+
+/// Whether a path has devices, sockets and the like.
+#[must_use]
+pub fn is_system_path(path: &Path) -> bool {
+    // Removable disks are mounted there.
+    !path.starts_with("/run/media") && SYSTEM.iter().any(|system| path.starts_with(system))
+}
+
+/// Whether files in this directory can change what the host does, as in `/etc` or `~/.ssh`.
+pub fn configures_host(path: &str) -> bool {
+    path.contains("/.") || CONFIGURATION.iter().any(|above| Path::new(path).starts_with(above))
+}
+
+/// Checks that a path can be the name of a saved bind, in commands and in the tags of snapshots.
+///
+/// # Errors
+/// Why it cannot.
+pub fn check_name(text: &str) -> Result<(), &'static str> {
+    let path = Path::new(text);
+    if !path.is_absolute() || path.components().any(|part| part == Component::ParentDir) {
+        Err("must be an absolute path, and can't contain `..`")
+    } else if path.parent().is_none() || is_system_path(path) {
+        Err("belongs to the system")
+    } else if text.contains([',', '@']) || text.contains("{{") || text.contains(char::is_control) {
+        Err("has a comma, an @, a placeholder or a control character")
+    } else if text.len() > PATH_BYTES_MAX {
+        Err("is longer than 512 bytes")
+    } else {
+        Ok(())
+    }
+}
+
+/// A directory of the host, which need not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostDirectory {
+    pub path: String,
+    /// The only other place to which symbolic links may lead the path. A container may be able to
+    /// replace a part of the path with a link.
+    pub resolved: String,
+}
+
+impl HostDirectory {
+    /// The path without symbolic links.
+    ///
+    /// # Errors
+    /// When it leads to a place that must not be read or replaced.
+    pub fn locate(&self, data_dir: &Path) -> io::Result<PathBuf> {
+        let refuse = |why: &str| io::Error::other(format!("{} {why}", self.path));
+        check_name(&self.path).map_err(refuse)?;
+        let (found, data_dir) = (resolve(Path::new(&self.path))?, resolve(data_dir)?);
+
+        if found != Path::new(&self.path) && found != Path::new(&self.resolved) {
+            return Err(refuse(&format!(
+                "now points to {} through a symbolic link",
+                found.display()
+            )));
+        }
+        check_name(&found.to_string_lossy()).map_err(refuse)?;
+        if found.starts_with(&data_dir) || data_dir.starts_with(&found) {
+            return Err(refuse("overlaps Pontoon's data directory"));
+        }
+        if found.exists() && !found.is_dir() {
+            return Err(refuse("is not a directory; mount its parent directory instead"));
+        }
+        Ok(found)
+    }
+}
+
+/// Follows the links in the part of a path that exists.
+fn resolve(path: &Path) -> io::Result<PathBuf> {
+    match (fs::canonicalize(path), path.parent().zip(path.file_name())) {
+        (Err(error), Some((parent, name)))
+            if error.kind() == ErrorKind::NotFound && !path.is_symlink() =>
+        {
+            Ok(resolve(parent)?.join(name))
+        }
+        (found, _) => found
+            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+    }
+}
+
+/// The replacement of a directory's files.
+pub(crate) struct Replacement {
+    pub directory: PathBuf,
+    name: String,
+    /// The directory that has the new and the former files.
+    beside: PathBuf,
+}
+
+impl Replacement {
+    /// `directory` has no symbolic links.
+    pub(crate) fn of(directory: PathBuf) -> Self {
+        let found = statx(CWD, &directory, AtFlags::empty(), StatxFlags::empty());
+        let is_mount_point =
+            found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT));
+        let beside = directory.parent().filter(|_| !is_mount_point).unwrap_or(&directory).into();
+        let name = directory.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Self { directory, name, beside }
+    }
+
+    fn staging(&self) -> PathBuf {
+        self.beside.join(format!(".{}{STAGING_SUFFIX}", self.name))
+    }
+
+    fn tree(&self, operation: &str) -> io::Result<PathBuf> {
+        let tree = self.staging().join(operation);
+        if !is_safe_file_name(operation) || resolve(&tree)? != tree {
+            return Err(io::Error::other(format!(
+                "{} is not a safe path: it contains a symbolic link or an invalid name",
+                tree.display()
+            )));
+        }
+        Ok(tree)
+    }
+
+    /// The paths in a directory, without those that stay in a mount point.
+    fn entries(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let entries = match fs::read_dir(directory) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?.collect::<io::Result<Vec<_>>>()?,
+        };
+        let is_moved = |entry: &&fs::DirEntry| {
+            let name = entry.file_name();
+            let stays = name == "lost+found" || self.staging().ends_with(&name);
+            self.beside != self.directory || !stays
+        };
+        Ok(entries.iter().filter(is_moved).map(fs::DirEntry::path).collect())
+    }
+
+    pub(crate) fn has_files(&self) -> io::Result<bool> {
+        Ok(!self.entries(&self.directory)?.is_empty())
+    }
+
+    /// Whether a crash has left the directory with a part of its files.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.staging().join(UNFINISHED).exists()
+    }
+
+    /// Makes an empty directory for the new files, and removes those of an earlier attempt.
+    pub(crate) fn prepare(&self, operation: &str) -> io::Result<PathBuf> {
+        DirBuilder::new().recursive(true).mode(0o755).create(&self.beside)?;
+        if self.staging().symlink_metadata().is_ok() {
+            remove_tree(&self.staging())?;
+        }
+        DirBuilder::new().mode(0o700).create(self.staging())?;
+
+        let tree = self.tree(operation)?;
+        fs::create_dir(&tree).map(|()| tree)
+    }
+
+    /// Removes the new files of this operation.
+    pub(crate) fn discard(&self, operation: &str) -> io::Result<()> {
+        let is_unneeded = self.tree(operation)?.exists() && !self.is_unfinished();
+        if is_unneeded { remove_tree(&self.staging()) } else { Ok(()) }
+    }
+
+    /// Gives the directory its new files, durably. Returns where the former files are, if any.
+    pub(crate) fn finish(&self, operation: &str, overwrites: bool) -> io::Result<Option<PathBuf>> {
+        let (tree, has_files) = (self.tree(operation)?, self.has_files()?);
+        if !tree.is_dir() {
+            return Err(io::Error::other(
+                "another restore of the directory started while this restore was running",
+            ));
+        } else if has_files && !overwrites {
+            let directory = self.directory.display();
+            return Err(io::Error::other(format!("{directory} has got files meanwhile")));
+        }
+
+        let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+        let former = self.beside.join(format!("{}{FORMER_INFIX}{time}", self.name));
+        if self.beside == self.directory {
+            self.move_entries(&tree, &former)?;
+        } else if has_files {
+            self.exchange(&tree, &former)?;
+        } else {
+            fs::rename(&tree, &self.directory)?;
+        }
+
+        remove_tree(&self.staging())?;
+        sync_dir(&self.beside)?;
+        Ok(has_files.then_some(former))
+    }
+
+    fn move_entries(&self, tree: &Path, former: &Path) -> io::Result<()> {
+        let (present, root) = (self.entries(&self.directory)?, fs::metadata(tree)?);
+        if !present.is_empty() {
+            DirBuilder::new().mode(0o700).create(former)?;
+        }
+
+        let into = |directory: &Path, path: PathBuf| {
+            let target = directory.join(path.file_name().unwrap_or_default());
+            (path, target)
+        };
+        let aside = present.into_iter().map(|path| into(former, path));
+        let new = self.entries(tree)?.into_iter().map(|path| into(&self.directory, path));
+        let moved = self.rename_all(&Vec::from_iter(aside.chain(new)));
+        moved.inspect_err(|_| drop(fs::remove_dir(former)))?;
+
+        chown(&self.directory, Some(root.uid()), Some(root.gid()))?;
+        fs::set_permissions(&self.directory, root.permissions())
+    }
+
+    /// The former files are never in the staging directory, which the next attempt removes.
+    fn exchange(&self, tree: &Path, former: &Path) -> io::Result<()> {
+        let directory = &self.directory;
+        fs::rename(tree, former)?;
+        if renameat_with(CWD, former, CWD, directory, RenameFlags::EXCHANGE).is_ok() {
+            return Ok(());
+        }
+
+        // NFS cannot exchange.
+        fs::rename(former, tree)?;
+        self.rename_all(&[(directory.clone(), former.into()), (tree.into(), directory.clone())])
+    }
+
+    /// If one path cannot be renamed, such as a mount, the others go back.
+    fn rename_all(&self, moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
+        let marker = self.staging().join(UNFINISHED);
+        fs::File::create_new(&marker)?;
+        sync_dir(&self.staging())?;
+
+        for (done, (from, to)) in moves.iter().enumerate() {
+            if let Err(error) = fs::rename(from, to) {
+                moves[..done].iter().rev().try_for_each(|(from, to)| fs::rename(to, from))?;
+                fs::remove_file(marker)?;
+                return Err(io::Error::other(format!("move {}: {error}", from.display())));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn files_are_replaced_only_with_consent_and_stay_on_the_host() {
+        for is_mount_point in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let photos = root.path().canonicalize().unwrap().join("srv/photos");
+            let mut replacement = Replacement::of(photos.clone());
+            if is_mount_point {
+                replacement.beside.clone_from(&photos);
+            }
+            let stage = |operation: &str| {
+                fs::write(replacement.prepare(operation).unwrap().join("a"), operation).unwrap();
+            };
+            let content = |directory: &Path| fs::read_to_string(directory.join("a")).unwrap();
+
+            stage("first");
+            assert_eq!(replacement.finish("first", false).unwrap(), None);
+
+            stage("overtaken");
+            stage("second");
+            replacement.finish("overtaken", true).unwrap_err();
+            replacement.discard("overtaken").unwrap();
+            replacement.finish("second", false).unwrap_err();
+            assert_eq!(content(&photos), "first");
+
+            let former = replacement.finish("second", true).unwrap().unwrap();
+            assert_eq!([content(&photos), content(&former)], ["second", "first"]);
+            assert!(!replacement.staging().exists());
+        }
+    }
+
+    #[test]
+    fn a_swap_that_fails_is_undone() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().canonicalize().unwrap().join(name);
+        let replacement = Replacement::of(path("photos"));
+        replacement.prepare("operation").unwrap();
+        fs::create_dir(path("photos")).unwrap();
+
+        let moves = [(path("photos"), path("former")), (path("missing"), path("photos"))];
+        replacement.rename_all(&moves).unwrap_err();
+        assert!(path("photos").exists() && !replacement.is_unfinished());
+    }
+
+    #[test]
+    fn settings_of_the_host_are_told_from_data() {
+        assert!(["/etc/cron.d", "/root/.ssh"].into_iter().all(configures_host));
+        assert!(!["/root/app/data", "/library"].into_iter().any(configures_host));
+    }
+
+    #[test]
+    fn a_path_leads_only_where_it_led_at_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        fs::create_dir(root.join("disk")).unwrap();
+        symlink("disk", root.join("link")).unwrap();
+        let locate = |path: &str, resolved: &str| {
+            let [path, resolved] =
+                [path, resolved].map(|path| root.join(path).display().to_string());
+            let found = HostDirectory { path, resolved }.locate(&root.join("lib/pontoon"));
+            found.map_err(|error| error.to_string())
+        };
+
+        assert_eq!(locate("link/new", "disk/new"), Ok(root.join("disk/new")));
+        for (path, why) in
+            [("link/new", "symbolic link"), ("lib", "data directory"), ("a,b", "has a comma")]
+        {
+            assert!(locate(path, path).unwrap_err().contains(why), "{path}");
+        }
+    }
+}
