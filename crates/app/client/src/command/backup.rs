@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::status::summary;
-use super::transfer::{run_operation, with_options};
+use super::transfer::{run_operation, watch_stored, with_options};
 use crate::cli::{BackupCommand, BackupOptions, Global, OutputFormat};
 use crate::client::{DaemonClient, Whole, has_reason, ssh_advice};
 use crate::command::volume::cells::{age, size};
@@ -159,7 +159,7 @@ async fn now(
     output: OutputFormat,
     request: &VolumeSelection,
 ) -> anyhow::Result<()> {
-    let result = work::<BackupRun>(client, "now", request).await?;
+    let result = watch_stored(work::<BackupRun>(client, "now", request)).await?;
     let backups = &result.known.backups;
 
     output::print(output, result.document(), |_| {

@@ -20,6 +20,10 @@ use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use crate::client::{DaemonClient, Whole, error_for_status, follow_progress, request};
+use crate::output;
+
+/// What a shell returns after Ctrl-C.
+const INTERRUPTED: i32 = 130;
 
 /// How to get bytes into a file. Windows PowerShell re-encodes what `>` redirects.
 pub(super) const TO_FILE: &str =
@@ -46,6 +50,28 @@ pub(super) async fn run_operation<T: Serialize + DeserializeOwned>(
     let result = follow_progress(response).await?["result"].take();
     ensure!(!result.is_null(), "the daemon stopped before the operation finished");
     Whole::new(result).context("read the daemon's response")
+}
+
+/// Waits for an operation that the leader finishes without this client, and says so if the wait
+/// ends early.
+pub(super) async fn watch_stored<T>(
+    operation: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    const ADVICE: &str = "the operation may still finish, so check `pontoon operations` and \
+                          `pontoon volume ls` before you try again";
+    let result = tokio::select! {
+        result = operation => result,
+        Ok(()) = tokio::signal::ctrl_c() => {
+            output::note(&format!("stopped waiting; {ADVICE}"));
+            std::process::exit(INTERRUPTED);
+        }
+    };
+    match result {
+        Err(error) if error.is::<hyper::Error>() => {
+            bail!("lost the connection to the manager; {ADVICE}")
+        }
+        result => result,
+    }
 }
 
 /// Uploads a file or standard input to the daemon, with a progress bar.

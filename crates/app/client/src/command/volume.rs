@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use self::cells::{age, cell};
 use super::namespaces::{self, Listing};
 use super::new_file::NewFile;
-use super::transfer::{TO_FILE, copy_archive, run_operation, upload, with_options};
+use super::transfer::{TO_FILE, copy_archive, run_operation, upload, watch_stored, with_options};
 use crate::cli::{
     BackupLoad, Global, NamespaceOptions, OutputFormat, VolumeCommand, VolumeOptions,
 };
@@ -103,7 +103,7 @@ async fn move_to(
     node: String,
     rate: Option<String>,
 ) -> anyhow::Result<()> {
-    let moved = claim.work("move", &[("node", Some(node)), ("rate", rate)]).await?;
+    let moved = watch_stored(claim.work("move", &[("node", Some(node)), ("rate", rate)])).await?;
     let VolumePlacement { node, from, stopped_seconds, .. } = &moved.known;
     let mut message = format!("moved the volume of {claim} from {} to {node}", cell(from.as_ref()));
     if let Some(seconds) = stopped_seconds {
@@ -353,9 +353,9 @@ async fn restore(
             let uploaded = upload(claim.client, &claim.path("upload", options), file).await?;
             let UploadedArchive { node, operation, .. } = serde_json::from_value(uploaded)?;
             let archive = [("archive", Some(node)), ("operation", Some(operation))];
-            claim.work("restore", &archive).await?
+            watch_stored(claim.work("restore", &archive)).await?
         }
-        None => claim.work("restore", options).await?,
+        None => watch_stored(claim.work("restore", options)).await?,
     };
     let restored: &RestoredVolume = &response.known;
     let from = match (file, &restored.backup) {
