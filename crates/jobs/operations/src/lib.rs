@@ -34,7 +34,7 @@ pub trait StoredOperation: Serialize + DeserializeOwned + Send + Sync {
     type Output: Serialize + DeserializeOwned + Send;
 
     /// Describes it to users, such as `move default/db to node b`.
-    fn title(&self) -> String;
+    fn title(&self, host: &Self::Host) -> String;
 
     /// The future can be dropped at any `await`, even after its last step. The next run must then
     /// finish the work without repeating a step that changes user data.
@@ -72,7 +72,7 @@ pub async fn perform<O: StoredOperation>(
 
     let records = OperationRecords::of(store, O::KIND);
     let request = serde_json::to_value(&operation).map_err(|error| RpcError::internal(&error))?;
-    records.create(&OperationRecord::new(&id, operation.title(), request)).await?;
+    records.create(&OperationRecord::new(&id, operation.title(host), request)).await?;
     let output = records.follow(&id, &*report).await?;
     serde_json::from_value(output).map_err(|error| RpcError::internal(&error))
 }

@@ -25,7 +25,7 @@ impl StoredOperation for ManualBackup {
     type Host = BackupCoordinator;
     type Output = BackupRun;
 
-    fn title(&self) -> String {
+    fn title(&self, _: &BackupCoordinator) -> String {
         if self.volumes.is_empty() {
             return "back up the cluster".to_owned();
         }

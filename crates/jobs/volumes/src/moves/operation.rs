@@ -62,8 +62,8 @@ impl StoredOperation for VolumeMove {
     type Host = VolumeCoordinator;
     type Output = VolumePlacement;
 
-    fn title(&self) -> String {
-        format!("move {} to node {}", self.claim, self.to)
+    fn title(&self, volumes: &VolumeCoordinator) -> String {
+        format!("move {}/{} to node {}", self.claim.namespace, volumes.shown(&self.claim), self.to)
     }
 
     fn run<'a>(

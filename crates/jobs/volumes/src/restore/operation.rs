@@ -166,13 +166,13 @@ impl StoredOperation for VolumeRestore {
     type Host = VolumeCoordinator;
     type Output = RestoredVolume;
 
-    fn title(&self) -> String {
+    fn title(&self, volumes: &VolumeCoordinator) -> String {
         let source = match &self.source {
             PinnedSource::Copy { name, .. } => format!("snapshot {name}"),
             PinnedSource::Backup { id, .. } => format!("backup {}", short_id(id)),
             PinnedSource::Archive { .. } => "an archive".to_owned(),
         };
-        format!("restore {} from {source}", self.claim)
+        format!("restore {}/{} from {source}", self.claim.namespace, volumes.shown(&self.claim))
     }
 
     fn run<'a>(

@@ -169,6 +169,7 @@ pub(super) fn a_volume_is_backed_up_moved_and_restored(kubectl: &Kubectl) {
     assert!(position("while the application runs") < position("stopping the application"));
     assert_eq!(volume_node(kubectl), target);
     volume(kubectl, "move", &["a"]).expect_ok();
+    assert_contains(&kubectl.world.pontoon(SERVER, &["operations"]).expect_ok().out, "to node a");
     assert_posts(kubectl, &["first", "second"]);
     let copies = kubectl.world.pontoon(SERVER, &["volume", "ls", "--copies"]).expect_ok();
     assert_contains(&copies.out, "former");
