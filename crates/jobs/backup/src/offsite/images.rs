@@ -102,6 +102,13 @@ impl<'a> ImageBackup<'a> {
             return Ok(outcome);
         }
 
+        for (name, image) in &listed {
+            if !pinned.contains_key(name)
+                && let Some(repaired) = self.repair_and_pin(name, image).await
+            {
+                pinned.insert(name.clone(), repaired);
+            }
+        }
         let layout = self.lay_out(pinned.values().cloned().collect()).await?;
         pinned.retain(|_, held| {
             !layout.left_out.iter().any(|bad| bad.reference == held.image.reference)
@@ -145,6 +152,28 @@ impl<'a> ImageBackup<'a> {
             has_repaired |= repaired;
         }
         Ok(if has_repaired { images.store.lay_out(pinned).await? } else { layout })
+    }
+
+    /// An image with a damaged manifest can't be pinned until the manifest is restored.
+    async fn repair_and_pin(
+        &self,
+        name: &ImageReference,
+        image: &SharedImage,
+    ) -> Option<PinnedImage> {
+        let store = &self.coordinator.images.store;
+        let held = store.get_any_platform(name).filter(|held| held.is(&image.digest))?;
+        for digest in store.damaged_manifests(&held).await.ok()? {
+            let path = format!("{IMAGES_PATH}/blobs/sha256/{}", digest.hex());
+            for saved in self.earlier.iter().take(REPAIR_SNAPSHOTS_MAX) {
+                if let Ok(content) = self.client.read(&saved.snapshot.id, &path).await
+                    && store.repair_manifest(digest, &content).await.is_ok()
+                {
+                    tracing::warn!(%digest, "restored an image manifest from a backup");
+                    break;
+                }
+            }
+        }
+        store.pin_image(held).await.ok()
     }
 
     async fn repair_from_backup(&self, blob: &BlobInfo) -> bool {
