@@ -25,14 +25,13 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::account::Account;
 use crate::reader::StackReader;
+use crate::retention::BUILD_LIFETIME;
 use crate::sleep::{self, SleepState};
 use crate::strays::{remove_build, unneeded};
 use crate::takeover::{self, Handoff};
 use crate::{StackHost, deployment, follow, history, previews, rollout, uploads};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
-/// How long a build waits for its deployment, as while the next service is built.
-pub(crate) const BUILD_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 
 pub(crate) struct Keeper {
     pub host: Arc<StackHost>,

@@ -6,7 +6,7 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
@@ -27,8 +27,10 @@ use pontoon_model::status::Status;
 use pontoon_store::Read;
 
 use crate::history;
-use crate::keeper::BUILD_LIFETIME;
 use crate::volumes::retention::needed_deployments;
+
+/// How long a build waits for its deployment, as while the next service is built.
+pub(crate) const BUILD_LIFETIME: Duration = Duration::from_hours(6);
 
 /// How many good versions of each stack keep their images on a full disk.
 const GOOD_VERSIONS: usize = 2;

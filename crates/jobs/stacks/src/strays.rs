@@ -13,7 +13,7 @@ use pontoon_model::status::Status;
 use pontoon_store::Read;
 
 use crate::StackHost;
-use crate::keeper::BUILD_LIFETIME;
+use crate::retention::BUILD_LIFETIME;
 use crate::retention::read_image_needs;
 
 /// Removes a build that has been stray at two looks in a row.

@@ -10,14 +10,13 @@ use super::client::RegistryClient;
 use super::failure::RegistryFailure;
 use super::source::ImageSource;
 use super::{PullError, RegistryConfig};
-use crate::builtin;
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
 use crate::image::BlobInfo;
 use crate::manifest::{MANIFEST_TYPE, Manifest};
 use crate::peer::{PARALLEL, pin_all};
 use crate::progress::{Phase, Progress};
-use crate::reference::ImageReference;
+use crate::reference::{ImageReference, REGISTRY};
 use crate::store::ImageStore;
 
 /// How much of a blob is read at once.
@@ -42,7 +41,7 @@ pub(crate) async fn push(
 ) -> Result<PushedImage> {
     let full = store.fully_qualified(reference);
     let registry = full.registry().unwrap_or_default();
-    if registry == builtin::REGISTRY {
+    if registry == REGISTRY {
         return Err(ImageError::NoArchive(reference.clone()));
     }
     let manifest = store.export_manifest(reference).await?;

@@ -1,6 +1,7 @@
 //! The index of image names, `images.json`, and the images they refer to.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use pontoon_files::spare::{self, FileState};
 use serde::{Deserialize, Serialize};
 
 use super::files::ImageStoreFiles;
-use super::{reindex, repair};
+use super::garbage::entries_by_digest;
+use super::repair;
 use crate::archive::unnamed_reference;
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
@@ -72,7 +74,7 @@ impl ImageNames {
             FileState::Damaged => return names.rebuild(files),
             FileState::Intact | FileState::Restored => {}
         }
-        let bytes = std::fs::read(&path).map_err(ImageError::io("read", &path))?;
+        let bytes = fs::read(&path).map_err(ImageError::io("read", &path))?;
         let document = parse(&bytes, &path)?;
         for (reference, digest) in document.images {
             let details = document.details.get(&reference).copied();
@@ -98,7 +100,7 @@ impl ImageNames {
     fn rebuild(mut self, files: &ImageStoreFiles) -> Result<Self> {
         let path = files.file(FILE);
         spare::keep_damaged(&path).map_err(ImageError::io("set aside", &path))?;
-        reindex::find_images(files)?.into_iter().try_for_each(|image| self.add_stored(image))?;
+        find_images(files)?.into_iter().try_for_each(|image| self.add_stored(image))?;
         self.write(files)?;
         damage::report(
             &path,
@@ -271,4 +273,21 @@ pub(crate) fn assemble(
         layer_sizes,
         size,
     })
+}
+
+/// Every complete image among the blobs, under a unique name.
+fn find_images(files: &ImageStoreFiles) -> Result<Vec<Image>> {
+    let mut images = Vec::new();
+    for (digest, path) in entries_by_digest(&files.blobs())? {
+        if fs::metadata(path).is_ok_and(|blob| blob.len() <= MAX_MANIFEST) {
+            let naming = NameAssignment::new(&recovered_reference(&digest)?, Origin::Unknown);
+            // This fails for blobs that aren't manifests.
+            images.extend(assemble(files, &naming, &digest).ok());
+        }
+    }
+    Ok(images)
+}
+
+pub(super) fn recovered_reference(manifest: &Digest) -> Result<ImageReference> {
+    Ok(format!("recovered:{}", manifest.short()).parse()?)
 }

@@ -20,7 +20,7 @@ async fn a_damaged_index_loses_no_image() {
     let fixture = fixture.reopen();
     assert!(fixture.store.has_lost_names());
     fixture.store.collect_garbage(not_mounted).await.unwrap();
-    assert!(fixture.store.images()[0].is_recovered());
+    assert!(fixture.store.images()[0].reference.to_string().starts_with("recovered:"));
     fixture.store.restore_name(&name("web:1"), digest).await.unwrap();
     let names: Vec<_> = fixture.store.list().into_iter().map(|image| image.reference).collect();
     assert_eq!(names, [name("web:1")]);
