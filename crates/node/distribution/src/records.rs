@@ -246,7 +246,8 @@ pub fn replace_images(
     images: &BTreeMap<ImageReference, SharedImage>,
 ) -> Result<(), RpcError> {
     // In a transaction of its own, because one transaction may change a key only once.
-    let delete_all = Txn::new().then(DeleteRange::prefix(PREFIX));
+    let delete_all =
+        Txn::new().then(DeleteRange::prefix(PREFIX)).then(DeleteRange::prefix(REBUILT_PREFIX));
     state.txn(delete_all).map_err(|e| RpcError::internal(&e))?;
     let put = |txn: Txn, (name, image)| txn.then(Put::new(key(name), encode(image)));
     let txn = images.iter().fold(Txn::new(), put);

@@ -69,7 +69,10 @@ impl Images {
             return;
         };
         let Some(needs) = self.read_needs().await else { return };
-        for name in names.iter().filter(|name| needs.retained.contains(name)) {
+        // A marked build counts as required, but its mark may be about to expire.
+        let earlier = timeout(TIMEOUT, records.rebuilt_since(SystemTime::UNIX_EPOCH)).await;
+        let earlier = earlier.ok().and_then(Result::ok).unwrap_or_default();
+        for name in names.iter().filter(|it| needs.retained.contains(it) || earlier.contains(it)) {
             let marked = timeout(TIMEOUT, records.mark_rebuilt(name, SystemTime::now())).await;
             if !matches!(marked, Ok(Ok(()))) {
                 tracing::warn!(image = %name, "cannot protect a build from garbage collection");
