@@ -72,7 +72,7 @@
       - {Source: p_nfs, VolumeOptions: {NoCopy: true, DriverConfig: {Name: local, Options: {type: nfs}}}}
 - fields: {volumes: [./html:/html]}
   container: {Mounts: [{Type: bind, Source: /srv/p/html, Target: /html}]}
-  notice: each node has a /srv/p/html of its own
+  notice: /srv/p/html is read from each node's own disk
 - fields: {volumes: [{type: bind, source: /a, target: /b, bind: {create_host_path: true}}]}
   container: {Mounts: [{Type: bind, Source: /a, Target: /b, BindOptions: {CreateMountpoint: true}}]}
 - fields: {volumes: [nope:/x]}

@@ -189,7 +189,7 @@ mod tests {
         for (entry, earlier, why) in [
             (".env", StackVersion::default(), ": .env is missing"),
             ("../web/.env", with_variables(), "add ../web/.env.example"),
-            (".env", had_file, "the last deployment read C from it;"),
+            (".env", had_file, "provided C in the last deployment;"),
         ] {
             let error = project(&file(entry), &[], &earlier).unwrap_err();
             assert!(error.contains(why), "{error}");

@@ -183,7 +183,7 @@ mod tests {
         };
         assert_eq!(with(json!(std::env::consts::ARCH)), Ok(BTreeMap::new()));
         assert_eq!(with(Value::Null), Ok(BTreeMap::new()));
-        assert!(with(json!("riscv64")).unwrap_err().starts_with("pi needs a binary for riscv64"));
+        assert!(with(json!("riscv64")).unwrap_err().contains("pi needs a binary for riscv64"));
     }
 
     #[test]

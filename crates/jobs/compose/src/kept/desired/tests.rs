@@ -171,5 +171,5 @@ fn a_config_with_a_name_and_a_variable_gets_a_notice() {
         "services: {web: {image: a, configs: [app]}}
 configs: {app: {name: shared, content: '${PASSWORD}'}}",
     );
-    assert!(stack.notices.concat().contains("configs.app: users with the `view` role can read"));
+    assert!(stack.notices.concat().contains("configs.app: this config has a `name` field"));
 }
