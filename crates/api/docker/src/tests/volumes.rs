@@ -99,7 +99,9 @@ async fn volumes_are_kept_while_a_container_cannot_be_read() {
     let host = json!({"Binds": ["data1:/data"]});
     let id = create(&node, "web", json!({"Image": IMAGE, "HostConfig": host})).await;
     let directory = node.host.data_dir().join(DOCKER_CONTAINERS_DIRECTORY).join(&id);
-    std::fs::write(directory.join("container.json"), "{").unwrap();
+    for file in ["container.json", ".container.json.spare"] {
+        std::fs::write(directory.join(file), "{").unwrap();
+    }
     node.server = DockerServer::new(node.host.clone());
     for (method, target) in
         [(Method::DELETE, "/volumes/data1"), (Method::POST, "/v1.41/volumes/prune")]
