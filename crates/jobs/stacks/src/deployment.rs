@@ -359,7 +359,7 @@ impl Run<'_> {
         }
 
         let host = &self.keeper.host;
-        let copies = Copies::forecast(host, desired, self.earlier, MEASURE_TIMEOUT).await?;
+        let copies = Copies::prepare(host, desired, self.earlier, MEASURE_TIMEOUT, report).await?;
         self.status.send_modify(|status| copies.add_to(status.plan.get_or_insert_default()));
 
         let made = copies.make(host, self.earlier, report).await?;

@@ -87,6 +87,8 @@ pub struct MigrationForecast {
     pub sets: Vec<MigrationSet>,
     /// The other claims, each with the reason.
     pub skipped: Vec<(ClaimName, String)>,
+    /// A node whose claims are skipped because it is down.
+    pub down_node: Option<String>,
 }
 
 /// Plans and takes pre-migration snapshots.
@@ -101,6 +103,11 @@ impl<'a> MigrationSnapshots<'a> {
         Self { coordinator }
     }
 
+    #[must_use]
+    pub fn is_up(self, node: &str) -> bool {
+        self.coordinator.live_nodes().iter().any(|live| live == node)
+    }
+
     /// Decides which of these claims get a copy. Each has the seconds for which its application may
     /// be paused. The `ranking` says which earlier snapshots make way first.
     pub async fn forecast_migration(
@@ -112,6 +119,9 @@ impl<'a> MigrationSnapshots<'a> {
         let (mut forecast, mut volumes) = (MigrationForecast::default(), BTreeMap::new());
         for claim in pauses.keys() {
             let volume = self.coordinator.find(claim).await?;
+            if !self.is_up(&volume.node) {
+                forecast.down_node = Some(volume.node.clone());
+            }
             match Snapshots::new(self.coordinator).why_no_copy(&volume.node) {
                 Some(why) => forecast.skipped.push((claim.clone(), why)),
                 None => drop(volumes.insert((claim.clone(), volume.node.clone()), volume)),

@@ -16,7 +16,7 @@ use std::process::Command;
 
 /// The clock and the randomness are global, so each seed runs in a child process.
 const CHILD_VARIABLE: &str = "PONTOON_SIM_CHILD";
-const SEEDS_IN_CI: [u64; 4] = [15, 31, 47, 54];
+const SEEDS_IN_CI: [u64; 5] = [15, 31, 47, 54, 307];
 
 /// Returns the trace of a run, or the end of it if the run fails.
 fn run(seed: u64) -> Result<String, String> {

@@ -22,6 +22,7 @@ use pontoon_units::format_size;
 use pontoon_volumes::{MigrationSet, MigrationSnapshots, shown_name};
 use serde_json::json;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use super::retention::{ranking, snapshots};
 use crate::StackHost;
@@ -29,6 +30,8 @@ use crate::keeper::patch_status;
 
 /// The most volumes of a stack that are copied.
 const VOLUMES_MAX: usize = 100;
+/// How long a deployment waits for nodes that are down. That is enough for a reboot.
+const NODE_WAIT: Duration = Duration::from_secs(120);
 
 /// The copies of one deployment.
 #[derive(Default)]
@@ -42,6 +45,7 @@ pub(crate) struct Copies {
     skipped: BTreeSet<(String, String)>,
     /// The number of the deployment that took each earlier snapshot.
     taken_by: BTreeMap<String, u32>,
+    down_node: Option<String>,
 }
 
 impl Copies {
@@ -72,7 +76,30 @@ impl Copies {
         for (claim, why) in forecast.skipped {
             copies.skipped.insert((copies.names[&claim].clone(), why));
         }
-        Ok(Self { sets: forecast.sets, ..copies })
+        Ok(Self { sets: forecast.sets, down_node: forecast.down_node, ..copies })
+    }
+
+    /// Like [`Self::forecast`], but gives nodes time to come back. Otherwise a node that restarts
+    /// would miss the snapshot, and still be in time for the migration.
+    pub(crate) async fn prepare(
+        host: &StackHost,
+        desired: &DesiredStack,
+        earlier: &[StackDeployment],
+        patience: Duration,
+        report: &StackReporter<'_>,
+    ) -> Result<Self, String> {
+        let deadline = Instant::now() + NODE_WAIT;
+        let snapshots = MigrationSnapshots::new(&host.volumes);
+        loop {
+            let copies = Self::forecast(host, desired, earlier, patience).await?;
+            let Some(node) = copies.down_node.as_ref().filter(|_| Instant::now() < deadline) else {
+                return Ok(copies);
+            };
+            report(StackEvent::Waiting(format!("node {node}, to take a pre-deploy snapshot")));
+            while !snapshots.is_up(node) && Instant::now() < deadline {
+                sleep(Duration::from_secs(1)).await;
+            }
+        }
     }
 
     /// Finds the volumes that exist and that the stack writes to.
