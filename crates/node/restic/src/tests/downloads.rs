@@ -26,7 +26,12 @@ fn aged_site() -> Site {
             fs::create_dir(&directory).unwrap();
             symlink("target", directory.join("link")).unwrap();
         }
+        // A check walks snapshots in random order, and the oldest first would read pack by pack.
+        let earlier = site.files("snapshots");
         site.back_up();
+        for snapshot in earlier {
+            fs::remove_file(snapshot).unwrap();
+        }
     }
     site
 }
