@@ -65,7 +65,7 @@ impl RegistryConfig {
 }
 
 /// Pulls an image from the first mirror that has it, or else from its registry. If several
-/// credentials match the repository, each is tried until one is accepted.
+/// credentials match the repository, each is tried until one is accepted, and then none.
 pub(crate) async fn pull(
     store: &ImageStore,
     reference: &ImageReference,
@@ -80,7 +80,12 @@ pub(crate) async fn pull(
             Pull { store, reference, full: &full, progress, client }.run().await
         };
         match pulled.await {
-            Ok(image) => return Ok(image),
+            Ok(image) => {
+                if let Some(refusal) = failures.refusal.filter(|_| source.credentials.is_none()) {
+                    tracing::warn!(%refusal, "pulled {reference} without credentials instead");
+                }
+                return Ok(image);
+            }
             Err(error) => failures.record(&source, error)?,
         }
     }
@@ -107,6 +112,9 @@ impl<'f> SourceFailures<'f> {
                 tracing::info!(mirror = source.host, %error, "a mirror does not serve an image");
                 self.of_mirrors.push(format!("; from the mirror {}: {error}", source.host));
             }
+            // The anonymous attempt comes last. The refusal of the credentials says more, and an
+            // outage during that attempt must not hide it: a pod could then use a cached copy.
+            _ if source.credentials.is_none() && self.refusal.is_some() => {}
             error if error.is_refusal() => self.refusal = Some(error),
             ImageError::Registry { reference, reason, retry_seconds } => {
                 let reason = format!("{reason}{}", self.of_mirrors.concat());

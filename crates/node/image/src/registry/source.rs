@@ -97,13 +97,24 @@ impl<'s> ImageSource<'s> {
         Self { host, repository, credentials, mirrored: None, mirror: None }
     }
 
-    /// The registry in a fully qualified name, once for each of the credentials for it.
-    pub(super) fn origins(full: &'s ImageReference, config: &'s RegistryConfig) -> Vec<Self> {
-        let (host, repository) = (full.registry().unwrap_or_default(), full.repository().into());
-        Self { host, repository, credentials: None, mirrored: None, mirror: None }.logins(config)
+    /// The registry in a fully qualified name, without credentials.
+    fn origin(full: &'s ImageReference) -> Self {
+        let host = full.registry().unwrap_or_default();
+        let repository = full.repository().into();
+        Self { host, repository, credentials: None, mirrored: None, mirror: None }
     }
 
-    /// The mirrors of that registry, and then itself. A mirror gets only its own credentials.
+    /// Where to push: the registry with each of its credentials, or anonymously if there are none.
+    pub(super) fn origins(full: &'s ImageReference, config: &'s RegistryConfig) -> Vec<Self> {
+        let mut sources = Self::origin(full).logins(config);
+        if sources.len() > 1 {
+            sources.pop();
+        }
+        sources
+    }
+
+    /// Where to pull: the registry's mirrors, and then the registry itself. A mirror gets only its
+    /// own credentials.
     pub(super) fn all(full: &'s ImageReference, config: &'s RegistryConfig) -> Vec<Self> {
         let registry = canonical_registry(full.registry().unwrap_or_default());
         let mirrors = config.mirrors.iter().filter(|mirror| mirror.registry == registry);
@@ -116,19 +127,15 @@ impl<'s> ImageSource<'s> {
             Self { host, repository, credentials: None, mirrored, mirror: Some(mirror) }
                 .logins(config)
         });
-        sources.chain(Self::origins(full, config)).collect()
+        sources.chain(Self::origin(full).logins(config)).collect()
     }
 
-    /// This source with each of the credentials for it; as it is, if there are none.
+    /// This source with each of its credentials, and then anonymously. Registries reject an expired
+    /// password even for a public image.
     fn logins(self, config: &'s RegistryConfig) -> Vec<Self> {
         let matching = config.keychain.matching(self.host, &self.repository);
-        if matching.is_empty() {
-            return vec![self];
-        }
-        let matching = matching.into_iter().take(MAX_CREDENTIALS);
-        matching
-            .map(|credentials| Self { credentials: Some(credentials), ..self.clone() })
-            .collect()
+        let attempts = matching.into_iter().take(MAX_CREDENTIALS).map(Some).chain([None]);
+        attempts.map(|credentials| Self { credentials, ..self.clone() }).collect()
     }
 
     /// The transports to try, in order. As in Docker, a registry on a loopback address need not be
@@ -231,10 +238,14 @@ mod tests {
         let expected = [
             "http://a.example:5000/v2/team/app nobody",
             "https://b.example/cache/v2/team/app b.example",
+            "https://b.example/cache/v2/team/app nobody",
             "https://c.example/v2/project/team/app nobody",
             "https://r.example/v2/team/app r.example",
+            "https://r.example/v2/team/app nobody",
         ];
         assert_eq!(sources, expected);
+        let for_push = Vec::from_iter(ImageSource::origins(&full, &config).iter().map(shown));
+        assert_eq!(for_push, ["https://r.example/v2/team/app r.example"]);
         assert_eq!(config.mirrors[0].registry(), DOCKER_HUB);
         for wrong in ["", "a.example", "ftp://a", "https://me:x@a", "a.b/c=https://a", "=https://a"]
         {

@@ -1,8 +1,10 @@
-//! Pulls through mirrors, with docker-registry as the registry and as its pull-through cache.
+//! The order of sources: mirrors, credentials, and an anonymous pull. docker-registry is both a
+//! registry and its pull-through cache.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use super::{DockerRegistry, app, fixture};
+use super::{DockerRegistry, FakeRegistry, app, fixture, keychain_with, plain};
 use crate::progress::Progress;
 use crate::registry::RegistryConfig;
 use crate::samples::{Sample, not_mounted};
@@ -37,4 +39,25 @@ async fn mirrors_are_asked_in_order_and_then_the_registry() {
     let error = pull(gone, &[empty.address]).await.unwrap_err().to_string();
     assert!(error.contains(&format!("{gone} cannot be reached")), "{error}");
     assert!(error.contains(&format!("{} has no image", empty.address)), "{error}");
+}
+
+#[tokio::test]
+async fn rejected_credentials_are_followed_by_an_anonymous_pull() {
+    let Some(fixture) = fixture() else { return };
+    let denied = ("403 Forbidden", "X-Reason: expired");
+    let broken = ("400 Bad Request", "X-Reason: outage");
+    let pull_after = async |failures: &[(&'static str, &'static str)]| {
+        let registry = FakeRegistry::new(&Sample::small("public")).failing(failures);
+        let address = Arc::new(registry).start().await;
+        let mut config = plain(address);
+        config.keychain = keychain_with(&address.to_string(), "me", "expired");
+        fixture.store.pull(&app(address), &config, Progress::none()).await
+    };
+
+    pull_after(&[denied]).await.unwrap();
+    for anonymous_failure in [denied, broken] {
+        let error = pull_after(&[anonymous_failure, denied]).await.unwrap_err();
+        assert!(error.is_refusal(), "{error}");
+        assert!(error.to_string().contains("asked as \"me\""), "{error}");
+    }
 }
