@@ -134,6 +134,23 @@ pub fn check(dir: &Path, more: u64) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::StorageFull, message))
 }
 
+/// Checks that optional data of this size leaves twice the headroom free. The gap keeps the garbage
+/// collector from deleting the data again right away.
+pub(crate) fn check_spare(dir: &Path, more: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+    let goal = SpaceGoal {
+        path: dir.to_owned(),
+        bytes: (2 * bytes(size) + MARGIN_BYTES).saturating_add(more),
+        inodes: 2 * inodes(disk.f_files) + MARGIN_INODES,
+        urgency: Urgency::Routine,
+    };
+    if goal.is_met() {
+        return Ok(());
+    }
+    Err(io::Error::new(io::ErrorKind::StorageFull, "the disk has no space to spare"))
+}
+
 /// Counts what is written to the disk of a directory, and fails before that takes the headroom.
 pub struct Meter<'a> {
     dir: &'a Path,

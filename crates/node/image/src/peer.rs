@@ -18,6 +18,8 @@ use crate::store::{ImageStore, NameAssignment, PinSession, ResolvedManifest, Sto
 
 /// The number of concurrent blob downloads.
 pub(crate) const PARALLEL: usize = 4;
+/// The store keeps a layer's blob and its files, which are about three times as large.
+const DISK_BYTES_PER_BLOB_BYTE: u64 = 4;
 
 /// Another node's image store, over an authenticated connection. Its responses are verified
 /// nevertheless.
@@ -47,16 +49,39 @@ pub(crate) struct Fetch<'a> {
 impl Fetch<'_> {
     /// Fetches the image for this machine.
     pub(crate) async fn image(&self, origin: Origin) -> Result<Arc<Image>> {
-        let bytes = self.fetch_target().await?;
         let mut session = self.store.state().pins.session();
-        let resolved = match Index::parse(&bytes)? {
-            None => ResolvedManifest { index: None, manifest: bytes },
-            Some(index) => {
-                let selected = index.select().ok_or_else(|| self.no_platform(&index))?;
-                let manifest = self.fetch_entry(selected, &mut session).await?;
-                ResolvedManifest { index: Some(bytes), manifest }
-            }
+        let resolved = self.resolve(&mut session).await?;
+        self.complete(resolved, origin, session).await
+    }
+
+    /// Fetches a registry's image that no container needs yet, unless that would crowd the disk.
+    pub(crate) async fn spare_copy(&self) -> Result<Arc<Image>> {
+        let mut session = self.store.state().pins.session();
+        let resolved = self.resolve(&mut session).await?;
+        let missing = self.store.missing_blobs(&resolved.manifest)?;
+        let compressed = missing.iter().map(|blob| blob.size).fold(0, u64::saturating_add);
+        self.store.check_spare_space(compressed.saturating_mul(DISK_BYTES_PER_BLOB_BYTE))?;
+        self.complete(resolved, Origin::Pulled, session).await
+    }
+
+    /// Fetches the manifest for this machine, with the index that lists it.
+    async fn resolve(&self, session: &mut PinSession) -> Result<ResolvedManifest> {
+        let bytes = self.fetch_target().await?;
+        let Some(index) = Index::parse(&bytes)? else {
+            return Ok(ResolvedManifest { index: None, manifest: bytes });
         };
+        let selected = index.select().ok_or_else(|| self.no_platform(&index))?;
+        let manifest = self.fetch_entry(selected, session).await?;
+        Ok(ResolvedManifest { index: Some(bytes), manifest })
+    }
+
+    /// Fetches the manifest's blobs, and creates the image.
+    async fn complete(
+        &self,
+        resolved: ResolvedManifest,
+        origin: Origin,
+        mut session: PinSession,
+    ) -> Result<Arc<Image>> {
         self.fetch_blobs(&Manifest::parse(&resolved.manifest)?, &mut session).await?;
         let naming = NameAssignment::new(self.reference, origin);
         let image = create_image(self.store, naming, resolved, session, self.progress).await?;

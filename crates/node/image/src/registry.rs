@@ -1,5 +1,6 @@
 //! Pulls images from registries and their mirrors, and pushes them.
 
+mod access;
 mod client;
 mod connection;
 mod description;

@@ -11,6 +11,7 @@ mod names;
 mod pins;
 mod reindex;
 mod repair;
+mod spare;
 mod uploads;
 
 use std::collections::HashSet;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::{DockerRegistry, FakeRegistry, app, fixture, keychain_with, plain};
+use crate::digest::Digest;
 use crate::progress::Progress;
 use crate::registry::RegistryConfig;
 use crate::samples::{Sample, not_mounted};
@@ -60,4 +61,23 @@ async fn rejected_credentials_are_followed_by_an_anonymous_pull() {
         assert!(error.is_refusal(), "{error}");
         assert!(error.to_string().contains("asked as \"me\""), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_registry_confirms_a_digest_only_to_those_who_can_pull_it() {
+    let Some(fixture) = fixture() else { return };
+    let sample = Sample::small("private");
+    let digest = Digest::of(&sample.registry_form().0);
+    let mut registry = FakeRegistry::new(&sample);
+    registry.password = Some("secret");
+    let address = Arc::new(registry).start().await;
+    let confirms = async |digest, password: &str| {
+        let mut config = plain(address);
+        config.keychain = keychain_with(&address.to_string(), "me", password);
+        fixture.store.registry_confirms(&app(address), digest, &config).await
+    };
+
+    assert!(confirms(digest, "secret").await);
+    assert!(!confirms(digest, "wrong").await);
+    assert!(!confirms(Digest::of(b"another image"), "secret").await);
 }
