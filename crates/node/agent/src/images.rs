@@ -38,6 +38,16 @@ pub trait ImageSource: Send + Sync + 'static {
         keychain: &'a Keychain,
     ) -> BoxFuture<'a, Result<Arc<Image>, ImageError>>;
 
+    /// Fetches the cluster's copy of the image that a namespace's workloads last ran under this tag.
+    /// `None` if there is no such copy.
+    fn fetch_deployed<'a>(
+        &'a self,
+        _namespace: &'a str,
+        _reference: &'a ImageReference,
+    ) -> BoxFuture<'a, Option<Arc<Image>>> {
+        Box::pin(async { None })
+    }
+
     /// Which images the cluster needs right now, or `None` if no manager can tell.
     fn needs(&self) -> BoxFuture<'_, Option<ImageNeeds>> {
         Box::pin(async { None })
@@ -89,6 +99,21 @@ impl PullPolicy {
             _ => Self::IfNotPresent,
         }
     }
+
+    /// Whether a copy from the cluster may be used after the registry has failed in this way. With
+    /// `Always`, the registry decides who may run an image whenever it responds.
+    fn accepts_copy_after(self, error: &ImageError) -> bool {
+        self != Self::Always || !error.is_refusal()
+    }
+}
+
+/// Who asks for an image.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ImageUser {
+    /// The registry credentials.
+    pub keychain: Keychain,
+    /// The namespace, if the user is a pod.
+    pub namespace: Option<String>,
 }
 
 /// An image that is ready to run.
@@ -106,13 +131,12 @@ pub(crate) struct EnsuredImage {
 pub(crate) trait ImageManager: Send + Sync + 'static {
     /// Whether the image is present, so that `ensure` does not pull it.
     fn is_present(&self, name: &str, policy: PullPolicy) -> bool;
-    /// Returns the image, and pulls it first if the policy requires that. `keychain` has the pod's
-    /// credentials for registries.
+    /// Returns the image, and pulls it first if the policy requires that.
     fn ensure<'a>(
         &'a self,
         name: &'a str,
         policy: PullPolicy,
-        keychain: &'a Keychain,
+        user: &'a ImageUser,
     ) -> BoxFuture<'a, Result<EnsuredImage, ImageUnavailable>>;
 }
 
@@ -169,6 +193,24 @@ impl NodeImages {
             && self.source.loaded_digest(reference).is_none()
             && local.is_none_or(may_be_pulled)
     }
+
+    /// The image to use after a failed pull: the local one, or else the cluster's copy.
+    async fn fallback(
+        &self,
+        reference: &ImageReference,
+        policy: PullPolicy,
+        user: &ImageUser,
+        local: Option<Arc<Image>>,
+        error: &ImageError,
+    ) -> Option<Arc<Image>> {
+        if let Some(local) = local {
+            // An image of unknown origin may be from an archive, and no registry has it.
+            let is_allowed = policy.accepts_copy_after(error) || local.origin == Origin::Unknown;
+            return is_allowed.then_some(local);
+        }
+        let namespace = user.namespace.as_deref().filter(|_| policy.accepts_copy_after(error))?;
+        self.source.fetch_deployed(namespace, reference).await
+    }
 }
 
 impl ImageManager for NodeImages {
@@ -183,7 +225,7 @@ impl ImageManager for NodeImages {
         &'a self,
         name: &'a str,
         policy: PullPolicy,
-        keychain: &'a Keychain,
+        user: &'a ImageUser,
     ) -> BoxFuture<'a, Result<EnsuredImage, ImageUnavailable>> {
         Box::pin(async move {
             let reference: ImageReference = name.parse().map_err(|error| ImageUnavailable {
@@ -206,31 +248,29 @@ impl ImageManager for NodeImages {
                         "Container image \"{name}\" is not present with pull policy of Never"
                     ),
                 }),
-                (local, _) => match (self.source.fetch(&reference, fresh, keychain).await, local) {
-                    (Ok(image), _) => {
-                        Ok(EnsuredImage { image: local_image(&image), fetched: true, stale: None })
-                    }
-                    // If the registry is unreachable, use the local image. But not if it denies
-                    // access: the image may have been pulled with another pod's credentials. An
-                    // image of unknown origin may be from an archive, and no registry has it.
-                    (Err(error), Some(image))
-                        if !error.is_refusal()
-                            || image.origin == Origin::Unknown
-                            || policy == PullPolicy::AlwaysTry =>
+                (local, _) => {
+                    let error = match self.source.fetch(&reference, fresh, &user.keychain).await {
+                        Ok(image) => {
+                            let image = local_image(&image);
+                            return Ok(EnsuredImage { image, fetched: true, stale: None });
+                        }
+                        Err(error) => error,
+                    };
+                    if let Some(image) =
+                        self.fallback(&reference, policy, user, local, &error).await
                     {
-                        Ok(EnsuredImage {
+                        let stale = Some(error.to_string());
+                        return Ok(EnsuredImage {
                             image: local_image(&image),
                             fetched: false,
-                            stale: Some(error.to_string()),
-                        })
+                            stale,
+                        });
                     }
-                    (Err(error), _) => {
-                        if matches!(error, ImageError::NoPlatform { .. }) {
-                            self.foreign.add(name, loaded);
-                        }
-                        Err(ImageUnavailable { reason: "ErrImagePull", message: error.to_string() })
+                    if matches!(error, ImageError::NoPlatform { .. }) {
+                        self.foreign.add(name, loaded);
                     }
-                },
+                    Err(ImageUnavailable { reason: "ErrImagePull", message: error.to_string() })
+                }
             }
         })
     }

@@ -20,7 +20,7 @@ use super::directory::{AsideDirectory, blocking, new_name};
 use super::recipe::{ADDRESS, ARCHIVE_TOP, CONTAINER, Content, Recipe, archive_name};
 use super::twin::{LOG, Twin};
 use crate::agent::Agent;
-use crate::images::{ImageManager, PullPolicy};
+use crate::images::{ImageManager, ImageUser, PullPolicy};
 use crate::mount_points;
 use crate::pod::sysctls::sysctls;
 
@@ -142,13 +142,14 @@ impl Agent {
             let login = RegistryCredentials { username, password };
             keychain.add(full.registry().unwrap_or_default(), login);
         }
+        let user = ImageUser { keychain, namespace: None };
         let (name, policy) = (&recipe.image, PullPolicy::IfNotPresent);
         let is_loaded = name.parse().is_ok_and(|name| images.source.loaded_digest(&name).is_some());
-        if !is_loaded && let Ok(found) = images.ensure(&recipe.image_id, policy, &keychain).await {
+        if !is_loaded && let Ok(found) = images.ensure(&recipe.image_id, policy, &user).await {
             return Ok(found.image.layers);
         }
 
-        let found = images.ensure(name, policy, &keychain).await.map_err(|error| {
+        let found = images.ensure(name, policy, &user).await.map_err(|error| {
             io::Error::other(format!("{error}; pull or load the image {name}, and try again"))
         })?;
         Ok(found.image.layers)

@@ -16,11 +16,13 @@ struct FailingImageSource {
     keychains: Mutex<Vec<Keychain>>,
     /// The digest of the image that was loaded for the whole cluster, whatever name is asked for.
     loaded: Option<Digest>,
+    /// The cluster's copy for the namespace `ours`, whatever name is asked for.
+    deployed: Option<Arc<Image>>,
 }
 
 impl FailingImageSource {
     fn new(error: fn(ImageReference) -> ImageError) -> Self {
-        Self { error, keychains: Mutex::default(), loaded: None }
+        Self { error, keychains: Mutex::default(), loaded: None, deployed: None }
     }
 }
 
@@ -39,6 +41,14 @@ impl ImageSource for FailingImageSource {
             self.keychains.lock().push(keychain.clone());
             Err((self.error)(reference.clone()))
         })
+    }
+
+    fn fetch_deployed<'a>(
+        &'a self,
+        namespace: &'a str,
+        _: &'a ImageReference,
+    ) -> BoxFuture<'a, Option<Arc<Image>>> {
+        Box::pin(async move { self.deployed.clone().filter(|_| namespace == "ours") })
     }
 }
 
@@ -75,7 +85,7 @@ async fn node(error: fn(ImageReference) -> ImageError) -> Option<(NodeImages, te
 #[tokio::test]
 async fn with_policy_always_the_registry_can_deny_a_local_image() {
     let Some((images, _dir)) = node(denied).await else { return };
-    let no_credentials = Keychain::default();
+    let no_credentials = ImageUser::default();
     let error = images.ensure(NAME, PullPolicy::Always, &no_credentials).await.unwrap_err();
     assert_eq!(error.reason, "ErrImagePull");
     assert!(error.message.contains("denies"), "{error}");
@@ -90,7 +100,7 @@ async fn with_policy_always_the_registry_can_deny_a_local_image() {
 #[tokio::test]
 async fn the_local_image_is_used_if_the_registry_is_unreachable() {
     let Some((images, _dir)) = node(unreachable).await else { return };
-    let ensured = images.ensure(NAME, PullPolicy::Always, &Keychain::default()).await.unwrap();
+    let ensured = images.ensure(NAME, PullPolicy::Always, &ImageUser::default()).await.unwrap();
     assert!(ensured.stale.is_some_and(|why| why.contains("no route")));
 }
 
@@ -101,14 +111,15 @@ async fn images_are_pulled_with_the_pods_credentials() {
     images.source = source.clone();
     let mut keychain = Keychain::default();
     keychain.add("r.example", RegistryCredentials { username: "u".into(), password: "p".into() });
-    images.ensure("r.example/other:1", PullPolicy::IfNotPresent, &keychain).await.unwrap_err();
+    let user = ImageUser { keychain: keychain.clone(), namespace: None };
+    images.ensure("r.example/other:1", PullPolicy::IfNotPresent, &user).await.unwrap_err();
     assert_eq!(*source.keychains.lock(), [keychain]);
 }
 
 #[tokio::test]
 async fn policy_always_pulls_all_images_but_loaded_ones() {
     let Some((images, _dir)) = node(denied).await else { return };
-    let no_credentials = Keychain::default();
+    let no_credentials = ImageUser::default();
     // Images in archives often have names without a registry and a tag.
     for name in ["app", "team/app"] {
         // The image gets this second name. Its origin is set for each case below.
@@ -129,7 +140,7 @@ async fn policy_always_pulls_all_images_but_loaded_ones() {
 #[tokio::test]
 async fn an_image_that_was_loaded_for_the_cluster_replaces_another_local_one() {
     let Some((mut images, _dir)) = node(denied).await else { return };
-    let no_credentials = Keychain::default();
+    let no_credentials = ImageUser::default();
     let local = images.store.get(&NAME.parse().unwrap()).unwrap().digest;
     let policies = [PullPolicy::Always, PullPolicy::IfNotPresent, PullPolicy::Never];
     let source_with =
@@ -152,13 +163,13 @@ async fn an_image_that_was_loaded_for_the_cluster_replaces_another_local_one() {
 async fn an_image_for_other_platforms_is_listed_until_its_name_means_another() {
     let foreign = |reference| ImageError::NoPlatform { reference, available: "linux/s390x".into() };
     let Some((mut images, _dir)) = node(denied).await else { return };
-    let keychain = Keychain::default();
-    images.ensure("a", PullPolicy::Always, &keychain).await.unwrap_err();
+    let user = ImageUser::default();
+    images.ensure("a", PullPolicy::Always, &user).await.unwrap_err();
     assert_eq!(images.foreign(), [""; 0], "other errors do not count");
 
     images.source = Arc::new(FailingImageSource::new(foreign));
     for name in ["b", "a", "b"] {
-        let error = images.ensure(name, PullPolicy::Always, &keychain).await.unwrap_err();
+        let error = images.ensure(name, PullPolicy::Always, &user).await.unwrap_err();
         assert_eq!(error.reason, "ErrImagePull");
     }
     assert_eq!(images.foreign(), ["a", "b"]);
@@ -179,4 +190,28 @@ async fn volumes_are_read_from_the_images_config() {
         "config": {"Volumes": {"/data": {}}}, "rootfs": {"type": "layers", "diff_ids": []}});
     image.config = serde_json::from_value(config).unwrap();
     assert_eq!(local_image(&image).defaults.volumes, ["/data"]);
+}
+
+#[tokio::test]
+async fn the_clusters_copy_serves_its_namespace_as_far_as_the_policy_allows() {
+    use PullPolicy::{Always, AlwaysTry, IfNotPresent, Never};
+    let Some((mut images, _dir)) = node(denied).await else { return };
+    let deployed = images.store.get(&NAME.parse().unwrap());
+    let denied: fn(ImageReference) -> ImageError = denied;
+
+    for (error, policy, namespace, is_served) in [
+        (denied, IfNotPresent, "ours", true),
+        (denied, AlwaysTry, "ours", true),
+        (denied, Always, "ours", false),
+        (unreachable, Always, "ours", true),
+        (unreachable, Never, "ours", false),
+        (unreachable, IfNotPresent, "theirs", false),
+    ] {
+        let deployed = deployed.clone();
+        images.source = Arc::new(FailingImageSource { deployed, ..FailingImageSource::new(error) });
+        let user = ImageUser { namespace: Some(namespace.to_owned()), ..ImageUser::default() };
+        let ensured = images.ensure("r.example/absent:1", policy, &user).await;
+        assert_eq!(ensured.is_ok(), is_served, "{policy:?} in {namespace}");
+        assert!(ensured.ok().is_none_or(|ensured| ensured.stale.is_some()));
+    }
 }

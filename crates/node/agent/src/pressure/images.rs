@@ -99,7 +99,7 @@ impl ImageGc {
         let reclaimable = reclaimable(agent, &victims).await?;
         if goal.urgency == Urgency::Write && reclaimable < goal.missing_bytes() {
             // Don't give up rollbacks for a write that fails anyway.
-            victims.retain(|(loss, _)| loss.urgency() == Urgency::Routine);
+            victims.retain(|(loss, _)| !loss.is_old_version());
         }
         let mut is_informed = true;
         for (loss, image) in victims {

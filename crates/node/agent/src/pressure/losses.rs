@@ -10,7 +10,8 @@ use pontoon_image::{Digest, ImageNeeds, ImageReference};
 pub(super) enum Loss {
     /// A pulled image that nothing refers to.
     Unused,
-    /// A pulled image that the cluster requires. It can go only if another node keeps a copy.
+    /// A pulled image that the cluster requires. A failover may need it, so it goes only to make
+    /// room for a write, and only if another node keeps a copy.
     SpareCopy,
     /// A rollback to an old version will need the registry. Has the image's rank.
     OldPull(usize),
@@ -29,8 +30,8 @@ impl Loss {
     /// The lowest urgency that justifies the loss.
     pub(super) fn urgency(self) -> Urgency {
         match self {
-            Self::Unused | Self::SpareCopy => Urgency::Routine,
-            Self::OldPull(_) | Self::OldBuild(_) => Urgency::Write,
+            Self::Unused => Urgency::Routine,
+            Self::SpareCopy | Self::OldPull(_) | Self::OldBuild(_) => Urgency::Write,
             Self::Unknown => Urgency::Emergency,
         }
     }

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use super::PodEvent;
 use super::event_recorder::{EventRecorder, PodEventType};
 use super::run_files::kept;
-use crate::images::{EnsuredImage, ImageUnavailable, PullPolicy};
+use crate::images::{EnsuredImage, ImageUnavailable, ImageUser, PullPolicy};
 use crate::pod::pull_secrets::pull_secrets;
 use crate::pod::state::{ImageState, KUBELET_BACKOFF, PodState, SandboxState, after};
 use crate::shared::WorkerContext;
@@ -197,13 +197,15 @@ impl ImagePuller {
         if !self.shared.images.is_present(image, policy) && policy != PullPolicy::Never {
             self.recorder.normal(pod, container, "Pulling", format!("Pulling image \"{image}\""));
         }
-        let (keychain, image) = (self.keychain(pod), image.to_owned());
+        let namespace = pod.metadata.namespace.clone();
+        let user = ImageUser { keychain: self.keychain(pod), namespace };
+        let image = image.to_owned();
         let (images, pod_events) = (self.shared.images.clone(), self.pod_events.clone());
         // Drop the tasks of pulls that have ended.
         while self.tasks.try_join_next().is_some() {}
         let pulling = async move {
             let started_at = tokio::time::Instant::now();
-            let result = images.ensure(&image, policy, &keychain).await.map(Box::new);
+            let result = images.ensure(&image, policy, &user).await.map(Box::new);
             // The pod worker may have ended already.
             drop(pod_events.send(finished(started_at.elapsed(), result)));
         };

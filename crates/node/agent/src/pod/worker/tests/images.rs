@@ -7,7 +7,9 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pontoon_image::Keychain;
 
-use crate::images::{EnsuredImage, ImageManager, ImageUnavailable, LocalImage, PullPolicy};
+use crate::images::{
+    EnsuredImage, ImageManager, ImageUnavailable, ImageUser, LocalImage, PullPolicy,
+};
 
 /// An image manager that pulls every image.
 #[derive(Default)]
@@ -55,11 +57,11 @@ impl ImageManager for FakeImageManager {
         &'a self,
         name: &'a str,
         policy: PullPolicy,
-        keychain: &'a Keychain,
+        user: &'a ImageUser,
     ) -> BoxFuture<'a, Result<EnsuredImage, ImageUnavailable>> {
         Box::pin(async move {
             self.policies.lock().push(policy);
-            self.keychains.lock().push(keychain.clone());
+            self.keychains.lock().push(user.keychain.clone());
             if self.pulls_fail.load(Ordering::Relaxed) {
                 return Err(ImageUnavailable {
                     reason: "ErrImagePull",
