@@ -14,6 +14,7 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Pod, PodSpec, ReplicationController};
 use pontoon_apiserver::{ListOptions, Objects};
 use pontoon_cache::{Cache, Cached, CachedObject};
+use pontoon_distribution::deployed::tags::TagRecords;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_image::ImageNeeds;
 use pontoon_manager::view::View;
@@ -54,6 +55,18 @@ enum Worth {
 /// # Errors
 /// When this manager has no quorum, or is still starting.
 pub async fn read_image_needs(objects: &Objects, view: &View) -> Result<ImageNeeds, Status> {
+    let mut needs = read_named_images(objects, view).await?;
+    // The spare copy of a tagged image has only its digest as a name.
+    let copies = TagRecords(objects.store().clone()).pinned_images().await;
+    needs.required.extend(copies.map_err(|error| Status::service_unavailable(error.message))?);
+    Ok(needs)
+}
+
+/// The needs, with only the names that workloads and stacks use.
+pub(crate) async fn read_named_images(
+    objects: &Objects,
+    view: &View,
+) -> Result<ImageNeeds, Status> {
     if !view.is_synced() {
         return Err(Status::service_unavailable("this manager is starting; try again"));
     }
@@ -84,7 +97,8 @@ pub async fn read_image_needs(objects: &Objects, view: &View) -> Result<ImageNee
 /// The images that the workloads in `cache` and these stacks need. Pure.
 fn image_needs(cache: &Cache, stacks: &[StackHistory], now: Timestamp) -> ImageNeeds {
     let removed = stacks.iter().map(|(stack, _)| stack).filter(|stack| is_being_removed(stack));
-    let mut required = Workloads { cache, removed: removed.map(StackName::of).collect() }.images();
+    let used = Workloads { cache, removed: removed.map(StackName::of).collect() }.images();
+    let mut required = BTreeSet::from_iter(used.into_iter().map(|(_, image)| image));
     let mut ranks = BTreeMap::new();
 
     for (stack, history) in stacks.iter().filter(|(stack, _)| !is_being_removed(stack)) {
@@ -116,6 +130,17 @@ fn image_needs(cache: &Cache, stacks: &[StackHistory], now: Timestamp) -> ImageN
         required: required.iter().filter_map(|image| image.parse().ok()).collect(),
         retained: retained.iter().filter_map(|(image, _)| image.parse().ok()).collect(),
     }
+}
+
+/// The images of the live pods and pod templates, each with its namespace.
+pub(crate) fn workload_images(cache: &Cache) -> BTreeSet<(&str, &str)> {
+    Workloads { cache, removed: Vec::new() }.images()
+}
+
+/// The images of a pod's containers.
+fn pod_images(pod: &PodSpec) -> impl Iterator<Item = &str> {
+    let containers = pod.init_containers.iter().flatten().chain(&pod.containers);
+    containers.filter_map(|container| container.image.as_deref())
 }
 
 fn is_being_removed(stack: &Stack) -> bool {
@@ -163,7 +188,8 @@ struct Workloads<'c> {
 }
 
 impl<'c> Workloads<'c> {
-    fn images(&self) -> BTreeSet<&'c str> {
+    /// Each image with its namespace.
+    fn images(&self) -> BTreeSet<(&'c str, &'c str)> {
         let specs = [
             self.specs::<Pod>(|pod| pod.spec.as_ref().filter(|_| !pod.is_finished())),
             self.specs::<Deployment>(|it| it.spec.template.spec.as_ref()),
@@ -177,15 +203,17 @@ impl<'c> Workloads<'c> {
             }),
         ];
         let pods = specs.into_iter().flatten();
-        let containers =
-            pods.flat_map(|pod| pod.init_containers.iter().flatten().chain(&pod.containers));
-        containers.filter_map(|container| container.image.as_deref()).collect()
+        pods.flat_map(|(namespace, pod)| pod_images(pod).map(move |image| (namespace, image)))
+            .collect()
     }
 
-    fn specs<K: Cached + 'c>(&self, spec: fn(&K) -> Option<&PodSpec>) -> Vec<&'c PodSpec> {
-        let entries = self.cache.entries(K::RESOURCE, None).map(|(_, entry)| entry);
-        let live = entries.filter(|entry| !is_revision(entry) && !self.is_going_away(entry));
-        live.filter_map(|entry| spec(entry.get::<K>()?)).collect()
+    fn specs<K: Cached + 'c>(
+        &self,
+        spec: fn(&K) -> Option<&PodSpec>,
+    ) -> Vec<(&'c str, &'c PodSpec)> {
+        let entries = self.cache.entries(K::RESOURCE, None);
+        let live = entries.filter(|(_, entry)| !is_revision(entry) && !self.is_going_away(entry));
+        live.filter_map(|(key, entry)| Some((key.namespace(), spec(entry.get::<K>()?)?))).collect()
     }
 
     /// Whether the object is being deleted, by itself or with an owner or its stack.

@@ -3,6 +3,7 @@
 //! resolve a tag to a digest.
 
 pub mod changes;
+pub mod deployed;
 pub mod disk_cache;
 mod peers;
 pub mod pushed;
@@ -83,9 +84,14 @@ impl Images {
         if reference.registry() == Some(builtin::REGISTRY) {
             return builtin::find(&self.store, Path::new(OWN_BINARY), reference).await;
         }
+        self.store.pull(reference, &self.registry_config(keychain), progress).await
+    }
+
+    /// The node's registry settings, with these credentials added.
+    fn registry_config(&self, keychain: &Keychain) -> RegistryConfig {
         let mut config = RegistryConfig::clone(&self.registries);
         config.keychain.extend(keychain.clone());
-        self.store.pull(reference, &config, progress).await
+        config
     }
 
     /// Fetches an image from another node; `None` if no node has it.
@@ -95,10 +101,10 @@ impl Images {
             return None;
         }
         let mut peers = self.peers.as_ref()?.reachable();
-        peers.truncate(PEERS_ASKED_MAX);
-        if reference.digest().is_some() {
-            return self.fetch_from(reference, peers).await;
+        if let Some(digest) = reference.digest() {
+            return self.fetch_from(reference, deployed::search_order(digest, peers)).await;
         }
+        peers.truncate(PEERS_ASKED_MAX);
         // A tag cannot be verified, unlike a digest, and a compromised worker could serve any image
         // for it. So only managers resolve tags.
         let mut manifest = None;
@@ -219,6 +225,14 @@ impl Images {
 impl ImageSource for Images {
     fn needs(&self) -> BoxFuture<'_, Option<ImageNeeds>> {
         Box::pin(self.read_needs())
+    }
+
+    fn fetch_deployed<'a>(
+        &'a self,
+        namespace: &'a str,
+        reference: &'a ImageReference,
+    ) -> BoxFuture<'a, Option<Arc<Image>>> {
+        Box::pin(self.fetch_by_record(namespace, reference))
     }
 
     fn release<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, bool> {

@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_image::{BlobSource, Image, ImageNeeds, ImageReference};
+use pontoon_cluster::rpc::client::ManagerClient;
+use pontoon_image::{BlobSource, Digest, Image, ImageNeeds, ImageReference};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use crate::deployed::tags::{DeployedTag, TAG_PATH, TagRecords};
 use crate::records::ImageRecords;
 use crate::{Images, PEERS_ASKED_MAX};
 
@@ -30,14 +32,30 @@ pub struct ImageRetention {
     source: NeedsSource,
     /// `None` on a worker.
     records: Option<ImageRecords>,
+    managers: ManagerClient,
     /// The old builds that this worker has dropped, and must not replicate again.
     dropped: Mutex<BTreeSet<ImageReference>>,
 }
 
 impl ImageRetention {
     #[must_use]
-    pub fn new(source: NeedsSource, records: Option<ImageRecords>) -> Self {
-        Self { source, records, dropped: Mutex::default() }
+    pub fn new(
+        source: NeedsSource,
+        records: Option<ImageRecords>,
+        managers: ManagerClient,
+    ) -> Self {
+        Self { source, records, managers, dropped: Mutex::default() }
+    }
+
+    /// The digest that the cluster keeps for a tag. `None` also if no manager can tell.
+    pub(crate) async fn recorded_digest(&self, tag: &DeployedTag) -> Option<Digest> {
+        let lookup = async {
+            match &self.records {
+                Some(records) => TagRecords(records.0.clone()).digest(tag).await,
+                None => self.managers.call(Method::POST, TAG_PATH, tag).await,
+            }
+        };
+        timeout(TIMEOUT, lookup).await.ok()?.ok()?
     }
 }
 

@@ -483,7 +483,7 @@ impl Images {
 }
 
 /// Fetches the manifest or index with this digest from a peer, which then serves the blobs.
-async fn with_manifest(peer: &BlobPeer, digest: &Digest) -> Option<KnownManifest> {
+pub(crate) async fn with_manifest(peer: &BlobPeer, digest: &Digest) -> Option<KnownManifest> {
     match peer.manifest_by_digest(digest).await {
         Ok(manifest) => Some(KnownManifest { manifest, peer: peer.clone() }),
         Err(error) => {

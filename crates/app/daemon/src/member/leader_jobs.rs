@@ -23,6 +23,10 @@ type Job = fn(&JobParts) -> BoxFuture<'_, ()>;
 /// The names appear in the log, the metrics and the problem after a panic.
 const JOBS: &[(&str, Job)] = &[
     ("stacks", |parts| parts.once_synced(pontoon_stacks::run(Arc::clone(&parts.stacks)).boxed())),
+    ("image-copies", |parts| {
+        let images = &parts.member.inner.images;
+        parts.once_synced(pontoon_stacks::keep_image_copies(&parts.stacks, images).boxed())
+    }),
     ("alerts", |parts| parts.once_synced(pontoon_notify::run(&parts.notify).boxed())),
     ("copy-schedules", |parts| {
         parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed())

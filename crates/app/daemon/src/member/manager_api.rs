@@ -25,6 +25,7 @@ use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::{address, expired_certificate, listen};
 use pontoon_config::Ports;
 use pontoon_dialect::{Dialects, Requester};
+use pontoon_distribution::deployed::tags::{TAG_PATH, TagRecords};
 use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::retention::NEEDS_PATH;
 use pontoon_distribution::shared;
@@ -165,6 +166,7 @@ impl ManagerService {
             (&Method::POST, scrapers::REVIEW_PATH) => self.review_scraper(&node, body).await,
             (&Method::GET, SURVEY_PATH) => Ok(json(&self.paths.survey().await)),
             (&Method::POST, NEEDS_PATH) => self.image_needs().await,
+            (&Method::POST, TAG_PATH) => self.deployed_tag(body).await,
             (&Method::GET, shared::PATH) => {
                 self.leader_contact.check()?;
                 let list = shared::stream_list(ImageRecords(self.store.clone()));
@@ -253,6 +255,11 @@ impl ManagerService {
     async fn image_needs(&self) -> Result<Response<Body>, RpcError> {
         self.leader_contact.check()?;
         Ok(json(&super::stacks::image_needs(&self.reports.objects, &self.reports.view).await?))
+    }
+
+    async fn deployed_tag(&self, body: Incoming) -> Result<Response<Body>, RpcError> {
+        let tag = read_json(body).await?;
+        Ok(json(&TagRecords(self.store.clone()).digest(&tag).await?))
     }
 
     /// A node reports what it uses.

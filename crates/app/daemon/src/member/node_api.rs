@@ -16,6 +16,7 @@ use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, allow_stalled_reader};
 use pontoon_cluster::{clock, readiness};
 use pontoon_distribution::Images;
+use pontoon_distribution::deployed::COPY_PATH;
 use pontoon_http::Body;
 use pontoon_join::trial::member as join_trial;
 use pontoon_local_backups::{LocalBackups, containers};
@@ -60,6 +61,11 @@ pub(super) async fn run(member: ClusterMember, images: Images, listener: TcpList
 async fn serve_join_trial(body: Incoming) -> Response<Body> {
     let observation = async { join_trial::exchange(read_json(body).await?).await };
     observation.await.map_or_else(RpcError::into_response, |observation| json(&observation))
+}
+
+async fn store_image_copy(images: &Images, body: Incoming) -> Response<Body> {
+    let stored = async { images.store_copy(&read_json(body).await?).await };
+    stored.await.map_or_else(RpcError::into_response, |()| json(&()))
 }
 
 async fn handle(
@@ -130,6 +136,7 @@ async fn handle(
             let restored = member.restore_containers(&served.volumes, request.into_body()).await;
             restored.unwrap_or_else(RpcError::into_response)
         }
+        COPY_PATH => store_image_copy(&served.images, request.into_body()).await,
         trial::PATH => super::tunnel::serve_trial(member.agent(), request.into_body()).await,
         path_survey::NODE_PATH => json(&NodePaths::new(member.paths(), member.path_report())),
         join_trial::PATH => serve_join_trial(request.into_body()).await,

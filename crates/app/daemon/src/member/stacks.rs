@@ -45,6 +45,7 @@ pub(super) fn guard(
 /// Connects the node's garbage collector to its own store, or to a manager.
 pub(super) fn image_retention(manager: Option<&Manager>, client: &ManagerClient) -> ImageRetention {
     let own = manager.map(|manager| (manager.objects.clone(), manager.view.clone()));
+    let managers = client.clone();
     let client = client.clone();
     let source: NeedsSource = Box::new(move || {
         let own = own.clone();
@@ -56,7 +57,8 @@ pub(super) fn image_retention(manager: Option<&Manager>, client: &ManagerClient)
             }
         })
     });
-    ImageRetention::new(source, manager.map(|manager| ImageRecords(manager.store.clone())))
+    let records = manager.map(|manager| ImageRecords(manager.store.clone()));
+    ImageRetention::new(source, records, managers)
 }
 
 pub(super) async fn image_needs(objects: &Objects, view: &View) -> Result<ImageNeeds, RpcError> {
