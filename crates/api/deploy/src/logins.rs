@@ -227,6 +227,7 @@ fn checked(login: NewLogin, user: &Identity) -> Result<RegistryLogin, RpcError> 
         username: login.username,
         password: login.password,
         is_automatic: login.is_automatic,
+        is_temporary: login.is_temporary,
         stored_by: user.user.clone(),
         stored_at: Some(Timestamp::now()),
     })

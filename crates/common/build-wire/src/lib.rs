@@ -23,7 +23,7 @@ pub use events::{BuildEvent, StepKind, StepOutcome};
 pub use frames::{decode, encode, framed};
 pub use lines::BuildLines;
 pub use listing::{FileDetails, FileListing, describe_files, list_files, list_names};
-pub use logins::DockerLogins;
+pub use logins::{DockerLogins, UserLogin};
 pub use mentions::{COMPOSE_VARIABLES, Mentions, referred_variables};
 pub use project::PROJECT_PROTOCOL;
 pub use project::client::{ProjectEvent, order_project};

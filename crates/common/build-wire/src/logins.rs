@@ -16,6 +16,14 @@ const DOCKER_HUB_URL: &str = "https://index.docker.io/v1/";
 const HELPER_TIMEOUT: Duration = Duration::from_mins(1);
 const HELPER_BYTES_MAX: u64 = 1 << 20;
 
+/// A user's credentials for one registry.
+#[derive(Debug, PartialEq, Eq)]
+pub struct UserLogin {
+    pub credentials: RegistryCredentials,
+    /// Whether they come from the helper of a single registry, whose tokens expire within hours.
+    pub is_temporary: bool,
+}
+
 /// Docker's `config.json`. The default has no logins.
 #[derive(Clone, Default)]
 pub struct DockerLogins(pub(crate) Value);
@@ -32,21 +40,20 @@ impl DockerLogins {
 
     /// Whether the file has an entry for a registry. Runs no helper.
     pub(crate) fn lists(&self, registry: &str) -> bool {
-        self.entry(registry).is_some() || self.0["credHelpers"][registry].is_string()
+        self.entry(registry).is_some() || self.0["credHelpers"][server_name(registry)].is_string()
     }
 
-    /// The login for a whole registry, if it lasts. The helper of a single registry makes tokens
-    /// that expire within hours.
-    pub(crate) fn credentials(&self, registry: &str) -> Option<RegistryCredentials> {
-        if self.0["credHelpers"][registry].is_string() {
-            return None;
+    /// The login for a whole registry.
+    pub(crate) fn login(&self, registry: &str) -> Option<UserLogin> {
+        if let Some(credentials) = self.of_helper(registry) {
+            let is_temporary = self.0["credHelpers"][server_name(registry)].is_string();
+            return Some(UserLogin { credentials, is_temporary });
         }
 
-        self.of_helper(registry).or_else(|| {
-            let file = json!({"auths": self.0["auths"]}).to_string();
-            let keychain = Keychain::of_config_json(file.as_bytes()).ok()?;
-            keychain.matching(registry, "").first().map(|login| (*login).clone())
-        })
+        let file = json!({"auths": self.0["auths"]}).to_string();
+        let keychain = Keychain::of_config_json(file.as_bytes()).ok()?;
+        let credentials = (*keychain.matching(registry, "").first()?).clone();
+        Some(UserLogin { credentials, is_temporary: false })
     }
 
     /// A `config.json` with only the login of this registry, if there is one.
@@ -68,15 +75,19 @@ impl DockerLogins {
     }
 
     fn of_helper(&self, registry: &str) -> Option<RegistryCredentials> {
-        let server = if registry == DOCKER_HUB { DOCKER_HUB_URL } else { registry };
+        let server = server_name(registry);
         let helper = self.0["credHelpers"][server].as_str().or(self.0["credsStore"].as_str())?;
         let answer: Value = serde_json::from_str(&ask_helper(helper, server)?).ok()?;
 
-        // That name marks a token of OAuth, which is not a password.
-        let username = answer["Username"].as_str().filter(|name| *name != "<token>")?.to_owned();
+        let username = answer["Username"].as_str()?.to_owned();
         let password = answer["Secret"].as_str().filter(|secret| !secret.is_empty())?.to_owned();
         Some(RegistryCredentials { username, password })
     }
+}
+
+/// The name under which Docker keeps the login to a registry.
+fn server_name(registry: &str) -> &str {
+    if registry == DOCKER_HUB { DOCKER_HUB_URL } else { registry }
 }
 
 /// What a credential helper prints. Without a login, that is not JSON.

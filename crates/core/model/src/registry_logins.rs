@@ -30,6 +30,9 @@ pub struct RegistryLogin {
     pub password: String,
     /// Whether `pontoon deploy` has copied it from a client. Such a login replaces no other kind.
     pub is_automatic: bool,
+    /// Whether it was only meant to last for its deploy, so that its expiry is not a problem.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_temporary: bool,
     pub stored_by: String,
     pub stored_at: Option<Timestamp>,
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use http::Method;
 use jiff::Timestamp;
 use pontoon_admin_types::services::registries::{LoginList, NewLogin, RemovedLogin, StoredLogin};
-use pontoon_build_wire::LocalProject;
+use pontoon_build_wire::{LocalProject, UserLogin};
 use pontoon_http::percent::encode;
 use pontoon_image_name::{DefaultRegistry, ImageReference, RegistryCredentials};
 use pontoon_model::registry_logins::LOGINS_PATH;
@@ -42,7 +42,7 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
             let login = NewLogin {
                 username: username.clone(),
                 password: password.to_owned(),
-                is_automatic: false,
+                ..NewLogin::default()
             };
             let stored = store(&cluster, namespace, &registry, &login).await?;
             if let Some(warning) = &stored.known.warning {
@@ -88,6 +88,11 @@ fn table(list: &LoginList) -> TextTable {
     table
 }
 
+/// A CI job's registry token usually ends with the job.
+fn is_ci_job() -> bool {
+    std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false")
+}
+
 /// Stores this computer's `docker login` for the registries of these images, if the project names
 /// them. A failure is only a warning: the images may be public.
 pub(super) async fn store_own_logins(
@@ -102,10 +107,12 @@ pub(super) async fn store_own_logins(
         BTreeSet::from_iter(images.filter_map(|image| image.registry().map(str::to_owned)));
 
     for registry in registries {
-        let Some(RegistryCredentials { username, password }) = project.login(&registry) else {
+        let Some(UserLogin { credentials, is_temporary }) = project.login(&registry) else {
             continue;
         };
-        let login = NewLogin { username, password, is_automatic: true };
+        let RegistryCredentials { username, password } = credentials;
+        let is_temporary = is_temporary || is_ci_job();
+        let login = NewLogin { username, password, is_automatic: true, is_temporary };
         match store(cluster, namespace, &registry, &login).await {
             Ok(answer) if answer.known.is_stored => output::note(&format!(
                 "saved your registry credentials for {registry} in the namespace {namespace}; \

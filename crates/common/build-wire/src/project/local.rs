@@ -7,14 +7,13 @@ use std::io::{self, ErrorKind, Read};
 use std::path::PathBuf;
 
 use pontoon_dockerfile::MAIN_CONTEXT;
-use pontoon_image_name::RegistryCredentials;
 
 use super::BuildFiles;
 use crate::build::BuildOrder;
 use crate::build::client::LocalBuild;
 use crate::checkout::{crlf_warning, symlink_warning};
 use crate::listing::{FileDetails, describe_files, list_files, list_names};
-use crate::logins::DockerLogins;
+use crate::logins::{DockerLogins, UserLogin};
 use crate::mentions::{COMPOSE_VARIABLES, HOME, Mentions, referred_variables};
 use crate::scope::{ProjectScope, wire_path};
 
@@ -138,9 +137,9 @@ impl LocalProject {
 
     /// The user's login to a registry, if the project names that registry.
     #[must_use]
-    pub fn login(&self, registry: &str) -> Option<RegistryCredentials> {
+    pub fn login(&self, registry: &str) -> Option<UserLogin> {
         let is_allowed = self.scope.is_unconfined || self.mentions.has_registry(registry);
-        is_allowed.then(|| self.logins.credentials(registry))?
+        is_allowed.then(|| self.logins.login(registry))?
     }
 
     fn warn(&mut self, text: &str) {

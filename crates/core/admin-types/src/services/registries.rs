@@ -12,6 +12,9 @@ pub struct NewLogin {
     /// Whether `pontoon deploy` copied the credentials from the client.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_automatic: bool,
+    /// Whether they are expected to expire soon, like the token of a CI job or a credential helper.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_temporary: bool,
 }
 
 /// The response to a `PUT`.
