@@ -32,6 +32,7 @@ mod pod_tokens;
 mod poll_managers;
 mod raft_streams;
 mod ready;
+mod registry_credentials;
 mod renew;
 mod rewind;
 pub(crate) mod run_agent;
@@ -142,6 +143,8 @@ struct MemberProblems {
     surveyed: watch::Sender<Conditions>,
     clocks: watch::Sender<clocks::Rota>,
     closed_ports: Mutex<Option<String>>,
+    /// A message for each stored login that its registry rejects.
+    rejected_credentials: Mutex<Vec<String>>,
 }
 
 /// What a member needs from the daemon that starts it.
@@ -298,6 +301,7 @@ impl ClusterMember {
             inner.context.supervise("closed-ports", inputs, |(member, manager)| {
                 closed_ports::run(member, manager)
             });
+            self.supervise("registry-credentials", registry_credentials::run);
             self.supervise("alarm", alarm::run);
             let leader_contact = manager.assignment_source.leader_contact.clone();
             self.supervise("partition", move |member| {

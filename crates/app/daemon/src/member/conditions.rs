@@ -108,6 +108,8 @@ impl ClusterMember {
         if let Some(manager) = &inner.manager {
             conditions.merge(store_conditions::of(&manager.store, &manager.quorum));
             conditions.add(Ailment::PortsClosed, inner.problems.closed_ports.lock().clone());
+            let rejected = inner.problems.rejected_credentials.lock().clone();
+            conditions.add(Ailment::RegistryCredentialsRejected, rejected);
             conditions.add(Ailment::SnapshotsFailing, manager.snapshots.warning());
             manager.conditions.send_replace(conditions.clone());
         }

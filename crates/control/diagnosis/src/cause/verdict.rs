@@ -53,6 +53,8 @@ pub enum Topic {
     Relays,
     /// The files in the data directory.
     Files,
+    /// The stored credentials for image registries.
+    Registry,
 }
 
 impl Topic {
