@@ -1,5 +1,6 @@
 //! A registry that requires a password: only pods with the pull secret can pull images from it.
 
+mod outage;
 mod stacks;
 
 use std::fs;
@@ -82,6 +83,8 @@ scenario!(registry: set_up => [
     stacks::a_wrong_image_changes_no_service (after stacks::a_login_serves_only_its_namespace),
     stacks::a_commit_is_built_with_the_login (after stacks::a_login_serves_only_its_namespace),
     stacks::deploy_stores_the_clients_login,
+    stacks::deploy_runs_a_credential_helper,
+    stacks::a_revoked_login_is_a_problem_until_it_is_removed,
 ]);
 
 /// A single-node cluster that may use its registry over plain HTTP.
@@ -122,21 +125,30 @@ fn set_up() -> Option<Cluster> {
     world.pontoon("a", &["init"]).expect_ok();
     world.wait_for_nodes("a", 1);
     let kubectl = Kubectl::new(world);
-    // Import an image of busybox to the machine's image store, copy it to the registry, and remove
-    // it from the machine again.
-    let archive = super::box_archive(&kubectl.world);
-    let image = kubectl.world.json("a", &["image", "import", &archive, "box:1"]);
-    let dir = kubectl.world.machine_dir("a");
-    let image_store = kubectl.world.data_dir("a").join("images");
-    fill_registry(&dir.join("registry"), &image_store, &text(&image["digest"]));
-    kubectl.world.pontoon("a", &["image", "rm", "box:1"]).expect_ok();
+    publish(&kubectl.world, "first");
+    configure_registry(&kubectl.world, REGISTRY_ADDRESS);
+    Some(Cluster { registry: Registry::start(&kubectl.world), kubectl })
+}
+
+/// Makes `team/box:1` a new image of busybox, with this version in its environment. The image is
+/// imported on a, copied to the registry, and removed from the cluster again.
+fn publish(world: &World, version: &str) {
+    let archive = super::box_archive(world);
+    let variable = format!("VERSION={version}");
+    let image = world.json("a", &["image", "import", &archive, "box:1", "--env", &variable]);
+    let image_store = world.data_dir("a").join("images");
+    fill_registry(&world.machine_dir("a").join("registry"), &image_store, &text(&image["digest"]));
+    world.pontoon("a", &["image", "rm", "box:1"]).expect_ok();
+}
+
+fn configure_registry(world: &World, listen_address: &str) {
+    let dir = world.machine_dir("a");
     fs::write(dir.join("htpasswd"), HTPASSWD).unwrap();
     let config = format!(
-        "version: 0.1\nstorage: {{filesystem: {{rootdirectory: '{0}/registry'}}}}\nhttp: {{addr: '{REGISTRY_ADDRESS}'}}\nauth: {{htpasswd: {{realm: r, path: '{0}/htpasswd'}}}}\n",
+        "version: 0.1\nstorage: {{filesystem: {{rootdirectory: '{0}/registry'}}}}\nhttp: {{addr: '{listen_address}'}}\nauth: {{htpasswd: {{realm: r, path: '{0}/htpasswd'}}}}\n",
         dir.display()
     );
     fs::write(dir.join("registry.yml"), config).unwrap();
-    Some(Cluster { registry: Registry::start(&kubectl.world), kubectl })
 }
 
 /// The option `--insecure-registry` still applies after a restart of the machine.

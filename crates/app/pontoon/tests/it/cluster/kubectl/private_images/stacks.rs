@@ -1,15 +1,17 @@
 //! Stacks with images of the registry, and the logins of their namespaces.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use super::{Cluster, IMAGE, REGISTRY_ADDRESS};
+use super::{Cluster, HTPASSWD, IMAGE, REGISTRY_ADDRESS};
 use crate::cluster::deploy::repository::Repository;
 use crate::cluster::kubectl::{Kubectl, assert_contains, split_words};
-use crate::world::{CommandOutput, text};
+use crate::world::{CommandOutput, binary, run, text, wait_until};
 
 const PASSWORD: &str = "open sesame";
 const COMMAND: &str = "command: [sh, -c, 'trap exit TERM; sleep 1000 & wait']";
@@ -114,4 +116,48 @@ pub(super) fn deploy_stores_the_clients_login(Cluster { kubectl, .. }: &Cluster)
     deploy(kubectl, "-n mine", &web).expect_ok();
     pontoon(kubectl, &format!("registry logout {REGISTRY_ADDRESS} -n mine")).expect_ok();
     assert_needs_login(deploy(kubectl, "-n mine --name other", &web));
+}
+
+/// A helper for one registry is how people log in to Amazon ECR and Google Artifact Registry.
+pub(super) fn deploy_runs_a_credential_helper(Cluster { kubectl, .. }: &Cluster) {
+    let directory = kubectl.world.machine_dir("a").join("helped");
+    fs::create_dir_all(&directory).unwrap();
+    let helper = directory.join("docker-credential-cloud");
+    let answer = json!({"Username": "me", "Secret": PASSWORD});
+    fs::write(&helper, format!("#!/bin/sh\necho '{answer}'\n")).unwrap();
+    fs::set_permissions(&helper, fs::Permissions::from_mode(0o755)).unwrap();
+    let config = json!({"credHelpers": {REGISTRY_ADDRESS: "cloud"}});
+    fs::write(directory.join("config.json"), config.to_string()).unwrap();
+    let file = format!("services: {{{}}}", service("web", IMAGE, 0));
+    fs::write(directory.join("compose.yaml"), file).unwrap();
+
+    let mut deploy = Command::new(binary());
+    deploy.arg("--run-dir").arg(kubectl.world.run_dir("a"));
+    deploy.args(["deploy", "-n", "helped"]).arg(&directory);
+    deploy.env("DOCKER_CONFIG", &directory).env("PATH", &directory);
+    run(deploy).expect_ok();
+    assert_contains(&logins(kubectl, "helped"), REGISTRY_ADDRESS);
+}
+
+pub(super) fn a_revoked_login_is_a_problem_until_it_is_removed(Cluster { kubectl, .. }: &Cluster) {
+    let world = &kubectl.world;
+    let is_reported = || {
+        world.run_job("a", "conditions");
+        pontoon(kubectl, "problems -o json").out.contains("in namespace revoked")
+    };
+    kubectl.run("create namespace revoked");
+    log_in(kubectl, "revoked");
+    world.run_job("a", "registry-credentials");
+    assert!(!is_reported());
+
+    // The registry reads this file again when it changes.
+    let passwords = world.machine_dir("a").join("htpasswd");
+    fs::write(&passwords, HTPASSWD.replace("me:", "you:")).unwrap();
+    world.run_job("a", "registry-credentials");
+    fs::write(&passwords, HTPASSWD).unwrap();
+    wait_until("the rejected login is a problem", || is_reported().then_some(()));
+
+    pontoon(kubectl, &format!("registry logout {REGISTRY_ADDRESS} -n revoked")).expect_ok();
+    world.run_job("a", "registry-credentials");
+    wait_until("the problem has ended", || (!is_reported()).then_some(()));
 }
