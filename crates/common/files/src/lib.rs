@@ -1,7 +1,8 @@
 //! File operations that several crates need: removing directory trees that containers or images
-//! have filled, durable atomic writes, spare copies, locks, and the check of names.
+//! have filled, durable atomic writes, spare copies, locks, and checks of names and owners.
 
 pub mod damage;
+pub mod id_map;
 mod lock;
 mod name;
 mod remove;

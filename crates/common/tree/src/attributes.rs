@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
+use pontoon_files::id_map::check_ids;
 use rustix::fs::{
     AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags, chmod, chownat, fchmod, getxattr,
     listxattr, listxattr_query, removexattr, setxattr, utimensat,
@@ -103,6 +104,7 @@ impl Attributes {
             return Err(invalid("extended attributes are too large"));
         }
 
+        check_ids(uid, gid)?;
         // The owner comes first, because changing it clears set-id bits and file capabilities.
         chownat(file, "", uid.map(Uid::from_raw), gid.map(Gid::from_raw), AtFlags::EMPTY_PATH)?;
         self.write_xattrs(&path_of(&file), wanted)?;

@@ -26,5 +26,5 @@ pub use counters::{BlockIo, CounterReader, Counters, MemoryUse, Throttling};
 pub(crate) use detect::Hierarchies;
 pub(crate) use device::{DeviceAccess, DeviceRule};
 pub(crate) use freezer::Freezer;
-pub(crate) use group::{Cgroup, CgroupHandle, GroupDir, in_user_namespace};
+pub(crate) use group::{Cgroup, CgroupHandle, GroupDir};
 pub use parent::{CgroupCapacity, join_parent_cgroup, limit_parent_cgroup};

@@ -22,6 +22,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown, fchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
+use pontoon_files::id_map::check_ids;
 use pontoon_files::remove_tree;
 use pontoon_tree::{Confinement, open_in, path_of};
 use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, openat};
@@ -129,6 +130,7 @@ fn write_all(directory: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io
         let mut new =
             fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&target)?;
         new.write_all(&file.data)?;
+        check_ids(file.owner, file.group.or(fs_group))?;
         fchown(&new, file.owner, file.group.or(fs_group))?;
         new.set_permissions(fs::Permissions::from_mode(file_mode(file.mode, fs_group)))?;
     }
@@ -140,6 +142,7 @@ fn give_to_group(directory: &Path, fs_group: Option<u32>) -> io::Result<()> {
     if fs_group.is_none() {
         return Ok(());
     }
+    check_ids(None, fs_group)?;
     chown(directory, None, fs_group)?;
     let mode = fs::metadata(directory)?.permissions().mode();
     fs::set_permissions(directory, fs::Permissions::from_mode(mode | 0o2000))

@@ -5,6 +5,8 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use pontoon_files::id_map::check_ids;
+
 use crate::atomic_writer;
 use crate::dirs::{PodDirs, temporary_path};
 use crate::error::Cause;
@@ -70,6 +72,7 @@ fn create_root(path: &Path, mode: u32, fs_group: Option<u32>) -> Result<(), Caus
     let new = temporary_path(path);
     let mode = fs::Permissions::from_mode(root_mode(mode, fs_group));
     let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&new).and_then(|()| {
+        check_ids(None, fs_group)?;
         chown(&new, None, fs_group)?;
         fs::set_permissions(&new, mode)?;
         fs::rename(&new, path)

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use pontoon_files::id_map::check_ids;
 use rustix::fs::{
     AtFlags, Dir, FileType, Gid, Mode, OFlags, Stat, chownat, fchmod, fchown, statat,
 };
@@ -35,6 +36,7 @@ impl UnchangedFiles {
 /// Makes everything in the directory readable and writable for the group, as far as the disk allows
 /// that. With `only_if_needed`, nothing is done if the directory itself is that already. Blocking.
 pub(crate) fn set_group(path: &Path, group: u32, only_if_needed: bool) -> io::Result<()> {
+    check_ids(None, Some(group))?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = rustix::fs::open(path, flags, Mode::empty())?;
     let stat = rustix::fs::fstat(&directory)?;

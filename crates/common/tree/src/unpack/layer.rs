@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use pontoon_files::id_map::in_user_namespace;
 use rustix::fs::{Gid, Mode, OFlags, Uid, fchmod, fchown, fstat, mkdirat};
 use rustix::io::Errno;
 
@@ -52,6 +53,11 @@ pub fn unpack_layer(
     devices: DeviceNodes,
 ) -> Result<u64, UnpackError> {
     let without_entry = |source| UnpackError { entry: String::new(), source };
+    let devices = match devices {
+        // The kernel doesn't permit device nodes there.
+        DeviceNodes::Created if in_user_namespace() => DeviceNodes::LeftOut,
+        other => other,
+    };
     let rules = LayerRules { lower, devices };
     let mut unpacker = rules.begin(root).map_err(without_entry)?;
 

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::pod_spec::{spec, uses_host_network};
+use pontoon_files::id_map;
 
 /// Any user may bind ports below 1024 and ping: images rely on it, and it affects only the pod's
 /// network namespace.
-const FOR_ALL_USERS: [(&str, &str); 2] =
-    [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
+const LOW_PORTS: (&str, &str) = ("net.ipv4.ip_unprivileged_port_start", "0");
+const PING_GROUPS: &str = "net.ipv4.ping_group_range";
+/// The highest group that every kernel accepts in that range.
+const PING_GROUP_MAX: u32 = 2_147_483_647;
 /// Programs that forward packets check that this is on, and the host may have it off.
 const FORWARDING: (&str, &str) = ("net.ipv4.ip_forward", "1");
 /// Pods have no IPv6 addresses. On a hairpin port, duplicate address detection would see the pod's
@@ -52,13 +55,19 @@ fn requested(pod: &Pod) -> impl Iterator<Item = (String, String)> {
 /// The pod's sysctls, which override the defaults of all pods. `has_ipv6` is whether the kernel
 /// supports IPv6.
 pub(crate) fn sysctls(pod: &Pod, has_ipv6: bool) -> BTreeMap<String, String> {
-    let defaults = FOR_ALL_USERS.into_iter().chain([FORWARDING]);
+    let ping_groups = ping_groups(id_map::last_group());
+    let defaults = [LOW_PORTS, (PING_GROUPS, ping_groups.as_str()), FORWARDING].into_iter();
     let defaults = defaults.chain(has_ipv6.then_some(WITHOUT_IPV6));
     let defaults = defaults.filter(|_| !uses_host_network(pod));
     let mut all: BTreeMap<_, _> =
         defaults.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     all.extend(requested(pod));
     all
+}
+
+/// The kernel rejects a range with groups that don't exist in the node's user namespace.
+fn ping_groups(last_group: u32) -> String {
+    format!("0 {}", last_group.min(PING_GROUP_MAX))
 }
 
 #[cfg(test)]
@@ -95,6 +104,12 @@ mod tests {
         let spec = json!({"containers": [], "securityContext": {"sysctls": sysctls}});
         let chosen = "net.ipv4.ip_unprivileged_port_start=1024";
         check(spec, without_ipv6, &[forwarding, chosen, ping]);
+    }
+
+    #[test]
+    fn the_ping_range_ends_with_the_last_mapped_group() {
+        assert_eq!(ping_groups(65_535), "0 65535");
+        assert_eq!(ping_groups(u32::MAX - 1), "0 2147483647");
     }
 
     #[test]

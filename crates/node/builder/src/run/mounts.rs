@@ -14,6 +14,7 @@ use pontoon_dockerfile::{
     CacheMount, CacheSharing, CopyFiles, FileAccess, Mount, MountKind, Run, SCRIPT_PATH,
     SecretMount, Source,
 };
+use pontoon_files::id_map::check_ids;
 use pontoon_image::{CacheKind, Digest};
 use pontoon_tree::path_of;
 use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
@@ -220,6 +221,7 @@ impl Build<'_> {
 }
 
 fn set_access(path: &Path, access: FileAccess) -> io::Result<()> {
+    check_ids(Some(access.uid), Some(access.gid))?;
     chown(path, Some(access.uid), Some(access.gid))?;
     fs::set_permissions(path, Permissions::from_mode(access.mode))
 }

@@ -12,6 +12,8 @@ use crate::error::Refusal;
 
 /// The controllers that every pod needs.
 const REQUIRED_CONTROLLERS: [&str; 2] = ["cpu", "memory"];
+/// The cgroup for the processes that were in the root of a cgroup namespace.
+const INIT_GROUP: &str = "init";
 
 impl Hierarchies {
     /// Creates the parent cgroup of all sandboxes, and checks whether limits can be set below it.
@@ -22,6 +24,7 @@ impl Hierarchies {
             let dir = hierarchy.mount.join(parent);
             check_writable(&dir, &hierarchy.mount)?;
             if hierarchy.v2 && check_delegated(hierarchy, parent, controller).is_err() {
+                vacate_namespace_root(&hierarchy.mount);
                 // This enables the controllers in the parents of the given cgroup, so pass a child.
                 group::delegate(hierarchy, &format!("{parent}/any"));
                 check_delegated(hierarchy, parent, controller)?;
@@ -40,6 +43,23 @@ impl Hierarchies {
             version = if hierarchy.v2 { version } else { 1 };
         }
         Ok(version)
+    }
+}
+
+/// In a system container such as LXC, the root of the hierarchy is an ordinary cgroup of the host,
+/// which can't enable controllers while it has processes. systemd moves itself to a child cgroup,
+/// but other init systems don't, so this does it for them. Their limits stay the same.
+fn vacate_namespace_root(mount: &Path) {
+    // Only the host's real root lacks this file, and it may have processes.
+    if !mount.join("cgroup.type").exists() {
+        return;
+    }
+    let child = mount.join(INIT_GROUP);
+    // Processes outside of our PID namespace are listed as 0, and can't be moved from here.
+    for pid in group::read(&mount.join("cgroup.procs")).lines().filter(|pid| *pid != "0") {
+        // The process may have exited. If one remains, the check reports it and runs again later.
+        let _moved = fs::create_dir_all(&child)
+            .and_then(|()| group::write(&child.join("cgroup.procs"), pid));
     }
 }
 
@@ -124,6 +144,21 @@ mod tests {
         let hierarchies = vec![v1(&cpu, &["cpu"]), v1(&memory, &["memory"])];
         assert_eq!(check_error(hierarchies), None);
         assert!(memory.join("pontoon/n1").is_dir());
+    }
+
+    #[test]
+    fn only_the_root_of_a_cgroup_namespace_is_vacated() {
+        let temp = tempfile::tempdir().unwrap();
+        let moved = temp.path().join("init/cgroup.procs");
+        fs::create_dir(temp.path().join("init")).unwrap();
+        fs::write(&moved, "").unwrap();
+        fs::write(temp.path().join("cgroup.procs"), "1\n0\n").unwrap();
+        vacate_namespace_root(temp.path());
+        assert_eq!(group::read(&moved), "");
+
+        fs::write(temp.path().join("cgroup.type"), "domain\n").unwrap();
+        vacate_namespace_root(temp.path());
+        assert_eq!(group::read(&moved), "1");
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
+use pontoon_files::id_map::in_user_namespace;
 use rustix::process::Pid;
 
 use super::detect::{Hierarchies, Hierarchy};
@@ -399,20 +399,6 @@ fn weight(shares: u64) -> u64 {
     (10_f64.powf(exponent) - 1e-6).ceil().clamp(1.0, 10_000.0) as u64
 }
 
-/// Whether this process is in a user namespace, as in an unprivileged LXC container. It never
-/// changes that.
-pub(crate) fn in_user_namespace() -> bool {
-    static IS_CHILD: OnceLock<bool> = OnceLock::new();
-    *IS_CHILD.get_or_init(|| is_child_user_namespace(&read(Path::new("/proc/self/uid_map"))))
-}
-
-/// The initial user namespace maps every user to itself: `0 0 4294967295` is the first user inside,
-/// the first outside, and their number. An unreadable map counts as the initial one.
-fn is_child_user_namespace(uid_map: &str) -> bool {
-    let fields: Vec<&str> = uid_map.split_whitespace().collect();
-    !matches!(fields[..], [] | ["0", "0", "4294967295"])
-}
-
 /// Writes a file of a cgroup, which must exist.
 pub(super) fn write(path: &Path, value: &str) -> io::Result<()> {
     OpenOptions::new().write(true).open(path)?.write_all(value.as_bytes())
@@ -445,14 +431,6 @@ mod tests {
     fn cpu_shares_are_converted_to_weights() {
         // runc's documentation gives 170 for 2000 shares.
         assert_eq!([2, 102, 512, 1024, 2000, 262_144].map(weight), [1, 17, 59, 100, 170, 10_000]);
-    }
-
-    #[test]
-    fn user_namespaces_are_detected_by_their_uid_map() {
-        assert!(!is_child_user_namespace("         0          0 4294967295\n"));
-        assert!(!is_child_user_namespace(""));
-        assert!(is_child_user_namespace("0 100000 65536\n"));
-        assert!(is_child_user_namespace("0 0 1000\n1000 100000 65536\n"));
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use pontoon_files::id_map::in_user_namespace;
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::error::Refusal;
@@ -34,7 +36,10 @@ const LIMITS: [(&str, Resource); 15] = [
 
 /// Protects this shim from the OOM killer, as far as the machine permits.
 pub(super) fn protect_shim() {
-    if let Err(error) = std::fs::write(OOM_SCORE_ADJ, SHIM_SCORE.to_string()) {
+    // Only the host's root can lower the score, so a failure is normal in a user namespace.
+    if let Err(error) = std::fs::write(OOM_SCORE_ADJ, SHIM_SCORE.to_string())
+        && !in_user_namespace()
+    {
         super::log_error(&format!("cannot set the shim's OOM score adjustment: {error}"));
     }
 }
@@ -76,8 +81,17 @@ pub(super) fn parse(limits: &[ProcessLimit]) -> Result<Vec<(Resource, Rlimit)>, 
 pub(super) fn set(limits: &[(Resource, Rlimit)]) -> io::Result<()> {
     for (resource, limit) in limits {
         let name = LIMITS.iter().find(|(_, known)| known == resource).map_or("", |(name, _)| *name);
-        setrlimit(*resource, *limit)
-            .map_err(|error| io::Error::other(format!("cannot set the ulimit {name}: {error}")))?;
+        setrlimit(*resource, *limit).map_err(|error| {
+            let reason = match getrlimit(*resource).maximum {
+                Some(maximum) if error == Errno::PERM && in_user_namespace() => format!(
+                    "this node runs in a user namespace (such as an unprivileged LXC container), \
+                     which can't raise it above {maximum}. Lower the ulimit, or raise \
+                     lxc.prlimit.{name} for the container"
+                ),
+                _ => error.to_string(),
+            };
+            io::Error::other(format!("cannot set the ulimit {name}: {reason}"))
+        })?;
     }
     Ok(())
 }

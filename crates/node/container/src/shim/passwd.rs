@@ -1,5 +1,7 @@
 //! Resolves an image's `USER` with the image's own `/etc/passwd` and `/etc/group`.
 
+use pontoon_files::id_map::check_ids;
+
 use crate::error::Refusal;
 use crate::spec::User;
 
@@ -22,6 +24,13 @@ impl Account {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the user and all its groups exist in the node's user namespace.
+    pub(super) fn check_ids(&self) -> Result<(), Refusal> {
+        check_ids(Some(self.uid), Some(self.gid))
+            .and_then(|()| self.groups.iter().try_for_each(|gid| check_ids(None, Some(*gid))))
+            .map_err(|error| Refusal::InvalidSpec(error.to_string()))
     }
 }
 

@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use pontoon_files::id_map::in_user_namespace;
 use pontoon_files::remove_tree;
 use pontoon_tree::{Confinement, open_in, read_text};
 use rustix::fs::{CWD, Mode, OFlags};
@@ -17,7 +18,6 @@ use rustix::mount::{
 };
 
 use super::setup::system_error;
-use crate::cgroup::in_user_namespace;
 use crate::error::Refusal;
 use crate::spec::Rootfs;
 

@@ -152,7 +152,10 @@ impl NetlinkSocket {
     /// Enlarges the send buffer, since a batch must be sent in one piece.
     fn reserve_send_buffer(&self, bytes: usize) {
         let enough = bytes.saturating_add(bytes / 2).max(1 << 20);
-        if let Err(error) = sockopt::set_socket_send_buffer_size_force(&self.fd, enough) {
+        // In a user namespace, the buffer can only grow to the host's `net.core.wmem_max`.
+        let enlarged = sockopt::set_socket_send_buffer_size_force(&self.fd, enough)
+            .or_else(|_| sockopt::set_socket_send_buffer_size(&self.fd, enough));
+        if let Err(error) = enlarged {
             tracing::debug!(%error, enough, "cannot enlarge the netlink send buffer");
         }
     }

@@ -299,6 +299,7 @@ fn account(spec: &ContainerSpec, root: &Root) -> Result<(Account, Vec<u32>), Ref
     let resolve = if spec.docker.is_some() { passwd::resolve_as_docker } else { passwd::resolve };
     let mut account = resolve(&spec.user, &users, &groups)?;
     account.add_groups(&spec.group_names, &groups)?;
+    account.check_ids()?;
     let (User::Ids { groups: numbers, .. } | User::Named { groups: numbers, .. }) = &spec.user;
     let mut added = Account { groups: numbers.clone(), ..Account::default() };
     added.add_groups(&spec.group_names, &groups)?;

@@ -89,12 +89,16 @@ fn account(container: &ShimContainer, user: Option<&User>) -> Result<Account, Re
     let Some(user) = user else { return Ok(container.account.clone()) };
     let root = Root::open(&container.dirs.root()).map_err(|e| system_error("open the root", e))?;
     let (users, groups) = (root.read_text("/etc/passwd"), root.read_text("/etc/group"));
-    let Some(added) = &container.docker_groups else {
-        return passwd::resolve(user, &users, &groups);
+    let account = match &container.docker_groups {
+        None => passwd::resolve(user, &users, &groups)?,
+        Some(added) => {
+            let mut account = passwd::resolve_as_docker(user, &users, &groups)?;
+            account.groups.retain(|group| !added.contains(group));
+            account.groups.extend(added);
+            account
+        }
     };
-    let mut account = passwd::resolve_as_docker(user, &users, &groups)?;
-    account.groups.retain(|group| !added.contains(group));
-    account.groups.extend(added);
+    account.check_ids()?;
     Ok(account)
 }
 
