@@ -15,7 +15,7 @@ use pontoon_api_kube::kubeconfig;
 use pontoon_cluster::quorum::redundancy_warning;
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
+use pontoon_config::{RequestedRanges, longest_prefix, parse_range};
 use pontoon_dialect::ExtendedCommand;
 use pontoon_http::Body;
 use pontoon_local_volumes::RemainingData;
@@ -27,14 +27,14 @@ use crate::nodes::node_role;
 /// Bootstraps a cluster.
 pub(crate) async fn init(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<NewCluster, RpcError> {
     let options: InitParameters = read_json(body).await?;
-    let pods = range("--cluster-cidr", &options.cluster_cidr, longest_prefix::PODS)?;
-    let services = range("--service-cidr", &options.service_cidr, longest_prefix::SERVICES)?;
-    if pods.contains(&services) || services.contains(&pods) {
-        return Err(RpcError::bad_request(format!(
-            "--cluster-cidr {pods} and --service-cidr {services} overlap; choose separate ranges"
-        )));
-    }
-    let ranges = ClusterRanges { pods, services };
+    let ranges = RequestedRanges {
+        pods: range("--cluster-cidr", options.cluster_cidr.as_deref(), longest_prefix::PODS)?,
+        services: range(
+            "--service-cidr",
+            options.service_cidr.as_deref(),
+            longest_prefix::SERVICES,
+        )?,
+    };
     let member = daemon.init(options.advertise_addr, ranges).await?;
     let membership = &member.membership;
     let record = member.manager()?.records.cluster().await?;
@@ -55,8 +55,9 @@ pub(crate) async fn force(daemon: &Arc<dyn Daemon>) -> Result<ForcedCluster, Rpc
 }
 
 /// Parses the address range of an option, whose prefix has at most `prefix_max` bits.
-fn range(option: &str, text: &str, prefix_max: u8) -> Result<Ipv4Net, RpcError> {
-    parse_range(text, prefix_max).map_err(|why| RpcError::bad_request(format!("{option} {why}")))
+fn range(option: &str, text: Option<&str>, prefix_max: u8) -> Result<Option<Ipv4Net>, RpcError> {
+    let parsed = text.map(|text| parse_range(text, prefix_max)).transpose();
+    parsed.map_err(|why| RpcError::bad_request(format!("{option} {why}")))
 }
 
 /// Joins a cluster.

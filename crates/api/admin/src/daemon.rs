@@ -9,7 +9,7 @@ use pontoon_admin_types::cluster::membership::JoinParameters;
 use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_config::{ClusterRanges, DaemonConfig};
+use pontoon_config::{DaemonConfig, RequestedRanges};
 use pontoon_diagnosis::node::Conditions;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_volumes::ReportStep;
@@ -36,7 +36,7 @@ pub trait Daemon: Send + Sync {
     fn init(
         &self,
         advertise: Option<IpAddr>,
-        ranges: ClusterRanges,
+        ranges: RequestedRanges,
     ) -> BoxFuture<'_, Result<Member, RpcError>>;
 
     fn join(&self, parameters: JoinParameters) -> BoxFuture<'_, Result<JoinOutcome, RpcError>>;

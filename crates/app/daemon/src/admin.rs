@@ -11,7 +11,7 @@ use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::listen;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_config::{ClusterRanges, DaemonConfig};
+use pontoon_config::{DaemonConfig, RequestedRanges};
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::cause::Ailment;
 use pontoon_diagnosis::node::Conditions;
@@ -79,7 +79,7 @@ impl Daemon for AdminBackend {
     fn init(
         &self,
         advertise: Option<IpAddr>,
-        ranges: ClusterRanges,
+        ranges: RequestedRanges,
     ) -> BoxFuture<'_, Result<Member, RpcError>> {
         let lifecycle = self.0.clone();
         let init = async move { Ok(lifecycle.init(advertise, None, ranges).await?.for_admin()) };

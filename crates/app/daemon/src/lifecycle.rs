@@ -9,6 +9,7 @@ mod failed_membership;
 mod forced;
 mod images;
 pub(crate) mod leftovers;
+mod ranges;
 mod rejoin;
 mod removal;
 mod restored;

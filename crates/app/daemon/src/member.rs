@@ -40,6 +40,7 @@ mod scrapers;
 mod stacks;
 mod store_conditions;
 mod store_threads;
+mod subnet_overlap;
 mod trust;
 mod tunnel;
 mod usage;

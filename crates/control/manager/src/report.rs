@@ -22,11 +22,12 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
 use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
+use pontoon_model::host_networks;
 use pontoon_model::names::{
-    ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_OWN_LABELS, ANNOTATION_PATH_OFFER,
-    ANNOTATION_PATH_REPORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_COMPOSE,
-    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
-    ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_HOST_NETWORKS,
+    ANNOTATION_OWN_LABELS, ANNOTATION_PATH_OFFER, ANNOTATION_PATH_REPORT,
+    ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_COMPOSE, ANNOTATION_SERVES_CSI,
+    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
 use pontoon_model::node_paths::CURRENT_MARK;
 use pontoon_model::node_state::NodeExt;
@@ -120,7 +121,13 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 10] = [
+const BUILT_IN: [OwnAnnotation; 11] = [
+    OwnAnnotation {
+        key: ANNOTATION_HOST_NETWORKS,
+        accept: |networks| {
+            (networks.len() <= host_networks::BYTES_MAX).then(|| networks.to_owned())
+        },
+    },
     OwnAnnotation {
         key: ANNOTATION_FOREIGN_IMAGES,
         accept: |names| (names.len() <= FOREIGN_IMAGES_BYTES_MAX).then(|| names.to_owned()),

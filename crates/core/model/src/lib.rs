@@ -24,6 +24,7 @@ pub mod drain;
 mod ephemeral;
 pub mod flow_control;
 pub mod grant;
+pub mod host_networks;
 pub mod image_namespace;
 pub mod ingress_label;
 pub mod ingress_problem;

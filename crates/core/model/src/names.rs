@@ -217,6 +217,8 @@ pub const ANNOTATION_ACME_WILDCARDS: &str = "pontoon.io/acme-wildcards";
 pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
 /// `true` on a node whose version can encrypt its traffic.
 pub const ANNOTATION_SERVES_TUNNEL: &str = "pontoon.io/serves-tunnel";
+/// On a node: its host's [addresses and routes](crate::host_networks::HostNetworks).
+pub const ANNOTATION_HOST_NETWORKS: &str = "pontoon.io/host-networks";
 /// On a node: its [offer](crate::paths::PathOffer) and its [report](crate::paths::PathReport).
 pub const ANNOTATION_PATH_OFFER: &str = "pontoon.io/path-offer";
 pub const ANNOTATION_PATH_REPORT: &str = "pontoon.io/path-report";

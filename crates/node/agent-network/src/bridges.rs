@@ -95,6 +95,10 @@ impl NodeBridges {
         let routed = self.kernel.foreign_subnets().await?.into_iter();
         let mut used: BTreeMap<_, _> =
             routed.map(|(net, device)| (net, describe(device))).collect();
+        // VPNs often keep their routes in other tables than the main one.
+        for range in self.network.host_networks().await?.ranges() {
+            used.entry(range).or_default();
+        }
         let config = self.network.config();
         for server in crate::resolv_conf::servers(config) {
             used.entry(Ipv4Net::from(server)).or_default();

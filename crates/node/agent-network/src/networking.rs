@@ -10,6 +10,7 @@ use pontoon_agent_state::{Assignments, ProblemKind, Problems, ReportQueue};
 use pontoon_ip_family::IpFamily;
 use pontoon_metrics::hosts::HostSteps;
 use pontoon_metrics::maps::counted_channel;
+use pontoon_model::host_networks::HostNetworks;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use pontoon_proxy::ProxyPaths;
 use pontoon_tunnel::{Tunnel, TunnelState};
@@ -174,6 +175,11 @@ impl Networking {
     /// The paths to the other nodes.
     pub fn paths(&self) -> PathMonitor {
         self.paths.clone()
+    }
+
+    /// The host's own addresses and routes, as the kernel has them now.
+    pub async fn host_networks(&self) -> Result<HostNetworks, NetworkError> {
+        self.network.host_networks().await
     }
 
     /// With dual stack, the node's own IPv6 address.

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use ipnet::{IpNet, Ipv4Net};
 use pontoon_agent_state::Assignments;
 use pontoon_ip_family::Stack;
+use pontoon_model::host_networks::{HostNetworks, is_private_route};
 use pontoon_model::tunnel;
 use pontoon_network::{ClusterRange, HostAddress, HostRoute, LinkKind, NetworkError};
 
@@ -16,6 +17,12 @@ use crate::topology::pod_range;
 const NAMED_ROUTES_MAX: usize = 3;
 
 impl NodeNetwork {
+    /// The host's own addresses and routes.
+    pub(crate) async fn host_networks(&self) -> Result<HostNetworks, NetworkError> {
+        let found = self.kernel().foreign_networks(is_private_route).await?;
+        Ok(HostNetworks::new(found.addresses, found.routes))
+    }
+
     /// Leads the cluster's ranges past foreign routing tables. Returns the routes that conflict.
     pub(crate) async fn defend_ranges(
         &self,

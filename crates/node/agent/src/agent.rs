@@ -7,6 +7,7 @@ pub(crate) mod containers;
 mod csi;
 mod devices;
 mod disks;
+mod host_networks;
 pub(crate) mod local_pods;
 mod mounted_claims;
 mod node_status;

@@ -505,6 +505,13 @@ pub struct ClusterRanges {
     pub services: Ipv4Net,
 }
 
+/// The address ranges that the user has asked for. The first manager chooses the missing ones.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestedRanges {
+    pub pods: Option<Ipv4Net>,
+    pub services: Option<Ipv4Net>,
+}
+
 /// Parses an IPv4 network.
 ///
 /// # Errors

@@ -63,8 +63,8 @@ pub use port_tap::PortTap;
 pub use probe_endpoint::ProbeEndpoint;
 pub use source_address::bind_source;
 pub use types::{
-    Bridge, ClusterRange, HostAddress, HostForwarding, HostRoute, Ipv6Links, Link, LinkKind,
-    OverlayPeer, PeerChange, Route, Vxlan,
+    Bridge, ClusterRange, ForeignNetworks, HostAddress, HostForwarding, HostRoute, Ipv6Links, Link,
+    LinkKind, OverlayPeer, PeerChange, Route, Vxlan,
 };
 pub use watch::{FirewallWatch, NetworkWatch};
 

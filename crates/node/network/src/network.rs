@@ -337,6 +337,15 @@ impl Network {
         self.run("list routes", Links::routes).await
     }
 
+    /// The addresses and routes on the links that no Pontoon node has created. Only the routes to
+    /// wanted destinations are kept, because a router can have a million.
+    pub async fn foreign_networks(
+        &self,
+        is_wanted: fn(Ipv4Net) -> bool,
+    ) -> Result<crate::ForeignNetworks> {
+        self.run("list the host's networks", move |links| links.foreign_networks(is_wanted)).await
+    }
+
     /// The addresses of the load balancers' pool that this namespace has.
     pub async fn held_addresses(&self) -> Result<BTreeSet<Ipv4Addr>> {
         self.run("list the addresses of load balancers", Links::held_addresses).await

@@ -148,6 +148,14 @@ impl ClusterRange {
     }
 }
 
+/// The IPv4 addresses and routes that Pontoon has not created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForeignNetworks {
+    pub addresses: Vec<Ipv4Net>,
+    /// The destinations of unicast routes, in all tables.
+    pub routes: Vec<Ipv4Net>,
+}
+
 /// A route of the host, for its user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostRoute {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
+use pontoon_config::RequestedRanges;
 use pontoon_docker_swarm::{
     ClusterAccess, JoinTokens, SwarmHost, SwarmInit, SwarmJoin, SwarmMembership,
 };
@@ -16,7 +16,6 @@ use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_engine::{EngineHost, OwnPodRequest};
 use pontoon_join::host;
 use pontoon_join::trial::NetworkCheck;
-use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_rbac::{Identity, MASTERS};
 
 use super::error::docker_error;
@@ -57,7 +56,7 @@ impl SwarmHost for DockerNode {
                 )));
             }
             let advertise = self.advertised(init.advertise.as_deref(), manager_port).await?;
-            let ranges = default_ranges().map_err(docker_error)?;
+            let ranges = RequestedRanges::default();
             let lifecycle = self.lifecycle.clone();
             let change = async move { lifecycle.init(advertise, manager_port, ranges).await };
             self.lifecycle.run_to_completion(change).await.map(drop).map_err(docker_error)
@@ -144,15 +143,6 @@ impl SwarmHost for DockerNode {
 
 fn role(is_manager: bool) -> NodeRole {
     if is_manager { NodeRole::Manager } else { NodeRole::Worker }
-}
-
-/// The ranges of pods and Services that `pontoon init` uses by default.
-fn default_ranges() -> Result<ClusterRanges, RpcError> {
-    let range = |text, prefix_max| parse_range(text, prefix_max).map_err(RpcError::bad_request);
-    Ok(ClusterRanges {
-        pods: range(CLUSTER_CIDR, longest_prefix::PODS)?,
-        services: range(SERVICE_CIDR, longest_prefix::SERVICES)?,
-    })
 }
 
 impl DockerNode {

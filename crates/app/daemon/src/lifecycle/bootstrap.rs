@@ -7,13 +7,13 @@ use std::{fs, io};
 use pontoon_backup::{is_empty, is_half_restored};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
-use pontoon_config::{ClusterRanges, DaemonConfig, membership_in};
+use pontoon_config::{DaemonConfig, RequestedRanges, membership_in};
 use pontoon_files::{spare, write_private};
 use pontoon_join::{bootstrap_cluster, host};
 use pontoon_store::OpenError;
 use serde::{Deserialize, Serialize};
 
-use super::{Lifecycle, remove_dir, remove_if_exists};
+use super::{Lifecycle, ranges, remove_dir, remove_if_exists};
 use crate::member::ClusterMember;
 
 /// The content of the marker of an unfinished attempt, [`DaemonConfig::bootstrap_file`]. The marker
@@ -34,7 +34,7 @@ impl Lifecycle {
         &self,
         advertise: Option<IpAddr>,
         manager_port: Option<u16>,
-        ranges: ClusterRanges,
+        requested: RequestedRanges,
     ) -> Result<ClusterMember, RpcError> {
         let mut slot = self.member.write().await;
         self.check_not_in_cluster(slot.as_ref())?;
@@ -45,6 +45,7 @@ impl Lifecycle {
             None => self.default_address().await?,
         };
         let is_translated = host::check_own(&self.config, address).await?.is_none();
+        let ranges = ranges::choose(requested).await?;
         self.check_ranges(ranges).await?;
         let (cluster, membership) = bootstrap_cluster(
             &self.config.with_manager_port(manager_port),
@@ -195,6 +196,7 @@ fn roll_back(config: &DaemonConfig, raft_id: u64) -> Result<(), RpcError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pontoon_config::ClusterRanges;
 
     #[test]
     fn only_the_store_of_an_interrupted_bootstrap_is_removed() {

@@ -14,7 +14,7 @@ use pontoon_diagnosis::words::cut;
 use pontoon_supervisor::PeriodicJob;
 use tokio::time::sleep;
 
-use super::{ClusterMember, rewind, store_conditions};
+use super::{ClusterMember, rewind, store_conditions, subnet_overlap};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
@@ -76,10 +76,14 @@ impl ClusterMember {
         conditions
     }
 
-    /// The checks that ask other nodes, or read all Secrets.
+    /// The checks that ask other nodes, or read all objects of a kind.
     async fn survey(&self) -> Conditions {
         let (mut conditions, outsiders) = tokio::join!(self.compare_clocks(), self.outsiders());
         conditions.merge(outsiders);
+
+        if let Some(manager) = &self.inner.manager {
+            conditions.add(Ailment::SubnetOverlap, subnet_overlap::problem(&manager.view));
+        }
 
         let member = self.for_admin();
         if let Ok(encryption) = member.encryption() {

@@ -9,7 +9,6 @@ use pontoon_config::{
     DEFAULT_SHUTDOWN_GRACE_SECONDS, GOSSIP_PORT, HIGHEST_ROUND_TRIP_MS, MANAGER_PORT, NODE_PORT,
     PROTOCOL,
 };
-use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 
 use super::EtcdPort;
 use super::audit::AuditLogOptions;
@@ -236,12 +235,13 @@ pub(crate) struct InitOptions {
     /// Address to advertise to other nodes [default: the default route's address]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
-    /// IP range for pods. Each node gets a /24 subnet
-    #[arg(long, default_value = CLUSTER_CIDR, value_name = "CIDR", value_parser = cluster_range)]
-    pub cluster_cidr: String,
-    /// Range of service addresses
-    #[arg(long, default_value = SERVICE_CIDR, value_name = "CIDR", value_parser = service_range)]
-    pub service_cidr: String,
+    /// IP range for pods. Each node gets a /24 subnet [default: 10.244.0.0/16, or the next free
+    /// range if this server uses it]
+    #[arg(long, value_name = "CIDR", value_parser = cluster_range)]
+    pub cluster_cidr: Option<String>,
+    /// IP range for services [default: 10.96.0.0/16, or the next free range if this server uses it]
+    #[arg(long, value_name = "CIDR", value_parser = service_range)]
+    pub service_cidr: Option<String>,
     /// Recover the cluster from this manager's data. Use this if the other managers are permanently
     /// lost
     #[arg(long, requires = "yes", conflicts_with_all = ["advertise_addr", "cluster_cidr", "service_cidr"])]
@@ -322,10 +322,12 @@ pub(crate) struct UpOptions {
     pub token_file: Option<PathBuf>,
     #[command(flatten)]
     pub trial: TrialOptions,
-    /// IP range for pods in a new cluster. Each node gets a /24 subnet [default: 10.244.0.0/16]
+    /// IP range for pods in a new cluster. Each node gets a /24 subnet [default: 10.244.0.0/16,
+    /// or the next free range if this server uses it]
     #[arg(long, value_name = "CIDR", value_parser = cluster_range)]
     pub cluster_cidr: Option<String>,
-    /// IP range for services in a new cluster [default: 10.96.0.0/16]
+    /// IP range for services in a new cluster [default: 10.96.0.0/16, or the next free range if
+    /// this server uses it]
     #[arg(long, value_name = "CIDR", value_parser = service_range)]
     pub service_cidr: Option<String>,
 }

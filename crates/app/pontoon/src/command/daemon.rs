@@ -15,7 +15,6 @@ use pontoon_config::{
     FIRST_PROTOCOL, PageOptions, Ports, audit_log_in, parse_address,
 };
 use pontoon_daemon::daemon::Daemon;
-use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -186,8 +185,8 @@ pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Resu
                 }
                 let init = cli::InitOptions {
                     advertise_addr: None,
-                    cluster_cidr: cluster_cidr.unwrap_or_else(|| CLUSTER_CIDR.to_owned()),
-                    service_cidr: service_cidr.unwrap_or_else(|| SERVICE_CIDR.to_owned()),
+                    cluster_cidr,
+                    service_cidr,
                     force_new_cluster: false,
                     yes: false,
                 };

@@ -16,7 +16,6 @@ use pontoon_admin_types::cluster::membership::{
 use pontoon_admin_types::cluster::nodes::{NodeList, Role};
 use pontoon_machine::{Machine, MachineError, MachineSize, Machines};
 use pontoon_model::conditions;
-use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_model::pod_state::PodConditionType;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
@@ -131,11 +130,7 @@ async fn show_demo(machines: &Machines, data_dir: &Path, once: bool) -> anyhow::
 /// Creates a cluster on the first machine. The others join it as managers.
 async fn create_cluster(machines: &[Machine]) -> anyhow::Result<()> {
     let first = DaemonClient::new(&machines[0].run_dir());
-    let init = InitParameters {
-        advertise_addr: None,
-        cluster_cidr: CLUSTER_CIDR.to_owned(),
-        service_cidr: SERVICE_CIDR.to_owned(),
-    };
+    let init = InitParameters { advertise_addr: None, cluster_cidr: None, service_cidr: None };
     first.post("/pontoon/v1/init", &json!(init)).await.context("create the cluster")?;
     let request = JoinTokenParameters { role: Role::Manager, rotate: false, ttl: None };
     let JoinToken { token, address, .. } =

@@ -16,7 +16,6 @@ use clap::CommandFactory;
 use pontoon_admin_types::cluster::membership::{InitParameters, NewCluster};
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_machine::MACHINE_VARIABLE;
-use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use serde_json::json;
 
 use super::cluster;
@@ -161,11 +160,7 @@ async fn join_or_create_cluster(
             format!("Pontoon runs as a service; this node ({node}) is a {role} of its cluster.");
         return output::print_result(output, status.document(), &message);
     }
-    let body = InitParameters {
-        advertise_addr: None,
-        cluster_cidr: cluster_cidr.unwrap_or_else(|| CLUSTER_CIDR.to_owned()),
-        service_cidr: service_cidr.unwrap_or_else(|| SERVICE_CIDR.to_owned()),
-    };
+    let body = InitParameters { advertise_addr: None, cluster_cidr, service_cidr };
     let cluster = client.post_as::<NewCluster>("/pontoon/v1/init", &body).await?;
     output::print_result(output, cluster.document(), &next_steps(&cluster.known))?;
     if options.daemon.advertise_addr.is_none() && options.daemon.listen_addr.is_none() {

@@ -40,6 +40,8 @@ pub enum Ailment {
     NetworkUnavailable,
     NetworkIncomplete,
     RouteConflict,
+    /// The subnet of a `Network` overlaps a network that a node can reach.
+    SubnetOverlap,
     NarrowPath,
     RelayedByWorker,
     Ipv6Unavailable,
@@ -155,6 +157,7 @@ impl Ailment {
             Self::RouteConflict | Self::NarrowPath | Self::RelayedByWorker => {
                 (Daemon, Warning, Topic::Network)
             }
+            Self::SubnetOverlap => (Cluster, Warning, Topic::Network),
             Self::Ipv6Unavailable => (Agent, Failing, Topic::Network),
             Self::NamesUnavailable => (Agent, Failing, Topic::Dns),
             Self::IngressUnavailable => (Agent, Warning, Topic::Ingress),
@@ -212,6 +215,7 @@ impl Ailment {
             Self::NetworkUnavailable => "No pod network",
             Self::NetworkIncomplete => "Network incomplete",
             Self::RouteConflict => "Routes conflict",
+            Self::SubnetOverlap => "Subnets overlap",
             Self::NarrowPath => "Narrow path",
             Self::RelayedByWorker => "Relayed by a worker",
             Self::Ipv6Unavailable => "No IPv6",
@@ -272,6 +276,7 @@ impl Ailment {
             Self::NetworkUnavailable => "The pod network is not available",
             Self::NetworkIncomplete => "Part of the pod network is not working",
             Self::RouteConflict => "Another network uses the cluster's addresses",
+            Self::SubnetOverlap => "A subnet overlaps one of the servers' networks",
             Self::NarrowPath => "Some large packets to another node are lost",
             Self::RelayedByWorker => "Encryption between nodes is not end to end",
             Self::Ipv6Unavailable => "Pods have no IPv6 connectivity",

@@ -13,8 +13,11 @@ use super::nodes::Role;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct InitParameters {
     pub advertise_addr: Option<IpAddr>,
-    pub cluster_cidr: String,
-    pub service_cidr: String,
+    /// The daemon chooses a range that is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_cidr: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_cidr: Option<String>,
 }
 
 /// The response to `POST init`.

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::devices::Amounts;
+use super::host_networks::HostNetworksReport;
 use super::{Agent, CHECK_INTERVAL};
 use crate::config::AgentConfig;
 use crate::node::status::{
@@ -50,7 +51,9 @@ impl Agent {
         let mut devices = Amounts::new();
         let (mut offer, mut bad_paths) = (self.paths().offer(), self.paths().report());
         let mut found = BTreeMap::new();
+        let mut host_networks = HostNetworksReport::default();
         loop {
+            let networks = host_networks.annotation(&self.inner.networking).await;
             let now = Timestamp::now();
             let facts = self.facts();
             if cgroups_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
@@ -73,8 +76,9 @@ impl Agent {
                 age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
             });
             let foreign_images = self.inner.images.foreign();
-            let current =
+            let mut current =
                 finding_annotations(&foreign_images, latest(&mut offer), latest(&mut bad_paths));
+            current.extend(networks);
             let before = std::mem::replace(&mut found, current);
             if is_due || found != before || csi.has_changed().unwrap_or(false) {
                 self.inner.report_queue.csi().forget_written(&assignments.borrow());

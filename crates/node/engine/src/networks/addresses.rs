@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use http::StatusCode;
 use ipnet::Ipv4Net;
 use pontoon_docker_types::error::{DockerError, DockerResult};
+use pontoon_model::host_networks::{is_catch_all, overlap};
 
 use super::bridge_table::{BridgeNetwork, UsedSubnets};
 
@@ -19,16 +20,20 @@ const POOLS: [(Ipv4Net, u8); 5] = [
     (Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16), 20),
 ];
 
-fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
-    a.contains(b) || b.contains(a)
-}
-
 /// The first free subnet. Only the default network gets the very first, at whose gateway programs
-/// expect the host.
+/// expect the host. If catch-all routes such as a VPN's 172.16.0.0/12 leave no subnet free, they
+/// are ignored.
 pub(super) fn free_subnet(used: &UsedSubnets, is_default: bool) -> DockerResult<Ipv4Net> {
-    let all = POOLS.iter().flat_map(|(pool, prefix)| pool.subnets(*prefix).into_iter().flatten());
-    let is_free = |subnet: &Ipv4Net| !used.keys().any(|other| overlap(subnet, other));
-    all.skip(usize::from(!is_default)).find(is_free).ok_or_else(|| {
+    let first_free = |avoids_catch_all: bool| {
+        let all =
+            POOLS.iter().flat_map(|(pool, prefix)| pool.subnets(*prefix).into_iter().flatten());
+        let avoided = used
+            .iter()
+            .filter(|(range, what)| avoids_catch_all || what.is_some() || !is_catch_all(**range));
+        let is_free = |subnet: &Ipv4Net| !avoided.clone().any(|(other, _)| overlap(subnet, other));
+        all.skip(usize::from(!is_default)).find(is_free)
+    };
+    first_free(true).or_else(|| first_free(false)).ok_or_else(|| {
         DockerError::bad_request(
             "all predefined address pools have been fully subnetted; remove unused networks with \
              `docker network prune`, or choose one with --subnet",
@@ -104,6 +109,8 @@ mod tests {
         let refused = check_subnet(net("192.168.0.0/16"), &used).unwrap_err();
         assert!(refused.message.ends_with("device eth0"), "{}", refused.message);
         used.insert(net("192.168.0.0/16"), None);
+        assert_eq!(free_subnet(&used, false).unwrap(), net("172.18.0.0/16"));
+        used.values_mut().for_each(|what| *what = Some("an attached network".to_owned()));
         assert!(free_subnet(&used, false).unwrap_err().message.contains("network prune"));
     }
 

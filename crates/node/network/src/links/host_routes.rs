@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::Ordering;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::IpFamily;
 
-use super::Links;
+use super::{ALIAS_PREFIX, Links};
 use crate::netlink::NetlinkSocket;
 use crate::rtnl::address;
 use crate::rtnl::lookup::{self, Flow};
 use crate::rtnl::route::{self, MainRoutes, RouteEntry, RouteKind};
 use crate::rtnl::rule::{self, RoutingRule};
-use crate::{ClusterRange, HostRoute, Link, Result};
+use crate::{ClusterRange, ForeignNetworks, HostRoute, Link, Result};
 
 /// Routes a range of the cluster through a link of ours, unless the host is attached to a network
 /// with that very range. Any route lets a connection to a Service begin.
@@ -70,6 +70,37 @@ impl Links {
 
         self.has_clear_ranges.store(are_clear, Ordering::Relaxed);
         Ok(found.iter().map(|route| describe(route, &links)).collect())
+    }
+
+    pub(crate) fn foreign_networks(
+        &self,
+        is_wanted: fn(Ipv4Net) -> bool,
+    ) -> Result<ForeignNetworks> {
+        let links = self.links()?;
+        let is_foreign =
+            |link: &&Link| !link.alias.as_deref().is_some_and(|a| a.starts_with(ALIAS_PREFIX));
+        // A link that is created after this moment may be ours, so only known links count. A route
+        // with several next hops has the index 0.
+        let foreign_links: BTreeSet<u32> =
+            links.iter().filter(is_foreign).map(|link| link.index).chain([0]).collect();
+        let destination = |route: &RouteEntry| match route.destination {
+            IpNet::V4(destination) => Some(destination),
+            IpNet::V6(_) => None,
+        };
+
+        let mut socket = self.socket();
+        let mut addresses = address::list(&mut socket)?;
+        addresses.retain(|own| !own.leased && foreign_links.contains(&own.link));
+        let routes = route::list_where(&mut socket, IpFamily::V4, |route| {
+            route.kind == RouteKind::Unicast
+                && !route::is_own_table(route.table)
+                && foreign_links.contains(&route.link)
+                && destination(route).is_some_and(is_wanted)
+        })?;
+        Ok(ForeignNetworks {
+            addresses: addresses.iter().map(|own| own.address).collect(),
+            routes: routes.iter().filter_map(destination).collect(),
+        })
     }
 
     pub(crate) fn route_to(&self, from: Ipv4Addr, to: Ipv4Addr) -> Result<Option<HostRoute>> {

@@ -93,3 +93,23 @@ async fn foreign_routes_stay_and_are_named() {
     let route = node.network.route_to(node.address(1), world.nodes[1].address(2)).await;
     assert_eq!(route.unwrap(), None);
 }
+
+#[tokio::test]
+async fn foreign_networks_are_those_of_the_hosts_owner() {
+    if !is_root_with(&["ip"]) {
+        return;
+    }
+    let world = NetworkWorld::new(2).await;
+    let node = &world.nodes[0];
+    let run = |command: &str| shell(&node.netns, command);
+    run(OTHER_LINK);
+    run("ip address add 10.7.1.2/32 dev other && ip route add 10.7.0.0/16 dev other");
+    run("ip route add 10.8.0.0/16 dev other table 52 && ip route add blackhole 10.9.0.0/16");
+
+    let found = node.network.foreign_networks(|_| true).await.unwrap();
+    assert!(found.addresses.contains(&"10.7.1.2/32".parse().unwrap()), "{found:?}");
+    let has_route = |range: &str| found.routes.contains(&range.parse().unwrap());
+    assert_eq!(["10.7.0.0/16", "10.8.0.0/16", "10.9.0.0/16"].map(has_route), [true, true, false]);
+    let mut all = found.addresses.iter().chain(&found.routes);
+    assert!(!all.any(|range| cluster_cidr().contains(range)), "{found:?}");
+}

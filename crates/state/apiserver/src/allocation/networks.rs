@@ -4,6 +4,7 @@
 mod deletion;
 mod member;
 mod range;
+mod subnet;
 
 use pontoon_model::names::{LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::resource::Resource;
@@ -16,7 +17,7 @@ pub(crate) use deletion::{finalizer_of_network, no_members};
 pub(crate) use member::{
     attachments_of, join_networks, keep_attachments, leave_ended, strip_attachments,
 };
-pub(crate) use range::{allocate_to_network, overlap};
+pub(crate) use range::allocate_to_network;
 
 /// The first protocol version in which managers and nodes serve `Network`s, node ports outside of
 /// the usual range, and Docker's API.

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
+use pontoon_model::host_networks::overlap;
 use pontoon_model::names::{ANNOTATION_SERVES_HANDOVERS, NAMESPACE_SYSTEM};
 use pontoon_model::networks::OverlayNetwork;
 use pontoon_model::object::Object;
@@ -19,7 +20,6 @@ use pontoon_model::tunnel;
 use pontoon_store::Read;
 use serde_json::Value;
 
-use super::networks::overlap;
 use super::ranges::ServiceRanges;
 use crate::storage::Storage;
 

@@ -1,10 +1,10 @@
 //! Chooses the subnet and the VXLAN network identifier of a new `Network`.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
+use pontoon_model::host_networks::{HostNetworks, overlap};
 use pontoon_model::networks::{OverlayNetwork, OverlayNetworkSpec, VNI_MAX, VNI_MIN};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NETWORKS, NODES};
@@ -14,18 +14,12 @@ use pontoon_store::Read;
 use serde_json::{Value, json};
 
 use super::check_docker_protocol;
+use super::subnet::{POOL, SUBNET_PREFIX, free_subnet};
 use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::{AllocationChanges, settings};
 use crate::clock;
 use crate::error::{invalid_value, object_error};
 use crate::storage::Storage;
-
-/// The pool from which subnets are chosen, as in Docker Swarm.
-const POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8);
-const SUBNET_PREFIX: u8 = 24;
-/// Ranges of this size that contain a node's address are avoided: the pods could not reach the
-/// node's neighbours there.
-const NEIGHBOURS_PREFIX: u8 = 16;
 
 /// A range that is in use, with its purpose.
 struct UsedRange {
@@ -58,9 +52,10 @@ pub(crate) async fn allocate_to_network(
     if let Some(subnet) = spec.range().filter(|range| !range.addr().is_unspecified()) {
         check_overlap(name, subnet, &used)?;
     } else {
-        let nodes = node_addresses(storage, read).await?;
+        let hosts = host_networks(storage, read).await?;
+        let used: Vec<Ipv4Net> = used.iter().map(|other| other.range).collect();
         let size = spec.range().map_or(SUBNET_PREFIX, |range| range.prefix_len());
-        let subnet = free_subnet(size, &used, &nodes).ok_or_else(|| {
+        let subnet = free_subnet(size, &used, &hosts).ok_or_else(|| {
             let why = format!("all subnets of {POOL} of that size are in use; specify another one");
             Status::forbidden(NETWORKS, name, &why)
         })?;
@@ -92,19 +87,14 @@ fn used_ranges(ranges: &ServiceRanges, networks: &[OverlayNetwork]) -> Vec<UsedR
     own.into_iter().chain(networks.iter().filter_map(of_network)).collect()
 }
 
-/// The nodes' addresses outside of the cluster.
-async fn node_addresses(storage: &Storage, read: Read) -> Result<Vec<Ipv4Addr>, Status> {
-    let mut addresses = Vec::new();
+/// The addresses and routes of all nodes.
+async fn host_networks(storage: &Storage, read: Read) -> Result<Vec<HostNetworks>, Status> {
+    let mut hosts = Vec::new();
     for node in storage.load_all(NODES, None, read).await?.objects {
         let node: Node = node.typed().map_err(|e| object_error(&e))?;
-        let all = node.status.into_iter().flat_map(|status| status.addresses).flatten();
-        addresses.extend(all.filter_map(|address| address.address.parse::<Ipv4Addr>().ok()));
+        hosts.push(HostNetworks::of(&node));
     }
-    Ok(addresses)
-}
-
-pub(crate) fn overlap(one: &Ipv4Net, other: &Ipv4Net) -> bool {
-    one.contains(&other.network()) || other.contains(&one.network())
+    Ok(hosts)
 }
 
 fn check_overlap(name: &str, subnet: Ipv4Net, used: &[UsedRange]) -> Result<(), Status> {
@@ -116,22 +106,6 @@ fn check_overlap(name: &str, subnet: Ipv4Net, used: &[UsedRange]) -> Result<(), 
     let mut status = Status::invalid(NETWORKS, name, vec![error.into()]);
     status.inner_reason = Some(InnerReason::SubnetOverlaps);
     Err(status)
-}
-
-/// The first subnet with this prefix length that overlaps with no other range, and is not near a
-/// node's address if possible. The first /24 of the pool is not used: in Docker, it is that of
-/// `ingress`. A smaller subnet is the beginning of a free /24.
-fn free_subnet(size: u8, used: &[UsedRange], nodes: &[Ipv4Addr]) -> Option<Ipv4Net> {
-    let is_free = |subnet: &Ipv4Net| !used.iter().any(|other| overlap(subnet, &other.range));
-    let has_node = |subnet: &Ipv4Net, prefix: u8| {
-        let around = |node: &Ipv4Addr| Ipv4Net::new(*node, prefix);
-        nodes.iter().any(|node| around(node).is_ok_and(|range| overlap(&range.trunc(), subnet)))
-    };
-    let found = [NEIGHBOURS_PREFIX, SUBNET_PREFIX].into_iter().find_map(|prefix| {
-        let mut subnets = POOL.subnets(size.min(SUBNET_PREFIX)).ok()?.skip(1);
-        subnets.find(|subnet| is_free(subnet) && !has_node(subnet, prefix))
-    });
-    Ipv4Net::new(found?.network(), size).ok()
 }
 
 /// The requested identifier, or a free one. It is a random one, because nodes may still have the
@@ -155,46 +129,4 @@ fn choose_vni(
     (0..count).map(vni).find(|vni| !used.contains(vni)).ok_or_else(|| {
         Status::service_unavailable("all VXLAN network identifiers are in use by networks")
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn used(ranges: &[&str]) -> Vec<UsedRange> {
-        let used = |range: &&str| UsedRange { range: range.parse().unwrap(), user: String::new() };
-        ranges.iter().map(used).collect()
-    }
-
-    fn chosen(ranges: &[&str], nodes: &[&str]) -> Option<String> {
-        let nodes: Vec<Ipv4Addr> = nodes.iter().map(|node| node.parse().unwrap()).collect();
-        free_subnet(SUBNET_PREFIX, &used(ranges), &nodes).map(|subnet| subnet.to_string())
-    }
-
-    #[test]
-    fn subnets_are_chosen_in_order_and_away_from_nodes() {
-        let chosen = |ranges: &[&str], nodes: &[&str]| chosen(ranges, nodes).unwrap();
-        assert_eq!(chosen(&[], &["192.168.0.1"]), "10.0.1.0/24");
-        assert_eq!(chosen(&["10.0.1.0/24", "10.0.2.128/25"], &[]), "10.0.3.0/24");
-        assert_eq!(chosen(&["10.0.0.0/15"], &[]), "10.2.0.0/24");
-        assert_eq!(chosen(&[], &["10.0.7.1", "10.1.0.1"]), "10.2.0.0/24");
-    }
-
-    #[test]
-    fn subnets_can_have_another_size() {
-        let (used, node) = (used(&["10.0.1.0/24", "10.0.5.0/24"]), Ipv4Addr::new(10, 3, 0, 1));
-        let chosen = |size| free_subnet(size, &used, &[node]).map(|subnet| subnet.to_string());
-        let expected = [Some("10.0.2.0/28"), Some("10.0.8.0/22"), Some("10.4.0.0/15"), None];
-        assert_eq!([28, 22, 15, 8].map(chosen), expected.map(|text| text.map(str::to_owned)));
-    }
-
-    #[test]
-    fn subnets_near_nodes_are_the_last_resort() {
-        // Only 10.255.0.0/16 is left, where the nodes are.
-        let ranges: Vec<String> = (0..255).map(|n| format!("10.{n}.0.0/16")).collect();
-        let ranges: Vec<&str> = ranges.iter().map(String::as_str).collect();
-        let chosen_with = |nodes: &[&str]| chosen(&ranges, nodes);
-        assert_eq!(chosen_with(&["10.255.0.7"]).as_deref(), Some("10.255.1.0/24"));
-        assert_eq!(chosen(&["10.0.0.0/8"], &[]), None);
-    }
 }
