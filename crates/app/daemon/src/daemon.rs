@@ -30,6 +30,7 @@ use crate::lifecycle::Lifecycle;
 use crate::{admin, docker, member, unix_socket};
 pub use error::DaemonStartError;
 use error::SOCKET_PATH_MAX;
+pub use process_setup::set_umask;
 use process_setup::{
     disable_core_dumps, lock_dir, lower_oom_score, make_private_dir, open_images,
     raise_open_files_limit,
@@ -64,6 +65,7 @@ impl Daemon {
         // set if this process starts a second daemon.
         drop(CryptoProvider::install_default(provider().as_ref().clone()));
         disable_core_dumps();
+        set_umask();
         if config.socket().as_os_str().len() > SOCKET_PATH_MAX {
             return Err(DaemonStartError::SocketPath(config.socket()));
         }

@@ -1,5 +1,5 @@
-//! Process setup before the daemon starts: resource limits, OOM score, core dumps, exclusive locks
-//! on its directories, and the image store.
+//! Process setup before the daemon starts: umask, resource limits, OOM score, core dumps, exclusive
+//! locks on its directories, and the image store.
 
 use std::fs::{self, TryLockError};
 use std::os::unix::fs::PermissionsExt;
@@ -11,6 +11,14 @@ use pontoon_files::LockedFile;
 use pontoon_image::ImageStore;
 
 use super::DaemonStartError;
+
+/// Replaces the inherited umask with the usual one, which shims and other child processes inherit
+/// in turn. With a stricter umask, containers that don't run as root couldn't read files such as
+/// their `resolv.conf`. With a looser one, they could change them. Private files and directories
+/// get their modes explicitly.
+pub fn set_umask() {
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+}
 
 /// Raises the limit of open files to the hard limit. systemd starts services with 1,024 because of
 /// `select`, which is not used here.
