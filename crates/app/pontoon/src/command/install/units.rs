@@ -15,7 +15,7 @@ pub(crate) const PODS: &str = "pontoon-pods.service";
 /// The environment file with the daemon's options.
 pub(crate) const SETTINGS: &str = "/etc/default/pontoon";
 
-/// The start of generated units, which distinguishes them from those written by hand.
+/// The start of generated units and of a line in the OpenRC script, which distinguishes them from those written by hand.
 pub(super) const MARK: &str = "# Written by `pontoon install`.";
 
 /// The sandbox of a command that only sends requests to the daemon's socket. With its capability it
@@ -89,6 +89,8 @@ pub(super) fn daemon(binary: &Path) -> String {
          DeviceAllow=/dev/loop-control rw\n\
          DeviceAllow=block-7 rw\n\
          DeviceAllow=block-147 rw\n\
+         # For the encrypted tunnel, if the kernel has no WireGuard.\n\
+         DeviceAllow=/dev/net/tun rw\n\
          # The daemon's memory holds the cluster's keys and Secrets: keep it out of swap.\n\
          MemorySwapMax=0\n\
          \n\
@@ -135,7 +137,7 @@ mod tests {
             assert!(!daemon.contains(name), "containers would inherit {name}");
         }
         assert!(!daemon.contains("WatchdogSec"), "it would kill 0.5.0 after a rollback");
-        for setting in ["DevicePolicy=closed", "MemorySwapMax=0"] {
+        for setting in ["DevicePolicy=closed", "DeviceAllow=/dev/net/tun rw", "MemorySwapMax=0"] {
             assert!(daemon.lines().any(|line| line == setting), "{setting}");
         }
     }
