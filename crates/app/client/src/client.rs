@@ -251,11 +251,12 @@ impl DaemonClient {
                 std::io::ErrorKind::PermissionDenied => {
                     "only root can connect to the daemon; run this command with sudo"
                 }
-                _ => {
-                    "is it running? Start it with `systemctl start pontoon`, or with `pontoon \
-                     up` if you haven't installed the service. If the daemon uses a custom run \
-                     directory, pass --run-dir. For a local test node, use `pontoon machine ssh`"
-                }
+                _ => &format!(
+                    "is it running? Start it with `{}`, or with `pontoon up` if you haven't \
+                     installed the service. If the daemon uses a custom run directory, pass \
+                     --run-dir. For a local test node, use `pontoon machine ssh`",
+                    crate::service_manager::ServiceManager::local().command("start")
+                ),
             };
             let action = format!("reach the daemon at {}: {advice}", self.socket.display());
             anyhow::Error::new(error).context(NoDaemon(action))

@@ -6,4 +6,5 @@ pub mod client;
 pub mod command;
 pub mod output;
 pub mod program;
+pub mod service_manager;
 pub mod terminal;

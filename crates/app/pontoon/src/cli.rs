@@ -140,7 +140,7 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon doctor\n  pontoon doctor --join PNTN-1-…@192.0.2.1:2377     also tests cluster connectivity"
     )]
     Doctor(DoctorOptions),
-    /// Install Pontoon as a systemd service and start or join a cluster
+    /// Install Pontoon as a system service and start or join a cluster
     #[command(
         after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun this command again to update the installation. If you pass no options, the daemon keeps the options from the previous install."
     )]

@@ -34,6 +34,8 @@ pub fn main() -> ExitCode {
     pontoon_git::run_if_git();
     pontoon_machine::run_if_machine(hide_tokens);
     BUILT_IN_GIT.get_or_init(|| git_head);
+    // A daemon with invalid options is restarted again and again, and never sets up its log.
+    logging::file::rotate_if_full();
     let cli = cli::Cli::read();
     hide_tokens();
     // The built-in image's server has little load and is started often.

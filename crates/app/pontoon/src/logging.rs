@@ -1,6 +1,8 @@
 //! The daemon's log on standard error: text for a terminal, JSON for programs, and plain lines with
 //! priorities for systemd's journal, which adds the time itself.
 
+pub(crate) mod file;
+
 use std::io::{self, IsTerminal, Write};
 
 use tracing::{Level, Metadata, Subscriber};
@@ -18,7 +20,7 @@ use crate::output::is_journal;
 pub(crate) fn default_format(is_started_by_hand: bool) -> LogFormat {
     if is_journal() {
         LogFormat::Journal
-    } else if is_started_by_hand || io::stderr().is_terminal() {
+    } else if is_started_by_hand || file::is_used() || io::stderr().is_terminal() {
         LogFormat::Text
     } else {
         LogFormat::Json
@@ -31,7 +33,10 @@ pub(crate) fn start(format: LogFormat, has_audit_log: bool) {
     let from_environment = std::env::var("PONTOON_LOG").ok().and_then(|text| text.parse().ok());
     let targets = from_environment.unwrap_or_else(|| default_targets(format, has_audit_log));
 
-    let lines = fmt::layer().with_writer(io::stderr);
+    let lines = fmt::layer().with_writer(|| {
+        file::rotate_if_full();
+        io::stderr()
+    });
     let lines = match format {
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).with_target(false).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),

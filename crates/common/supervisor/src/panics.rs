@@ -48,10 +48,7 @@ impl Panics {
             .take(NAMED_MAX)
             .map(|(task, panics)| format!("task \"{task}\" panicked at {}", panics.last_location))
             .reduce(|first, second| format!("{first}, and {second}"))?;
-        Some(format!(
-            "{tasks}. This is a bug in Pontoon: please report it with the output of `journalctl -u \
-             pontoon`"
-        ))
+        Some(format!("{tasks}. This is a bug in Pontoon: please report it with the daemon's log"))
     }
 }
 

@@ -118,8 +118,8 @@ pub(crate) struct DaemonOptions {
     pub eviction: EvictionFlags,
     #[command(flatten)]
     pub build: BuildFlags,
-    /// Log format. Defaults to `journal` under systemd, `text` in a terminal or with `pontoon up`,
-    /// and `json` everywhere else
+    /// Log format. Defaults to `journal` under systemd, `text` under OpenRC, in a terminal or with
+    /// `pontoon up`, and `json` everywhere else
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
     #[command(flatten)]

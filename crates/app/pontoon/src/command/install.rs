@@ -1,20 +1,22 @@
-//! `pontoon install`: installs this executable as a systemd service, with manual page and shell
-//! completion.
+//! `pontoon install`: installs this executable as a systemd or OpenRC service, with manual page and
+//! shell completion.
 
 mod disk;
 mod files;
+mod init_script;
 mod manual;
 mod remove;
+pub(super) mod service;
 mod settings;
-pub(super) mod systemd;
 mod units;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use clap::CommandFactory;
 use pontoon_admin_types::cluster::membership::{InitParameters, NewCluster};
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_daemon::daemon::set_umask;
 use pontoon_machine::MACHINE_VARIABLE;
 use serde_json::json;
 
@@ -29,12 +31,17 @@ use files::OWN_BINARY;
 pub(super) use remove::uninstall;
 pub(super) use settings::EnvironmentFile;
 
+const NO_SERVICE_MANAGER: &str = "this server does not run systemd or OpenRC. Run `pontoon install \
+     --no-start` to install only the files. Then configure your init system to run `pontoon up` at \
+     boot, with the same options";
+
 /// Writes the files, starts the service, and creates or joins a cluster. Running it again updates
 /// the installation.
 ///
 /// # Errors
 /// When a file cannot be written, the service does not start, or the cluster rejects this node.
 pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Result<()> {
+    set_umask();
     let starts_service = !options.no_start && options.root.is_none();
     if options.root.is_none() {
         require_root()?;
@@ -48,21 +55,20 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
             false => note(&format!("warning: {why}")),
         }
     }
-    if starts_service && !systemd::is_running() {
-        bail!(
-            "this server does not run systemd. Run `pontoon install --no-start` to install only \
-             the files. Then configure your init system to run `pontoon up` at boot, with the \
-             same options"
-        );
-    }
+    let service =
+        starts_service.then(|| service::running().context(NO_SERVICE_MANAGER)).transpose()?;
     let join = cluster::join_options(&options.up)?;
     let root = options.root.clone().unwrap_or_else(|| "/".into());
     let existing = Layout::installed(&root)?;
     let layout = choose_layout(existing.as_ref(), &options)?;
     let settings = settings::update(&layout, global, &Cli::command().get_matches())?;
+    if starts_service {
+        reject_custom_init_script(&layout)?;
+    }
     let install_lock = starts_service.then(|| layout.lock()).transpose()?;
     if layout.is_packaged() && options.root.is_none() {
         settings.write(&layout)?;
+        layout.write_init_script()?;
     } else {
         // `upgrade` calls this with `--no-start`, and has already kept the current binary.
         if starts_service
@@ -76,14 +82,13 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
             existing.remove_except_for(&layout)?;
         }
     }
-    if !starts_service {
+    let Some(service) = service else {
         let message = format!("{} is installed; nothing was started", layout.binary().display());
         let result = json!({ "program": layout.binary(), "started": false });
         return output::print_result(global.output, &result, &message);
-    }
-    systemd::run(&["daemon-reload"])?;
-    systemd::run(&["enable", "--quiet", units::DAEMON])?;
-    systemd::restart()?;
+    };
+    service.enable()?;
+    service.restart(&settings.run_dir())?;
     drop(install_lock);
     let client = DaemonClient::new(&settings.run_dir());
     if options.no_cluster {
@@ -97,6 +102,17 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
         return output::print_result(global.output, status.document(), message);
     }
     join_or_create_cluster(&client, global.output, join, options.up).await
+}
+
+/// A script that the user wrote would ignore the options of this command.
+fn reject_custom_init_script(layout: &Layout) -> anyhow::Result<()> {
+    let Some(script) = layout.custom_init_script()? else { return Ok(()) };
+    bail!(
+        "{} was not written by `pontoon install`, so its options can't be migrated. Run \
+         `rc-service pontoon stop`, remove the script, and run `pontoon install` with the same \
+         daemon options. Your pods keep running",
+        script.display()
+    )
 }
 
 /// Chooses the location: the given prefix, or that of the existing installation.

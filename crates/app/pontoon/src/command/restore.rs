@@ -28,7 +28,7 @@ use pontoon_volumes::ReportStep;
 use pontoon_volumes::restore::choice::short_id;
 use serde_json::{Value, json};
 
-use super::install::{EnvironmentFile, Layout, systemd};
+use super::install::{EnvironmentFile, Layout, service};
 use super::store::former_state_note;
 use crate::cli::Global;
 use crate::client::{DaemonClient, error_for_status, follow_progress, is_not_found, request};
@@ -123,15 +123,15 @@ fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
 
 /// Starts the installed service, if that is the daemon which the user means. Returns whether it is.
 fn start_service(global: &Global) -> anyhow::Result<bool> {
-    let installed = Layout::installed(Path::new("/"))?.filter(|_| systemd::is_running());
-    let Some(layout) = installed else { return Ok(false) };
+    let installed = Layout::installed(Path::new("/"))?.zip(service::running());
+    let Some((layout, service)) = installed else { return Ok(false) };
     let settings = EnvironmentFile::read(&layout)?;
     if settings.run_dir() != global.run_dir {
         return Ok(false);
     }
 
     note("starting the service");
-    systemd::restart().map(|()| true)
+    service.restart(&global.run_dir).map(|()| true)
 }
 
 /// Writes the manager's files. Its daemon does the rest when it starts.

@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 use indicatif::{ProgressBar, ProgressStyle};
 use pontoon_admin_types::cluster::store::{EncryptionStatus, StoreReport};
 use pontoon_backup::{CONFIRMED, Restore};
+use pontoon_client::service_manager::ServiceManager;
 use pontoon_daemon::dialects;
 use pontoon_http::full;
 use pontoon_machine::with_data_dir;
@@ -173,10 +174,11 @@ async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
     drop(spinner);
     let message = format!(
         "{dir} has the state of manager {node} at {address}, with {keys} keys.\nStart it with \
-         `systemctl start pontoon`, or, without a service, with `pontoon daemon --node-name \
+         `{start}`, or, without a service, with `pontoon daemon --node-name \
          {node} --data-dir {dir}`.\nThe other managers in the backup were removed. \
          {RETURN_ADVICE}\nWorkers reconnect automatically if this node uses the address of a \
          previous manager.{former}",
+        start = ServiceManager::local().command("start"),
         former = former_state_note(&restored),
         dir = text(&restored["dataDir"]),
         node = text(&restored["node"]),

@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_daemon::daemon::set_umask;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::install::{EnvironmentFile, Layout, copy_binary, require_root, systemd};
+use super::install::{EnvironmentFile, Layout, copy_binary, require_root, service};
 use crate::binaries::Binaries;
 use crate::cli::{self, Global};
 use crate::client::DaemonClient;
@@ -28,6 +29,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const CHECKS_MAX: u32 = 240;
 /// The timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const NO_SERVICE_MANAGER: &str = "this server does not run systemd or OpenRC, so `upgrade` can't \
+     restart the daemon. Run `./pontoon install --no-start` with the new binary, and restart the \
+     daemon yourself";
 
 /// Upgrades this node, or all nodes one by one.
 ///
@@ -35,6 +39,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the file is not a Pontoon executable for this server, or a node is not healthy with it.
 pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Result<()> {
     require_root()?;
+    set_umask();
     let Some(layout) = Layout::installed(Path::new("/"))? else {
         bail!(
             "Pontoon is not installed as a service here; run `./pontoon install` with the new binary instead"
@@ -46,6 +51,7 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
          ./pontoon_VERSION_ARCH.deb`. To roll back with apt, add --allow-downgrades"
         );
     }
+    service::running().context(NO_SERVICE_MANAGER)?;
     let _install_lock = layout.lock()?;
     // An earlier upgrade may have been interrupted.
     layout.finish_upgrade(&layout.current_binary()?)?;
@@ -191,8 +197,8 @@ async fn install_and_restart(
             );
         }
     }
-    systemd::run(&["daemon-reload"])?;
-    systemd::restart()?;
+    let run_dir = EnvironmentFile::read(layout)?.run_dir();
+    service::running().context(NO_SERVICE_MANAGER)?.restart(&run_dir)?;
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     let mut problem = String::new();
     for _ in 0..CHECKS_MAX {

@@ -3,8 +3,8 @@
 use crate::tree::{non_test_code, product_sources};
 
 /// Allowed are this executable itself, programs that the user names (in a container or local
-/// machine, for a lock, in a script check, as a new version), `systemctl` for `pontoon install`,
-/// `apparmor_parser`, `ssh` and `scp` for machines that are servers, `ssh` for Git repositories,
+/// machine, for a lock, in a script check, as a new version), `systemctl` and OpenRC's tools for
+/// `pontoon install`, `apparmor_parser`, `ssh` and `scp` for machines that are servers, `ssh` for Git repositories,
 /// the user's `ssh`, `git` and credential helper of Docker in the client, the tools of replicated
 /// volumes, and the hooks of CDI, which start as the programs of containers do.
 #[test]
@@ -26,7 +26,7 @@ fn the_source_executes_only_allowed_programs() {
         "machine/src/init.rs",
         "machine/src/enter.rs",
         "machine/src/ssh.rs",
-        "pontoon/src/command/install/systemd.rs",
+        "pontoon/src/command/install/service.rs",
         "pontoon/src/command/lock.rs",
         "pontoon/src/command/upgrade.rs",
         "pontoon/src/command/upgrade/compatible.rs",

@@ -9,6 +9,11 @@ use anyhow::Context;
 use pontoon_files::remove_tree;
 use pontoon_model::text;
 
+/// The advice for a system whose services can only be changed through its own configuration.
+pub(super) const DECLARE_SERVICE: &str = "on a system such as NixOS, define a service that runs \
+     `pontoon up` in the system's configuration. `pontoon install --root DIR` writes the service \
+     files to DIR for you to copy. See docs/reference/installation.md";
+
 /// Copies an executable, unless the target is identical.
 ///
 /// # Errors
@@ -70,7 +75,10 @@ pub(crate) fn replace(path: &Path, mode: u32, content: &mut dyn io::Read) -> any
 
 /// The error of a failed write, with advice.
 fn write_error(path: &Path, error: io::Error) -> anyhow::Error {
+    // The service files and the options are in /etc with any prefix.
+    let ignores_prefix = path.starts_with("/etc");
     let advice = match error.kind() {
+        io::ErrorKind::ReadOnlyFilesystem if ignores_prefix => &format!("; {DECLARE_SERVICE}"),
         io::ErrorKind::ReadOnlyFilesystem => "; choose another --prefix, such as /opt/pontoon",
         _ => "",
     };

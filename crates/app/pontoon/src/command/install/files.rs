@@ -1,5 +1,5 @@
-//! The installed files and their locations, which depend on the prefix and on whether a Debian
-//! package installed them.
+//! The installed files and their locations, which depend on the prefix, on the service manager and
+//! on whether a Debian package installed them.
 //!
 //! Below the prefix, `lib/pontoon` has other versions of the binary. `former` is the one that an
 //! upgrade is replacing, for an automatic rollback. When the upgrade has succeeded, it becomes
@@ -14,11 +14,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use clap::CommandFactory;
 use clap_complete::Shell;
+use pontoon_client::service_manager::ServiceManager;
 use pontoon_files::LockedFile;
+use rustix::fs::Access;
+use rustix::io::Errno;
 
-use super::disk::{copy_binary, is_same, read, remove_dir, remove_file, replace};
+use super::disk::{DECLARE_SERVICE, copy_binary, is_same, read, remove_dir, remove_file, replace};
 use super::settings::EnvironmentFile;
-use super::{below, manual, units};
+use super::{below, init_script, manual, units};
 use crate::cli::Cli;
 use crate::output::note;
 
@@ -37,19 +40,20 @@ const LOCAL_UNITS: &str = "/etc/systemd/system";
 pub(crate) struct Layout {
     root: PathBuf,
     prefix: PathBuf,
+    manager: ServiceManager,
 }
 
 impl Layout {
     pub(crate) fn new(root: &Path, prefix: &Path) -> Self {
-        Self { root: root.to_owned(), prefix: prefix.to_owned() }
+        Self { root: root.to_owned(), prefix: prefix.to_owned(), manager: ServiceManager::of(root) }
     }
 
-    /// Finds the existing installation by its unit, which starts `PREFIX/bin/pontoon`.
+    /// Finds the existing installation by its unit or init script, which starts `PREFIX/bin/pontoon`.
     ///
     /// # Errors
     /// When the unit cannot be read.
     pub(crate) fn installed(root: &Path) -> anyhow::Result<Option<Self>> {
-        let Some(unit) = effective_unit(root)? else { return Ok(None) };
+        let Some(binary) = service_binary(root)? else { return Ok(None) };
         // The unit may have been written by hand, and start a binary anywhere, even in /usr/bin
         // without a package. Then the files are installed below the default prefix.
         let is_packaged = below(root, &Path::new(PACKAGE_UNITS).join(units::DAEMON)).exists();
@@ -58,7 +62,7 @@ impl Layout {
             Some("/usr") => is_packaged,
             _ => true,
         };
-        let binary = units::binary(&unit).filter(|binary| binary.ends_with("bin/pontoon"));
+        let binary = Some(binary.as_path()).filter(|binary| binary.ends_with("bin/pontoon"));
         let prefix = binary.and_then(|binary| binary.parent()?.parent()).filter(is_usable);
         Ok(Some(Self::new(root, prefix.unwrap_or(Path::new(DEFAULT_PREFIX)))))
     }
@@ -66,6 +70,11 @@ impl Layout {
     /// Whether the files belong to a package.
     pub(crate) fn is_packaged(&self) -> bool {
         self.prefix == Path::new("/usr")
+    }
+
+    /// The service manager for which the files are.
+    pub(super) fn manager(&self) -> ServiceManager {
+        self.manager
     }
 
     /// The installation's prefix.
@@ -84,8 +93,8 @@ impl Layout {
     /// When the unit cannot be read.
     pub(crate) fn current_binary(&self) -> anyhow::Result<PathBuf> {
         // Without a unit, it is where `pontoon install` puts it.
-        let unit = effective_unit(&self.root)?.unwrap_or_default();
-        Ok(self.path(units::binary(&unit).unwrap_or(&self.binary())))
+        let binary = service_binary(&self.root)?.filter(|binary| binary != Path::new(""));
+        Ok(self.path(&binary.unwrap_or_else(|| self.binary())))
     }
 
     /// The directory of other versions of the binary.
@@ -138,7 +147,7 @@ impl Layout {
     /// # Errors
     /// When another command holds the lock, or the directory of units cannot be opened.
     pub(crate) fn lock(&self) -> anyhow::Result<LockedFile> {
-        let dir = self.path(Path::new(LOCAL_UNITS));
+        let dir = self.service_dir();
         let lock = || {
             fs::create_dir_all(&dir)?;
             Ok::<_, io::Error>(LockedFile::try_lock(File::open(&dir)?)?)
@@ -164,15 +173,61 @@ impl Layout {
         self.path(&Path::new(dir).join(name))
     }
 
+    /// The directory of the administrator's services.
+    fn service_dir(&self) -> PathBuf {
+        self.path(Path::new(match self.manager {
+            ServiceManager::Systemd => LOCAL_UNITS,
+            ServiceManager::OpenRc => init_script::DIRECTORY,
+        }))
+    }
+
+    /// The path of the OpenRC script.
+    fn init_script(&self) -> PathBuf {
+        self.path(&Path::new(init_script::DIRECTORY).join(init_script::NAME))
+    }
+
+    /// The path of the OpenRC script if the user wrote it. Such a script is never replaced or
+    /// removed, because its options can't be migrated.
+    ///
+    /// # Errors
+    /// When the script cannot be read.
+    pub(super) fn custom_init_script(&self) -> anyhow::Result<Option<PathBuf>> {
+        if self.manager != ServiceManager::OpenRc {
+            return Ok(None);
+        }
+        let script = read(&self.init_script())?;
+        Ok(script.filter(|text| !init_script::is_generated(text)).map(|_| self.init_script()))
+    }
+
+    /// Writes the OpenRC script, if this system needs it.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub(super) fn write_init_script(&self) -> anyhow::Result<()> {
+        if self.manager != ServiceManager::OpenRc || self.custom_init_script()?.is_some() {
+            return Ok(());
+        }
+        write_if_changed(&self.init_script(), 0o755, init_script::text(&self.binary()).as_bytes())
+    }
+
+    /// Removes the OpenRC script, if `pontoon install` wrote it.
+    ///
+    /// # Errors
+    /// When it cannot be removed.
+    pub(super) fn remove_init_script(&self) -> anyhow::Result<()> {
+        if self.manager != ServiceManager::OpenRc || self.custom_init_script()?.is_some() {
+            return Ok(());
+        }
+        remove_file(&self.init_script())
+    }
+
     /// Resolves a path in the installation's root directory.
     pub(crate) fn path(&self, path: &Path) -> PathBuf {
         below(&self.root, path)
     }
 
-    /// All generated files with their content. The daemon's unit is the last one, because it
-    /// identifies an installation: it is written last and removed last.
-    fn generated_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
-        let binary = self.binary();
+    /// The manual page and the completion scripts, with their content.
+    fn shared_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         let share = |path: &str| self.path(&self.prefix.join("share").join(path));
         // Debian's zsh has another directory for packages.
         let zsh = if self.is_packaged() { "zsh/vendor-completions" } else { "zsh/site-functions" };
@@ -181,6 +236,14 @@ impl Layout {
             (share("bash-completion/completions/pontoon"), completion(Shell::Bash)),
             (share(&format!("{zsh}/_pontoon")), completion(Shell::Zsh)),
             (share("fish/vendor_completions.d/pontoon.fish"), completion(Shell::Fish)),
+        ]
+    }
+
+    /// The systemd units with their content. The daemon's unit is the last one, because it
+    /// identifies an installation: it is written last and removed last.
+    fn units(&self) -> [(PathBuf, Vec<u8>); 2] {
+        let binary = self.binary();
+        [
             (self.unit(units::PODS), units::pods(&binary).into_bytes()),
             (self.unit(units::DAEMON), units::daemon(&binary).into_bytes()),
         ]
@@ -191,7 +254,8 @@ impl Layout {
     /// # Errors
     /// When a file cannot be removed. The removal can be repeated.
     pub(super) fn remove(&self) -> anyhow::Result<()> {
-        self.remove_unless_in(&[])
+        self.remove_unless_in(&[])?;
+        self.remove_init_script()
     }
 
     /// Removes the files of this installation that the `new` one does not use, too.
@@ -223,9 +287,11 @@ impl Layout {
         Ok(())
     }
 
-    /// All paths that `write_all` writes, except for the options.
+    /// All paths that `write_all` writes, except for the options and the OpenRC script. Older
+    /// versions wrote the units on every system.
     fn all_paths(&self) -> Vec<PathBuf> {
-        let generated_files = self.generated_files().into_iter().map(|(path, _)| path);
+        let generated_files =
+            self.shared_files().into_iter().chain(self.units()).map(|(path, _)| path);
         [self.path(&self.binary())].into_iter().chain(generated_files).collect()
     }
 }
@@ -234,6 +300,19 @@ impl Layout {
 /// empty text.
 fn is_masked(unit: &str) -> bool {
     unit.is_empty()
+}
+
+/// The binary that the installed service starts. The path is empty if a unit doesn't name one.
+fn service_binary(root: &Path) -> anyhow::Result<Option<PathBuf>> {
+    if ServiceManager::of(root) == ServiceManager::OpenRc {
+        let path = below(root, &Path::new(init_script::DIRECTORY).join(init_script::NAME));
+        let script = read(&path)?.unwrap_or_default();
+        if let Some(binary) = init_script::binary(&script) {
+            return Ok(Some(binary.to_owned()));
+        }
+    }
+    let unit = effective_unit(root)?;
+    Ok(unit.map(|unit| units::binary(&unit).map(Path::to_owned).unwrap_or_default()))
 }
 
 /// The text of the effective daemon unit, if there is one. Masked units are ignored.
@@ -257,14 +336,34 @@ pub(super) fn write_all(layout: &Layout, settings: &EnvironmentFile) -> anyhow::
             bail!("{name} is masked, so it cannot be started: run `systemctl unmask {name}` first");
         }
     }
+    check_service_dir(layout)?;
     copy_binary(Path::new(OWN_BINARY), &layout.path(&layout.binary()))?;
     back_up_unit(&layout.unit(units::DAEMON))?;
     settings.write(layout)?;
-    for (path, text) in layout.generated_files() {
-        // Do not write unchanged files: the file system may be read-only.
-        if fs::read(&path).ok().as_ref() != Some(&text) {
-            replace(&path, 0o644, &mut text.as_slice())?;
-        }
+    // Next to a custom init script, the units are what identifies the installation.
+    let has_units =
+        layout.manager == ServiceManager::Systemd || layout.custom_init_script()?.is_some();
+    let units = layout.units().into_iter().filter(|_| has_units);
+    for (path, text) in layout.shared_files().into_iter().chain(units) {
+        write_if_changed(&path, 0o644, &text)?;
+    }
+    layout.write_init_script()
+}
+
+/// Does not write an unchanged file: the file system may be read-only.
+fn write_if_changed(path: &Path, mode: u32, mut content: &[u8]) -> anyhow::Result<()> {
+    if fs::read(path).is_ok_and(|present| present == content) {
+        return Ok(());
+    }
+    replace(path, mode, &mut content)
+}
+
+/// Fails before anything is written if a new service can't be added, as on NixOS.
+fn check_service_dir(layout: &Layout) -> anyhow::Result<()> {
+    let dir = layout.service_dir();
+    let is_read_only = rustix::fs::access(&dir, Access::WRITE_OK) == Err(Errno::ROFS);
+    if is_read_only && !layout.is_packaged() && service_binary(&layout.root)?.is_none() {
+        bail!("cannot add the service, because {} is read-only: {DECLARE_SERVICE}", dir.display());
     }
     Ok(())
 }

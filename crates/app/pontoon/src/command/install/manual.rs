@@ -24,7 +24,7 @@ pub(super) fn page(mut command: Command) -> String {
         .for_each(|arg| option(arg, &mut page));
     page.push_str(".SH FILES\n");
     for (path, description) in [
-        (units::SETTINGS, "options of the daemon in the systemd service"),
+        (units::SETTINGS, "options of the daemon when it runs as a service"),
         ("/var/lib/pontoon", "state, images, volumes of pods"),
         ("/run/pontoon/pontoon.sock", "socket that the CLI uses to connect to the daemon"),
     ] {

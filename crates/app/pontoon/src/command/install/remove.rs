@@ -7,6 +7,7 @@ use clap::Parser;
 use pontoon_admin_types::cluster::membership::LeaveParameters;
 use pontoon_admin_types::cluster::nodes::NodeList;
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_client::service_manager::ServiceManager;
 use pontoon_config::DaemonConfig;
 use pontoon_daemon::daemon::Daemon;
 use pontoon_machine::has_local_machines;
@@ -15,7 +16,7 @@ use serde_json::json;
 use super::disk::{remove_dir, remove_file};
 use super::files::Layout;
 use super::settings::EnvironmentFile;
-use super::{require_root, systemd, units};
+use super::{require_root, service, units};
 use crate::cli::{self, Cli, CliCommand, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::command::upgrade::get_with_timeout;
@@ -30,7 +31,11 @@ use crate::output::{self, note};
 pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyhow::Result<()> {
     let root = options.root.clone().unwrap_or_else(|| "/".into());
     let Some(layout) = Layout::installed(&root)? else {
-        bail!("Pontoon is not installed as a service here: {} not found", units::DAEMON);
+        let file = match ServiceManager::of(&root) {
+            ServiceManager::Systemd => units::DAEMON,
+            ServiceManager::OpenRc => "a generated /etc/init.d/pontoon",
+        };
+        bail!("Pontoon is not installed as a service here: {file} not found");
     };
     if options.root.is_some() {
         remove_installed(&layout)?;
@@ -52,8 +57,8 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
     let client = DaemonClient::new(&config.run_dir);
     let is_up = client.is_up().await;
     let kept_cluster = if is_up { leave(&client, options).await? } else { None };
-    if systemd::is_running() {
-        systemd::run(&["disable", "--quiet", "--now", units::DAEMON])?;
+    if let Some(service) = service::running() {
+        service.disable()?;
     }
     // After a regular leave, the daemon has already done this.
     Daemon::clear(&config).await.context("clean up this node")?;
@@ -75,11 +80,8 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
     } else if options.purge {
         remove_file(&layout.settings())?;
     }
-    if systemd::is_running() {
-        systemd::run(&["daemon-reload"])?;
-        if !layout.is_packaged() {
-            systemd::run(&["stop", units::PODS])?;
-        }
+    if let Some(service) = service::running() {
+        service.clean_up(&layout)?;
     }
     report(global.output, &layout, &config.data_dir, options.purge, &kept)
 }

@@ -1,4 +1,4 @@
-//! The daemon's options in the units' environment file, which upgrades keep.
+//! The daemon's options in the service's environment file, which upgrades keep.
 
 use std::any::TypeId;
 use std::fs;
@@ -19,9 +19,15 @@ use crate::cli::{self, Cli, Global};
 /// The variables with the daemon's directories.
 const DATA_DIR: &str = "PONTOON_DATA_DIR";
 const RUN_DIR: &str = "PONTOON_RUN_DIR";
+
 /// The comment at the start of a new file.
-const HEADING: &str = "# Options of the daemon (see `pontoon daemon --help`); its directories are PONTOON_DATA_DIR and PONTOON_RUN_DIR.\n\
-                       # Changes take effect with `systemctl restart pontoon`.\n";
+fn heading(layout: &Layout) -> String {
+    format!(
+        "# Options of the daemon (see `pontoon daemon --help`); its directories are {DATA_DIR} and \
+         {RUN_DIR}.\n# Changes take effect with `{}`.\n",
+        layout.manager().command("restart")
+    )
+}
 
 /// The text of the environment file: lines of NAME="VALUE", such as
 /// `PONTOON_OPTIONS="--node-name=a --label='room=1 a'"`.
@@ -35,7 +41,7 @@ impl EnvironmentFile {
     /// # Errors
     /// When they cannot be read.
     pub(crate) fn read(layout: &Layout) -> anyhow::Result<Self> {
-        let mut settings = Self(read(&layout.settings())?.unwrap_or_else(|| HEADING.to_owned()));
+        let mut settings = Self(read(&layout.settings())?.unwrap_or_else(|| heading(layout)));
         if settings.get(OPTIONS).is_none() {
             settings.migrate_unit(&read(&layout.unit(units::DAEMON))?.unwrap_or_default())?;
         }
@@ -205,12 +211,13 @@ fn daemon_options(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
     Ok(words)
 }
 
-/// Quotes a word for systemd.
+/// Quotes a word for systemd, and for the shell in the OpenRC script.
 fn quote_word(text: &str) -> anyhow::Result<String> {
     if text.contains(|c: char| c.is_control() || "'\"\\$`".contains(c)) {
         bail!(
             "{text:?} cannot be saved for the service: it must not contain quotes, backslashes, $ or `"
         );
     }
-    Ok(if text.contains(' ') { format!("'{text}'") } else { text.to_owned() })
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_=.,:/@+%".contains(c));
+    Ok(if is_plain { text.to_owned() } else { format!("'{text}'") })
 }

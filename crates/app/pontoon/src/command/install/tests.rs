@@ -363,3 +363,56 @@ fn the_manual_page_has_every_command_and_option() {
         page.lines().filter(is_request).find(|l| !expected.contains(&l.split(' ').next().unwrap()));
     assert_eq!(unexpected, None);
 }
+
+/// A root directory in which OpenRC is installed.
+fn openrc_root() -> tempfile::TempDir {
+    let root = tempfile::tempdir().unwrap();
+    for dir in ["sbin/openrc-run", "etc/init.d"] {
+        fs::create_dir_all(root.path().join(dir)).unwrap();
+    }
+    root
+}
+
+#[test]
+fn openrc_gets_a_script_instead_of_units() {
+    let root = openrc_root();
+    let layout = Layout::new(root.path(), Path::new("/opt/pontoon"));
+    install_at(&layout, &[]);
+    let script = root.path().join("etc/init.d/pontoon");
+    assert_eq!(fs::metadata(script).unwrap().permissions().mode() & 0o777, 0o755);
+    assert!(!root.path().join("etc/systemd").exists());
+    let settings = fs::read_to_string(layout.settings()).unwrap();
+    assert!(settings.contains("`rc-service pontoon restart`"), "{settings}");
+    assert_eq!(Layout::installed(root.path()).unwrap().as_ref(), Some(&layout));
+
+    layout.remove().unwrap();
+    assert_eq!(Vec::from_iter(tree(root.path()).into_keys()), [layout.settings()]);
+}
+
+#[test]
+fn the_openrc_script_passes_options_unchanged() {
+    let root = openrc_root();
+    let label = "--registry-ca=/a  b;c * (d) #e";
+    install(root.path(), &["--node-name=a", label, "--registry-ca=/x&y"]);
+    // This is how OpenRC evaluates the command.
+    let start = r#". "$0/etc/init.d/pontoon"; . "$0/etc/default/pontoon"; binary=echo
+        eval $command $command_args"#;
+    let out = std::process::Command::new("sh").args(["-c", start]).arg(root.path()).output();
+    let printed = String::from_utf8(out.unwrap().stdout).unwrap();
+    assert_eq!(printed, format!("daemon --node-name=a {label} --registry-ca=/x&y\n"));
+}
+
+#[test]
+fn a_custom_openrc_script_is_never_replaced() {
+    let root = openrc_root();
+    let script = root.path().join("etc/init.d/pontoon");
+    let custom = "#!/sbin/openrc-run\ncommand_args='up --data-dir /srv'\n";
+    fs::write(&script, custom).unwrap();
+    install(root.path(), &[]);
+    let layout = Layout::installed(root.path()).unwrap().unwrap();
+    let error = reject_custom_init_script(&layout).unwrap_err().to_string();
+    assert!(error.contains("remove the script"), "{error}");
+
+    layout.remove().unwrap();
+    assert_eq!(fs::read_to_string(script).unwrap(), custom);
+}

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_client::service_manager::ServiceManager;
 use pontoon_files::write_private;
 use pontoon_machine::{SshDestination, SshMachine, shell_quoted};
 use pontoon_units::format_size;
@@ -131,9 +132,9 @@ fn set_up(
     if !server.is_running {
         if let Some(binary) = server.binary {
             bail!(
-                "{binary} is installed on {host}, but its daemon is not running. Run `systemctl \
-                 start pontoon` on that server. If that fails, repair the installation with \
-                 `pontoon install`"
+                "{binary} is installed on {host}, but its daemon is not running. Start the pontoon \
+                 service on that server. If that fails, repair the installation with `pontoon \
+                 install`"
             );
         }
         let own = is_own(&server.architecture).then(|| Path::new("/proc/self/exe"));
@@ -226,9 +227,16 @@ fn status(machine: &SshMachine) -> anyhow::Result<Status> {
     serde_json::from_str(&status).context("read the status of the server's node")
 }
 
+/// A shell command for an action on the service, with whichever service manager the server runs.
+fn service_script(action: &str) -> String {
+    let systemd = ServiceManager::Systemd.command(action);
+    let openrc = ServiceManager::OpenRc.command(action);
+    format!("if [ -d /run/systemd/system ]; then $root {systemd}; else $root {openrc}; fi")
+}
+
 /// Starts the service of the server's node. Returns the machine's description.
 pub(super) fn start(machine: &SshMachine) -> anyhow::Result<Value> {
-    let started = run(machine.script(&[], "$root systemctl start pontoon"));
+    let started = run(machine.script(&[], &service_script("start")));
     started.with_context(|| format!("start the node on {}", machine.name))?;
     Ok(description(machine, "running"))
 }
@@ -236,7 +244,7 @@ pub(super) fn start(machine: &SshMachine) -> anyhow::Result<Value> {
 /// Stops the server's pods and the service of its node, not the server. Returns the machine's
 /// description.
 pub(super) fn stop(machine: &SshMachine) -> anyhow::Result<Value> {
-    let script = format!("$root {} stop-pods && $root systemctl stop pontoon", machine.binary);
+    let script = format!("$root {} stop-pods && {}", machine.binary, service_script("stop"));
     run(machine.script(&[], &script))
         .with_context(|| format!("stop the node on {}", machine.name))?;
     Ok(description(machine, "stopped"))

@@ -1,34 +1,37 @@
-//! Calls `systemctl`.
+//! The service under systemd.
 
 use std::path::Path;
-use std::process::Command;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
+use pontoon_client::service_manager::ServiceManager;
 
-use super::units;
+use super::{Service, run, start_failed};
+use crate::command::install::{Layout, units};
 
-/// Whether systemd is the init system, as in sd_booted(3).
-pub(crate) fn is_running() -> bool {
-    Path::new("/run/systemd/system").is_dir()
-}
+pub(super) struct Systemd;
 
-/// Runs `systemctl`.
-///
-/// # Errors
-/// Its error output, when it fails.
-pub(crate) fn run(words: &[&str]) -> anyhow::Result<()> {
-    let out = Command::new("systemctl").args(words).output().context("run systemctl")?;
-    if out.status.success() {
-        return Ok(());
+impl Service for Systemd {
+    fn enable(&self) -> anyhow::Result<()> {
+        systemctl(&["enable", "--quiet", units::DAEMON])
     }
-    bail!("systemctl {}: {}", words.join(" "), String::from_utf8_lossy(&out.stderr).trim())
+
+    fn restart(&self, _: &Path) -> anyhow::Result<()> {
+        systemctl(&["daemon-reload"])?;
+        // The daemon notifies systemd when it is ready, and `systemctl` waits for that.
+        systemctl(&["restart", units::DAEMON])
+            .with_context(|| start_failed(ServiceManager::Systemd))
+    }
+
+    fn disable(&self) -> anyhow::Result<()> {
+        systemctl(&["disable", "--quiet", "--now", units::DAEMON])
+    }
+
+    fn clean_up(&self, layout: &Layout) -> anyhow::Result<()> {
+        systemctl(&["daemon-reload"])?;
+        if layout.is_packaged() { Ok(()) } else { systemctl(&["stop", units::PODS]) }
+    }
 }
 
-/// Restarts the daemon and waits until it is ready. Pods keep running.
-///
-/// # Errors
-/// When it does not start.
-pub(crate) fn restart() -> anyhow::Result<()> {
-    run(&["restart", units::DAEMON])
-        .context("start Pontoon; run `journalctl -u pontoon -n 30` to see the daemon's logs")
+fn systemctl(words: &[&str]) -> anyhow::Result<()> {
+    run("systemctl", words)
 }
