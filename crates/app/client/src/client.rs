@@ -14,6 +14,7 @@ pub(crate) mod route;
 pub(crate) mod ssh;
 #[cfg(unix)]
 pub(crate) mod unix;
+pub(crate) mod upgrade;
 mod whole;
 #[cfg(windows)]
 pub(crate) mod windows;

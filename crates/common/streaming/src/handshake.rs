@@ -63,16 +63,25 @@ fn negotiate_websocket<P: Copy>(
     headers: &HeaderMap,
     subprotocols: &Subprotocols<P>,
 ) -> Result<(P, Response<()>), HandshakeError> {
+    let mut response = accept_websocket(headers)?;
+    let (name, protocol) = choose(headers, &SEC_WEBSOCKET_PROTOCOL, subprotocols)?;
+    if !name.is_empty() {
+        response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
+    }
+    Ok((protocol, response))
+}
+
+/// The response that accepts a WebSocket, still without a subprotocol.
+pub(crate) fn accept_websocket(headers: &HeaderMap) -> Result<Response<()>, HandshakeError> {
     if !has_word(headers, &SEC_WEBSOCKET_VERSION, "13") {
         return Err(HandshakeError::WebSocket("Sec-WebSocket-Version: 13"));
     }
     let no_key = || HandshakeError::WebSocket("Sec-WebSocket-Key");
     let key = headers.get(SEC_WEBSOCKET_KEY).ok_or_else(no_key)?;
     let accept = HeaderValue::try_from(derive_accept_key(key.as_bytes()));
-    let (name, protocol) = choose(headers, &SEC_WEBSOCKET_PROTOCOL, subprotocols)?;
-    let mut response = switching_protocols("websocket", SEC_WEBSOCKET_PROTOCOL, name);
+    let mut response = switching_protocols("websocket", SEC_WEBSOCKET_PROTOCOL, "");
     response.headers_mut().insert(SEC_WEBSOCKET_ACCEPT, accept.map_err(|_| no_key())?);
-    Ok((protocol, response))
+    Ok(response)
 }
 
 /// The first subprotocol that the client offers in this header.
@@ -112,7 +121,7 @@ fn switching_protocols(
 }
 
 /// Whether a header has this word in its list, such as `keep-alive, Upgrade`.
-fn has_word(headers: &HeaderMap, header: &HeaderName, word: &str) -> bool {
+pub(crate) fn has_word(headers: &HeaderMap, header: &HeaderName, word: &str) -> bool {
     let values = headers.get_all(header).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|item| item.trim().eq_ignore_ascii_case(word))
 }

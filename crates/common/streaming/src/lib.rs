@@ -7,9 +7,12 @@
 //! [`LogHandshake`] for logs. Each accepts the headers of a request and names the response; the
 //! caller upgrades the connection and hands it over.
 //!
+//! [`ByteSocketHandshake`] and [`ByteSocketOffer`] carry Pontoon's own protocols in a WebSocket.
+//!
 //! Nothing is buffered without a limit: while a reader of a channel is busy, its connection is not
 //! read, and TCP makes the client wait.
 
+mod byte_socket;
 mod channel;
 mod command;
 mod connection;
@@ -20,6 +23,7 @@ mod spdy;
 mod terminal_size;
 mod websocket;
 
+pub use byte_socket::{ByteSocketHandshake, ByteSocketOffer};
 pub use channel::{ChannelReader, ChannelWriter};
 pub use command::{CommandClient, CommandHandshake, CommandResult, RequestedStreams};
 pub use handshake::{HandshakeError, STREAM_PROTOCOL_VERSION};

@@ -34,6 +34,8 @@ const VERSION_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Connection {
     context: Arc<ClusterContext>,
     pub route: Route,
+    /// Whether TLS ends at a manager's API port, so that no proxy can alter the requests.
+    pub is_end_to_end: bool,
     authority: String,
     /// `None` for a proxy without HTTP/2, where each request needs a connection.
     sender: Option<Sender>,
@@ -59,7 +61,15 @@ impl Connection {
         };
         let authority = route.url()?.authority().context("`server` has no host")?.to_string();
         let credentials = route.credentials(&context)?;
-        let anonymous = Self { context, route, authority, sender, credentials: HeaderMap::new() };
+        let is_end_to_end = is_manager && !matches!(route, Route::Page(_));
+        let anonymous = Self {
+            context,
+            route,
+            is_end_to_end,
+            authority,
+            sender,
+            credentials: HeaderMap::new(),
+        };
 
         // A manager is asked, too: TLS 1.3 refuses a client's certificate after the handshake.
         let answer = tokio::time::timeout(CONNECT_TIMEOUT, anonymous.answers_as_pontoon()).await;

@@ -90,6 +90,11 @@ impl RemoteCluster {
         Some(format!("the login to {name} was revoked or has ended; {advice}"))
     }
 
+    /// Whether requests may pass an HTTP proxy, such as a CDN.
+    pub(super) async fn may_pass_proxy(&self) -> anyhow::Result<bool> {
+        Ok(!self.connection().await?.is_end_to_end)
+    }
+
     /// Sends a request. An idempotent one is repeated once if the connection is lost.
     pub(super) async fn send(&self, request: Request<Body>) -> anyhow::Result<Response<Incoming>> {
         let connection = self.connection().await?;

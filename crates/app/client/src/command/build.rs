@@ -6,27 +6,23 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use pontoon_build_wire::{
     BUILDS_PATH, BuildOrder, BuildSummary, DockerLogins, LocalBuild, LocalProject, Mentions,
     ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
 };
 use pontoon_dockerfile::{DOCKERFILE_BYTES_MAX, MAIN_CONTEXT};
-use pontoon_http::{Body, BoxedStream, full};
+use pontoon_http::BoxedStream;
 use pontoon_image_name::ImageReference;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::{Value, json};
 
 use self::progress::BuildProgress;
 use crate::cli::{BuildOptions, Global, SecretSource};
-use crate::client::{DaemonClient, error_for_status, is_not_found, request};
+use crate::client::upgrade::CANNOT_BUILD;
+#[cfg(unix)]
+use crate::client::upgrade::{upgrade_request, upgraded};
+use crate::client::{DaemonClient, is_not_found};
 use crate::output;
-
-const CANNOT_BUILD: &str = "cannot build images because the CLI and daemon versions don't match; \
-    upgrade the daemon, or install the matching CLI";
 
 /// Builds a Dockerfile.
 pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Result<()> {
@@ -197,32 +193,8 @@ pub async fn connect_to_manager(
 ) -> anyhow::Result<BoxedStream> {
     cluster.announce();
     let path = format!("{BUILDS_PATH}/{stack}?namespace={namespace}");
-    match upgrade(cluster, &path, STREAM_PROTOCOL).await {
+    match cluster.upgrade(&path, STREAM_PROTOCOL).await {
         Err(error) if is_not_found(&error) => bail!(CANNOT_BUILD),
         stream => stream,
     }
-}
-
-/// Opens a stream on which a manager speaks this protocol.
-pub(super) async fn upgrade(
-    cluster: &DaemonClient,
-    path: &str,
-    protocol: &'static str,
-) -> anyhow::Result<BoxedStream> {
-    let response = cluster.send(upgrade_request(path, protocol)?).await?;
-    upgraded(error_for_status(response).await?).await
-}
-
-fn upgrade_request(path: &str, protocol: &'static str) -> anyhow::Result<Request<Body>> {
-    let mut request = request(Method::POST, path, full(""))?;
-    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    request.headers_mut().insert(UPGRADE, HeaderValue::from_static(protocol));
-    Ok(request)
-}
-
-async fn upgraded(response: Response<Incoming>) -> anyhow::Result<BoxedStream> {
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        bail!(CANNOT_BUILD);
-    }
-    Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
 }

@@ -102,7 +102,7 @@ impl<'c> SharedFiles<'c> {
         stack: &StackName,
         order: &O,
     ) -> anyhow::Result<O::Result> {
-        let stream = build::upgrade(self.cluster, &path(O::KIND, stack), PROJECT_PROTOCOL).await;
+        let stream = self.cluster.upgrade(&path(O::KIND, stack), PROJECT_PROTOCOL).await;
         let stream = stream.map_err(|error| explain(&stack.namespace, error))?;
 
         let order = serde_json::to_value(order)?;
