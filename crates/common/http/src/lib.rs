@@ -14,6 +14,7 @@ mod node_proxy;
 pub mod percent;
 mod query;
 pub mod server;
+pub mod site_check;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

@@ -2,6 +2,7 @@
 
 mod borders;
 mod ports;
+mod redirect_loops;
 mod table;
 mod traffic;
 
@@ -10,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Uri;
 use jiff::Timestamp;
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
 use pontoon_backoff::Schedule;
@@ -57,6 +59,8 @@ struct Proxies {
     /// Whether this daemon has given any a table.
     has_served: bool,
     traffic: IngressTraffic,
+    /// The sites that may have a redirect loop.
+    suspects: watch::Sender<Vec<Uri>>,
     /// When the current one is asked for its metrics.
     count_at: Instant,
     /// When it is asked whether it works.
@@ -65,7 +69,17 @@ struct Proxies {
 
 impl ProxyKeeper {
     /// Runs until `shutdown`, which leaves the proxy running.
-    pub(crate) async fn run(mut self, shutdown: CancellationToken) {
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let (suspects, watched) = watch::channel(Vec::new());
+        let problems = Arc::clone(&self.problems);
+        let check = |url| Box::pin(redirect_loops::check(url));
+        tokio::select! {
+            () = self.keep(suspects, shutdown) => {}
+            () = redirect_loops::report(watched, &problems, check) => {}
+        }
+    }
+
+    async fn keep(mut self, suspects: watch::Sender<Vec<Uri>>, shutdown: CancellationToken) {
         let config = self.network.config().clone();
         let mut proxies = Proxies {
             paths: ProxyPaths::new(&config.data_dir, &config.run_dir),
@@ -75,6 +89,7 @@ impl ProxyKeeper {
             are_found: false,
             has_served: false,
             traffic: self.traffic.clone(),
+            suspects,
             count_at: Instant::now(),
             check_at: Instant::now(),
         };
@@ -202,6 +217,10 @@ impl Proxies {
         if self.count_at <= Instant::now() {
             let counts = proxy.take_counts().await?;
             self.traffic.add(Timestamp::now().as_second(), &counts, table);
+            let suspects = redirect_loops::suspects(&counts, table);
+            if !suspects.is_empty() {
+                self.suspects.send_replace(suspects);
+            }
             self.count_at = Instant::now() + traffic::until_next_count();
         }
         Ok(())

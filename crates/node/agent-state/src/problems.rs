@@ -51,6 +51,8 @@ pub enum ProblemKind {
     Ingress,
     /// It lacks a port that only Gateways have.
     GatewayPorts,
+    /// A site redirects to itself behind an untrusted proxy.
+    RedirectLoop,
     /// The node cannot hold or announce an address of the load balancers' pool.
     PoolAddresses,
     /// NetworkPolicies cannot be enforced.
@@ -88,6 +90,7 @@ impl ProblemKind {
     /// Whether the node works in spite of it.
     pub fn is_warning(self) -> bool {
         self.is_protection()
+            || self == Self::RedirectLoop
             || matches!(
                 self,
                 Self::DrbdModule

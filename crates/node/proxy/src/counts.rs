@@ -32,6 +32,9 @@ pub struct Requests {
     pub classes: [u64; 5],
     /// From a request's head to that of its response.
     pub durations: Durations,
+    /// Whether a request was redirected although an untrusted peer said that it used HTTPS.
+    #[serde(default)]
+    pub may_loop: bool,
 }
 
 impl Requests {
@@ -40,6 +43,7 @@ impl Requests {
             *count = count.saturating_add(more);
         }
         self.durations.add(&other.durations);
+        self.may_loop |= other.may_loop;
     }
 }
 
@@ -108,7 +112,13 @@ impl WorkerCounts {
 
     pub(crate) fn begin(&self) -> CountedRequest {
         let counts = self.unrouted.clone();
-        CountedRequest { counts, index: 0, began: Instant::now(), status: CLIENT_LEFT }
+        CountedRequest {
+            counts,
+            index: 0,
+            began: Instant::now(),
+            status: CLIENT_LEFT,
+            claims_https: false,
+        }
     }
 
     /// Counts a request for the route that it has found in the table.
@@ -159,6 +169,7 @@ pub(crate) struct CountedRequest {
     index: usize,
     began: Instant,
     pub status: u16,
+    pub claims_https: bool,
 }
 
 impl CountedRequest {
@@ -173,6 +184,7 @@ impl Drop for CountedRequest {
         if let Some(requests) = self.counts.requests.borrow_mut().get_mut(self.index) {
             requests.classes[usize::from(self.status / 100).clamp(1, 5) - 1] += 1;
             requests.durations.observe(self.began.elapsed());
+            requests.may_loop |= self.claims_https && matches!(self.status, 301..=303 | 307 | 308);
         }
     }
 }

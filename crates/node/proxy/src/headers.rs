@@ -48,6 +48,14 @@ impl Origin {
         Self { address, is_https, is_relayed }
     }
 
+    /// Whether an untrusted peer says, over plain HTTP, that its client used HTTPS. Anybody can say
+    /// that, so it's only a hint for finding redirect loops.
+    pub(crate) fn claims_https(self, headers: &HeaderMap) -> bool {
+        !self.is_https
+            && !self.is_relayed
+            && list(headers, &FORWARDED_PROTO).next() == Some("https")
+    }
+
     pub(crate) fn scheme(self) -> &'static str {
         if self.is_https { "https" } else { "http" }
     }

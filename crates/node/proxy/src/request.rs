@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Body;
 use hyper::upgrade::OnUpgrade;
+use pontoon_http::site_check::{self, Echo};
 use pontoon_routes::path::RequestPath;
 use pontoon_routes::table::{
     Filter, Found, HeaderChanges, Protocol, RequestHead, Route, RouteTable, StickyCookie,
@@ -136,6 +138,8 @@ async fn serve<'t>(
     let route = find_route(served, &asked, &path)?;
     exchange.note("ingress", &route.source);
     client.worker.counts.set_route(counted, table, &asked, route);
+    counted.claims_https = origin.claims_https(&head.headers);
+    echo_check(&head.headers, counted.claims_https.then_some(client.address), &mut added.headers);
 
     let choice = Choice::of(&client, route, &head);
     added.changes.extend(choice.response_changes());
@@ -171,6 +175,15 @@ async fn serve<'t>(
     exchange.endpoint = Some(response.body().lease.endpoint.clone());
     finish(&client, route, &mut response, on_upgrade)?;
     Ok(response)
+}
+
+/// Tells a [site check](site_check) that it has reached its route, and through which proxy.
+fn echo_check(request: &HeaderMap, untrusted_proxy: Option<IpAddr>, response: &mut HeaderMap) {
+    if request.contains_key(&site_check::HEADER) {
+        let echo = untrusted_proxy.map_or(Echo::Routed, Echo::UntrustedProxy);
+        let value = HeaderValue::try_from(echo.to_string()).expect("an echo is printable ASCII");
+        response.insert(&site_check::HEADER, value);
+    }
 }
 
 fn read_path<'u>(table: &RouteTable, uri: &'u Uri) -> Result<RequestPath<'u>, Refusal> {

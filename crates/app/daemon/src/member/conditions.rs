@@ -176,6 +176,7 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         Kind::PublishedPorts => Ailment::PublishedPortsInUse,
         Kind::Ingress => Ailment::IngressUnavailable,
         Kind::GatewayPorts => Ailment::GatewayPortsInUse,
+        Kind::RedirectLoop => Ailment::RedirectLoop,
         Kind::NamedVolumes => Ailment::VolumesNotRecorded,
         Kind::MemoryPressure => Ailment::MemoryPressure,
         Kind::DiskPressure => Ailment::DiskPressure,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{PATIENCE, Setup, ingress};
+use super::{PATIENCE, Setup, echo, eventually, ingress};
 
 #[test]
 fn requests_are_counted_by_the_table_and_never_by_what_a_client_sends() {
@@ -28,4 +28,21 @@ fn requests_are_counted_by_the_table_and_never_by_what_a_client_sends() {
         (r#"Some("a.test") default/a default/web:80"#, [0, 0, 0, 0, 1]),
     ];
     assert_eq!(counted, expected);
+}
+
+#[test]
+fn a_claim_of_https_is_not_trusted_but_is_counted_and_told_to_a_check() {
+    let proxy = Setup::plain(echo().0, &[("force-ssl-redirect", "true")]).start();
+    let checked = proxy.get("/", "Pontoon-Check: 1\r\n");
+    assert_eq!(checked.headers("pontoon-check"), ["routed"]);
+    let counted = eventually(|| proxy.shared.counts.take(0).requests.pop());
+    assert!(!counted.1.may_loop);
+
+    let claim = "X-Forwarded-Proto: https\r\n";
+    let visited = proxy.get("/", claim);
+    assert_eq!((visited.status(), visited.headers("pontoon-check").len()), (308, 0));
+    let checked = proxy.get("/", &format!("Pontoon-Check: 1\r\n{claim}"));
+    assert_eq!(checked.headers("pontoon-check"), ["untrusted-proxy=127.0.0.1"]);
+    let counted = eventually(|| proxy.shared.counts.take(0).requests.pop());
+    assert!(counted.1.may_loop);
 }
