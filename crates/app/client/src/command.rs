@@ -4,6 +4,7 @@ pub mod backup;
 pub mod build;
 mod context;
 mod deploy;
+pub mod dial_stdio;
 mod dockerfile;
 mod entry;
 pub mod exec;

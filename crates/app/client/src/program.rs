@@ -18,6 +18,7 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "compose",
     "daemon",
     "demo",
+    "dial-stdio",
     "doctor",
     "etcd-env",
     "hello",

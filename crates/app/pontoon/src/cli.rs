@@ -307,6 +307,13 @@ pub(crate) enum CliCommand {
     /// Print third-party licenses and copyright notices
     #[command(after_help = "Examples:\n  pontoon licenses | less")]
     Licenses,
+    /// Connect standard input and output to a TCP port. The client runs this over SSH
+    #[command(hide = true, after_help = "Examples:\n  pontoon dial-stdio 127.0.0.1:6443")]
+    DialStdio {
+        /// Address to connect to
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+    },
     /// Run the demo app from the built-in pontoon.local/hello image
     #[command(
         subcommand_required = false,

@@ -39,7 +39,9 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use pontoon_client::cli::{BackupCommand, BackupOptions, ClientCommand, ClusterChoice};
-use pontoon_client::command::{licenses, new_file, print_completion, ps, resolver, secret};
+use pontoon_client::command::{
+    dial_stdio, licenses, new_file, print_completion, ps, resolver, secret,
+};
 
 use crate::cli::{Cli, CliCommand, ServiceCommand};
 use crate::client::{DaemonClient, suggest_ssh};
@@ -120,6 +122,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Demo(options) => return demo::run(&global, &options).await,
         CliCommand::Completion { shell } => print_completion(shell, Cli::command())?,
         CliCommand::Licenses => licenses::run(output)?,
+        CliCommand::DialStdio { address } => dial_stdio::run(&address).await?,
         CliCommand::Hello(options) => return crate::hello::run(options).await,
     }
     Ok(ExitCode::SUCCESS)

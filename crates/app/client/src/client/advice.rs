@@ -48,7 +48,8 @@ fn ssh_line(host: &SshHost, arguments: &[String]) -> String {
     words.extend(host.uses_sudo.then(|| "-t".to_owned()));
     words.push(host.destination.clone());
     words.extend(host.uses_sudo.then(|| "sudo".to_owned()));
-    words.push("pontoon".to_owned());
+    // sudo may not have the program on its path.
+    words.push(host.program.clone().unwrap_or_else(|| "pontoon".to_owned()));
 
     // The server's shell reads the arguments once more.
     words.extend(arguments.chunks(1).map(shell_line));

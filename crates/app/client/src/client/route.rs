@@ -16,6 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::net::TcpStream;
 use tokio::process::Child;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -91,7 +92,8 @@ impl Route {
         };
 
         let address = url.authority().map_or("", |authority| authority.as_str());
-        let (stream, process) = host.forward(address)?;
+        let (stream, process) =
+            timeout(SSH_TIMEOUT, host.connect(address)).await.context("wait for ssh")??;
         match within(SSH_TIMEOUT, connector.connect(name, stream)).await {
             Ok(stream) => Ok((stream, Some(process))),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.into()),
@@ -165,10 +167,10 @@ async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 pub(crate) async fn within<T>(
-    timeout: Duration,
+    limit: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    tokio::time::timeout(timeout, work).await?
+    timeout(limit, work).await?
 }
 
 #[cfg(test)]

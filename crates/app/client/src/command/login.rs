@@ -14,14 +14,16 @@ use super::secret;
 use crate::cli::{LoginOptions, OutputFormat};
 use crate::client::contexts::Contexts;
 use crate::client::kubeconfig::ClusterContext;
+use crate::client::login::Login;
 use crate::client::remote::RemoteCluster;
 use crate::client::route::Route;
 use crate::output::{self, text};
 
 const FORWARDING_ADVICE: &str = "If ssh says \"administratively prohibited\", the server blocks \
-    SSH tunnels. To allow them, set `AllowTcpForwarding local` in the server's sshd_config. To \
-    connect without a tunnel, open the API port in your firewall. You can also run `pontoon ui` on \
-    the server and log in with the link it prints";
+    SSH tunnels. Upgrade Pontoon on the server, which then needs no tunnel, or set \
+    `AllowTcpForwarding local` in the server's sshd_config. You can also run `pontoon ui` on the \
+    server and log in with the link it prints";
+const DAEMON_ADVICE: &str = "Check that the API is running, with `pontoon status` on the server";
 
 pub(super) async fn run(output: OutputFormat, options: &LoginOptions) -> anyhow::Result<()> {
     // An invitation must not be used up if its credentials cannot be kept.
@@ -75,9 +77,11 @@ async fn by_ssh(
 ) -> anyhow::Result<ClusterContext> {
     let mut context = server::add_user(options, own_user).await?;
     if let Err(error) = find_route(&mut context).await {
-        let user = context.login.unwrap_or_default().user;
+        let Login { user, ssh, .. } = context.login.unwrap_or_default();
+        let dials = ssh.is_some_and(|host| host.dials);
+        let advice = if dials { DAEMON_ADVICE } else { FORWARDING_ADVICE };
         bail!(
-            "{error:#}\n{FORWARDING_ADVICE}.\nThe new key was discarded. To remove the user, run \
+            "{error:#}\n{advice}.\nThe new key was discarded. To remove the user, run \
              `pontoon user rm {user}`."
         );
     }

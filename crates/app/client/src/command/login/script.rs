@@ -13,6 +13,8 @@ use crate::client::ssh::{self, SshHost};
 /// Separates the answer from what the shell's profile prints.
 const MARKER: &str = "--pontoon-login--";
 const OUTPUT_BYTES_MAX: usize = 4 << 20;
+/// Where the service's definition is, which names the program wherever `--prefix` has put it.
+const SERVICE_FILES: &str = "/etc/systemd/system/pontoon.service /etc/init.d/pontoon";
 /// The exit codes of the script, and that of ssh itself.
 const NOT_INSTALLED: i32 = 71;
 const NEEDS_ROOT: i32 = 72;
@@ -32,6 +34,10 @@ pub(super) struct Answer {
     /// The JSON of `pontoon user add`, and of `pontoon user ls` after it.
     pub added: AddedUser,
     pub users: UserList,
+    /// The absolute path of `pontoon`.
+    pub program: Option<String>,
+    /// Whether it has the command `dial-stdio`, and runs without sudo.
+    pub dials: bool,
 }
 
 pub(super) async fn run(host: &SshHost, user: &NewUser) -> anyhow::Result<Answer> {
@@ -73,7 +79,8 @@ async fn execute(
         true => ("-t", "sudo", Stdio::inherit()),
         false => ("-T", "sudo -n", Stdio::null()),
     };
-    let mut process = ssh::spawn(host.command(&[option]).arg(script(user, sudo)).stdin(input))?;
+    let mut command = host.shared_command(&[option]).await;
+    let mut process = ssh::spawn(command.arg(script(user, sudo)).stdin(input))?;
     let mut output = process.stdout.take().expect("the output is a pipe");
 
     let (mut printed, mut shown) = (Vec::new(), 0);
@@ -97,8 +104,13 @@ async fn execute(
 fn script(user: &NewUser, sudo: &str) -> String {
     let NewUser { name, options_if_new, options_if_known } = user;
     let steps = [
-        "PATH=$PATH:/usr/local/bin".to_owned(),
-        format!("program=$(command -v pontoon) || exit {NOT_INSTALLED}"),
+        format!("words=$(cat {SERVICE_FILES} 2>/dev/null | tr -c A-Za-z0-9/._+@- \" \")"),
+        "for word in $words; do case $word in /*/bin/pontoon) PATH=$PATH:${word%/*};; esac; done"
+            .to_owned(),
+        "PATH=$PATH:/usr/local/bin:/opt/pontoon/bin".to_owned(),
+        format!("found=$(command -v pontoon) || exit {NOT_INSTALLED}"),
+        "program=$found; dials=false".to_owned(),
+        "$found dial-stdio --help >/dev/null 2>&1 && dials=true".to_owned(),
         format!("[ $(id -u) = 0 ] || program=\"{sudo} $program\""),
         format!("$program --version >/dev/null || exit {NEEDS_ROOT}"),
         format!("users=$($program user ls) || exit {REFUSED}"),
@@ -108,7 +120,7 @@ fn script(user: &NewUser, sudo: &str) -> String {
         ),
         format!("added=$($program user add {name} $options -o json) || exit {REFUSED}"),
         format!("users=$($program user ls -o json) || exit {REFUSED}"),
-        format!("printf %s \"{MARKER}[$(id -u),$added,$users]\""),
+        format!("printf %s \"{MARKER}[$(id -u),$added,$users,$dials]$found;\""),
     ];
     format!("sh -fc '{}'", steps.join("; "))
 }
@@ -122,10 +134,13 @@ fn before_marker(printed: &[u8]) -> &[u8] {
 }
 
 fn parse(printed: &str) -> Option<Answer> {
-    let documents = serde_json::Deserializer::from_str(printed.rsplit_once(MARKER)?.1);
-    let (user_id, added, users) =
-        documents.into_iter::<(u32, AddedUser, UserList)>().next()?.ok()?;
-    Some(Answer { is_root: user_id == 0, added, users })
+    let answer = printed.rsplit_once(MARKER)?.1;
+    let mut documents =
+        serde_json::Deserializer::from_str(answer).into_iter::<(u32, AddedUser, UserList, bool)>();
+    let (user_id, added, users, dials) = documents.next()?.ok()?;
+    let path = answer[documents.byte_offset()..].split_once(';')?.0;
+    let program = (path.starts_with('/') && ssh::is_plain(path)).then(|| path.to_owned());
+    Some(Answer { is_root: user_id == 0, added, users, program, dials })
 }
 
 #[cfg(test)]
@@ -134,8 +149,11 @@ mod tests {
 
     #[test]
     fn the_answer_is_found_in_noise_and_never_shown() {
-        let printed = format!("{{hello}} -- Password: {MARKER}[1000,{{\r\n}},{{}}]bye\r\n");
-        assert!(!parse(&printed).unwrap().is_root);
+        let printed =
+            format!("{{hello}} -- Password: {MARKER}[1000,{{\r\n}},{{}},true]/opt/pontoon;bye\r\n");
+        let answer = parse(&printed).unwrap();
+        assert!(!answer.is_root && answer.dials);
+        assert_eq!(answer.program.as_deref(), Some("/opt/pontoon"));
         assert!(parse("Please login as the user \"ubuntu\"").is_none());
 
         let prompt = printed.split(MARKER).next().unwrap().as_bytes();

@@ -28,8 +28,10 @@ pub(super) async fn add_user(
     let is_own_user = options.user.is_none() || options.user == own_user;
     let user = new_user(options, own_user);
 
-    let Answer { is_root, added, users } = script::run(&host, &user).await?;
+    let Answer { is_root, added, users, program, dials } = script::run(&host, &user).await?;
     host.uses_sudo = !is_root;
+    host.program = program;
+    host.dials = dials;
     let listed =
         users.users.into_iter().find(|listed| listed.name == user.name).unwrap_or_default();
     note_rights(&user.name, &listed, &added);
@@ -85,10 +87,7 @@ fn alias(host: &SshHost) -> &str {
 
 /// The host behind an alias of ssh's configuration.
 async fn real_host(host: &SshHost) -> String {
-    let settings = host.command(&["-G"]).output().await.map(|output| output.stdout);
-    let settings = String::from_utf8(settings.unwrap_or_default()).unwrap_or_default();
-    let name = settings.lines().find_map(|line| line.strip_prefix("hostname "));
-    name.unwrap_or(alias(host)).to_owned()
+    host.setting("hostname").await.unwrap_or_else(|| alias(host).to_owned())
 }
 
 /// Without `--role`, only this computer's own user gets a role, and only once. Any other name may

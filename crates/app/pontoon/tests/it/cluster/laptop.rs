@@ -91,7 +91,9 @@ fn start_sshd(world: &World) -> Child {
 
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ssh/in-machine");
     let program = require("sshd").display().to_string();
-    let sshd = world.spawn_inside("a", &["unshare", "--mount", script, &program, path]);
+    let option = "PONTOON_SSHD_OPTION=AllowTcpForwarding no";
+    let sshd =
+        world.spawn_inside("a", &["env", option, "unshare", "--mount", script, &program, path]);
     wait_until("sshd listens", || TcpStream::connect((address, 2222)).ok());
     sshd
 }
@@ -156,11 +158,11 @@ impl Laptop {
         fs::read_to_string(self.path("ssh/log")).unwrap().matches("Accepted publickey").count()
     }
 
-    fn is_ssh_running(&self) -> bool {
-        let config = self.path("ssh/config").display().to_string();
+    fn is_dial_running(&self) -> bool {
+        let program = self.path("ssh/bin/pontoon").display().to_string();
         fs::read_dir("/proc").unwrap().flatten().any(|process| {
             let arguments = fs::read_to_string(process.path().join("cmdline"));
-            arguments.is_ok_and(|arguments| arguments.contains(&config))
+            arguments.is_ok_and(|arguments| arguments.contains(&program))
         })
     }
 }
@@ -179,11 +181,11 @@ fn a_folder_is_deployed_and_entered_over_ssh(laptop: &Laptop) {
 
     let deployed = laptop.pontoon("deploy").expect_ok();
     assert!(deployed.err.contains("cluster: my-server (ssh root@my-server)"), "{deployed:?}");
-    assert_eq!(laptop.ssh_logins(), logins + 1);
 
     assert_eq!(laptop.pontoon("exec --new web -- cat /www/index.html").expect_ok().out, "hello");
-    assert_eq!(laptop.ssh_logins(), logins + 2);
-    wait_until("ssh has ended", || (!laptop.is_ssh_running()).then_some(()));
+    // The connection of the login may still be open.
+    assert!(laptop.ssh_logins() <= logins + 1, "the commands share a connection");
+    wait_until("the server's ends have exited", || (!laptop.is_dial_running()).then_some(()));
 
     let advice = laptop.pontoon("node ls").expect_error();
     assert!(advice.contains("ssh root@my-server pontoon node ls"), "{advice}");

@@ -49,7 +49,7 @@ pub(super) fn commands_show_what_the_roles_allow(laptop: &Laptop) {
         ("volume ls -n rivals", "cannot list persistentvolumeclaims"),
         ("volume erase --all -n crew", "cluster-admin"),
         ("backup setup /mnt/backups", "cluster-admin"),
-        ("backup restore /mnt/backups", "ssh root@my-server pontoon backup restore"),
+        ("backup restore /mnt/backups", "/bin/pontoon backup restore"),
     ] {
         let error = mate(line).expect_error();
         assert!(error.contains(reason), "{line}: {error}");
