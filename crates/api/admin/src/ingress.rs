@@ -2,18 +2,34 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Node;
 use pontoon_admin_types::cluster::status::CertificateOverview;
-use pontoon_admin_types::services::ingress::{HostCertificate, HostList, ListedHost, ListedRoute};
+use pontoon_admin_types::services::ingress::{
+    HostCertificate, HostList, ListedHost, ListedRoute, SiteAddresses,
+};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary};
 use pontoon_controllers::label_routes::with_unread_traefik_labels;
 use pontoon_diagnosis::cause::HostCause;
 use pontoon_diagnosis::host::idle_backends;
+use pontoon_http::UrlQuery;
+use pontoon_model::resource::STACKS;
 
+use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::listeners;
 use crate::member::Manager;
+
+/// Lists the nodes' addresses, for a user who deploys sites in the namespace of the query.
+pub(crate) fn addresses(caller: Caller<'_>, query: &UrlQuery) -> Result<SiteAddresses, RpcError> {
+    caller.require("update", STACKS, query.first("namespace").map_or("", String::as_str))?;
+    let view = caller.manager.view.read();
+    let of_nodes =
+        view.list::<Node>(None).filter_map(|node| node.status.as_ref()?.addresses.as_ref());
+    let addresses = of_nodes.flatten().filter_map(|one| one.address.parse().ok());
+    Ok(SiteAddresses { addresses: addresses.collect() })
+}
 
 /// Lists the hosts.
 pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<HostList, RpcError> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_admin_types::cluster::nodes::{
@@ -19,6 +18,7 @@ use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::{roles, tags};
 use pontoon_controllers::replication::placement::only_copy_on;
 use pontoon_diagnosis::cause::Ailment;
+use pontoon_http::Body;
 use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
 use pontoon_model::node_state::NodeExt;
@@ -197,7 +197,7 @@ pub(crate) async fn readiness_of(
 pub(crate) async fn change_role(
     daemon: &Arc<dyn Daemon>,
     name: &str,
-    body: Incoming,
+    body: Body,
 ) -> Result<ChangedRole, RpcError> {
     let options: RoleOptions = read_json(body).await?;
     set_role(&daemon.member().await?, name, node_role(options.role)).await

@@ -137,7 +137,7 @@ async fn route(
         (&Method::GET, ["ingress"]) => ingress::list(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["nodes"]) => nodes::list(daemon).await.map(|v| json(&v)),
         (&Method::POST, ["nodes", name, "role"]) => {
-            nodes::change_role(daemon, name, body).await.map(|v| json(&v))
+            nodes::change_role(daemon, name, boxed(body)).await.map(|v| json(&v))
         }
         (&Method::DELETE, ["nodes", name]) => {
             let force = query.first("force").is_some_and(|force| force == "true");

@@ -7,18 +7,27 @@ use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, request};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::{KubernetesApi, MountedApi};
-use pontoon_http::Body;
-use pontoon_model::resource::PODS;
+use pontoon_http::{Body, UrlQuery};
+use pontoon_model::resource::{NODES, PODS};
 use pontoon_rbac::Identity;
 
 use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::routes::{PREFIX, parse_query, segments, when_enforced};
-use crate::{channels, cluster, history, logs, pods, shared_data, status, users};
+use crate::{channels, cluster, history, ingress, logs, nodes, pods, shared_data, status, users};
 
 /// The first segments of the paths that only this module serves.
-pub(crate) const OWN: [&str; 8] =
-    ["changes", "channels", "logs", "namespaces", "operations", "pods", "problems", "silences"];
+pub(crate) const OWN: [&str; 9] = [
+    "changes",
+    "channels",
+    "logs",
+    "namespaces",
+    "operations",
+    "pods",
+    "problems",
+    "silences",
+    "site-addresses",
+];
 
 /// Serves the requests beside this Kubernetes API, until the future is dropped.
 pub fn share(daemon: Arc<dyn Daemon>, kube: &dyn KubernetesApi) -> BoxFuture<'static, ()> {
@@ -98,6 +107,13 @@ pub(crate) async fn route(
                 when_enforced(daemon, response).await
             };
         }
+        (_, ["nodes" | "disks" | "resume-deletions", ..]) => {
+            return serve_nodes(daemon, caller, (&parts.method, &segments, query), body).await;
+        }
+        (_, ["page-links" | "page-sessions" | "page-host"]) => {
+            return serve_dashboard(daemon, caller, Request::from_parts(parts.clone(), body)).await;
+        }
+        (&Method::GET, ["site-addresses"]) => return Ok(json(&ingress::addresses(caller, query)?)),
         (method, ["backups", rest @ ..]) => {
             return shared_data::serve_backups(daemon, caller, (method, rest, query), body).await;
         }
@@ -110,4 +126,60 @@ pub(crate) async fn route(
         }
     };
     Ok(json(&value))
+}
+
+/// The requests of `pontoon node`. A manager holds the keys of the cluster, so only administrators
+/// may change who is a member, and in which role.
+async fn serve_nodes(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+    (method, path, query): (&Method, &[&str], &UrlQuery),
+    body: Body,
+) -> Result<Response<Body>, RpcError> {
+    match *method {
+        Method::GET => caller.require("list", NODES, "")?,
+        _ => caller.require_everything()?,
+    }
+    match (method, path) {
+        (&Method::GET, ["nodes"]) => Ok(json(&nodes::list(daemon).await?)),
+        (&Method::GET, ["disks"]) => {
+            let node = query.first("node").map(String::as_str);
+            let _turn = caller.take_turn("disk measurements", 1)?;
+            Ok(json(&pontoon_volumes::measure_disks(&caller.manager.volumes, node).await?))
+        }
+        (&Method::POST, ["nodes", name, "role"]) => {
+            Ok(json(&nodes::change_role(daemon, name, body).await?))
+        }
+        (&Method::DELETE, ["nodes", name]) => {
+            let force = query.first("force").is_some_and(|force| force == "true");
+            Ok(json(&nodes::remove_node(&daemon.member().await?, name, force).await?))
+        }
+        (&Method::POST, ["resume-deletions"]) => Ok(json(&nodes::resume_deletions(daemon).await?)),
+        _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    }
+}
+
+/// The requests of `pontoon ui`. Even a link for the caller needs every permission: it can be
+/// exchanged for a new login, so users could otherwise extend their own access forever.
+async fn serve_dashboard(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+    request: Request<Body>,
+) -> Result<Response<Body>, RpcError> {
+    if !caller.is_administrator() {
+        let user = &caller.user.user;
+        return Err(RpcError::forbidden(format!(
+            "{user} lacks the role cluster-admin. To get a sign-in link, ask an administrator to \
+             run `pontoon ui --user {user}`"
+        )));
+    }
+    caller.manager.with_quorum()?;
+    let member = daemon.member().await?;
+    let Some(dialect) = pontoon_dialect::for_path(&member.dialects, request.uri().path()) else {
+        return Err(pontoon_dialect::no_such_request(&request));
+    };
+
+    let is_new_link = request.method() == Method::POST;
+    let response = dialect.handle_for_administrator(caller.user, request).await?;
+    if is_new_link { Ok(response) } else { when_enforced(daemon, response).await }
 }

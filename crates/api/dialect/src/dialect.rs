@@ -12,6 +12,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_discovery::dns::DnsDomain;
 use pontoon_http::Body;
+use pontoon_rbac::Identity;
 use pontoon_store::DeleteRange;
 use serde_json::Value;
 
@@ -74,6 +75,15 @@ pub trait Dialect: Send + Sync {
         &'a self,
         _requester: Requester<'a>,
         request: Request<Incoming>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+        Box::pin(async move { Err(no_such_request(&request)) })
+    }
+
+    /// Handles a request for one of [`Self::paths`] from a remote user, who has every permission.
+    fn handle_for_administrator<'a>(
+        &'a self,
+        _user: &'a Identity,
+        request: Request<Body>,
     ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async move { Err(no_such_request(&request)) })
     }

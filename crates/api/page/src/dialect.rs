@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::{Request, Response};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::listen::{self, AnonymousLimits};
@@ -26,6 +27,7 @@ use pontoon_dialect::{
     no_such_request,
 };
 use pontoon_http::Body;
+use pontoon_rbac::Identity;
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -90,6 +92,21 @@ impl PageDialect {
                  {ADVICE}"
             ))
         })
+    }
+
+    /// Handles a request of `pontoon ui`.
+    async fn run_command(
+        &self,
+        user: &Identity,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
+        let commands = self.commands.borrow().clone();
+        let starting = || RpcError::unavailable("this manager is starting or stopping");
+        let own = self.served_at().ok_or_else(|| {
+            let disabled = || "--ui-port 0 disables the dashboard on this node".to_owned();
+            self.problem().unwrap_or_else(disabled)
+        });
+        commands.ok_or_else(starting)?.run(user, request, own).await.map(|value| json(&value))
     }
 
     /// Serves the port, as soon as it can be opened, until the member stops.
@@ -168,18 +185,21 @@ impl Dialect for PageDialect {
         requester: Requester<'a>,
         request: Request<Incoming>,
     ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
-        let commands = self.commands.borrow().clone();
         Box::pin(async move {
             if !matches!(requester, Requester::Root) {
                 return Err(no_such_request(&request));
             }
-            let starting = || RpcError::unavailable("this manager is starting or stopping");
-            let own = self.served_at().ok_or_else(|| {
-                let disabled = || "--ui-port 0 disables the dashboard on this node".to_owned();
-                self.problem().unwrap_or_else(disabled)
-            });
-            commands.ok_or_else(starting)?.run(request, own).await.map(|value| json(&value))
+            let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
+            self.run_command(&Identity::admin(), request).await
         })
+    }
+
+    fn handle_for_administrator<'a>(
+        &'a self,
+        user: &'a Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+        Box::pin(self.run_command(user, request))
     }
 
     fn extend_output<'a>(

@@ -1,5 +1,6 @@
 //! The clap definitions of the commands that work from any computer, each with an example.
 
+mod acme;
 mod backup;
 mod build;
 mod cluster;
@@ -8,22 +9,26 @@ pub mod environment;
 mod everyday;
 mod exec;
 pub mod help;
+mod node;
 mod notify;
 mod previews;
 mod restore;
 mod top;
+mod ui;
+mod user;
 pub mod values;
 mod volume;
 mod workload;
 
 use std::path::PathBuf;
 
+pub use acme::{AcmeCommand, AcmeOptions};
 pub use backup::{
     BackupCommand, BackupLoad, BackupOptions, BackupSetup, SavedVolumeOptions, TargetAccess,
 };
 pub use build::{BuildOptions, SecretSource};
 use clap::{Args, Subcommand, ValueEnum};
-pub use cluster::{ClusterChoice, ContextCommand, LoginOptions};
+pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
     RegistryCommand, RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand,
@@ -34,12 +39,15 @@ pub use everyday::{
     ScaleOptions, StackAction, StackChoice,
 };
 pub use exec::{Exec, PortForward};
+pub use node::NodeCommand;
 pub use notify::{
     ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
 };
 pub use previews::{PreviewChanges, PreviewsOptions};
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use top::{Top, TopOrder, TopSubject};
+pub use ui::UiOptions;
+pub use user::{NewUserOptions, UserCommand};
 pub use volume::{ClaimOptions, EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions};
 pub use workload::{Logs, NamespaceOptions, Ps};
 
@@ -227,4 +235,24 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"
     )]
     Notify(NotifyOptions),
+    /// List, drain, promote and remove nodes (servers)
+    #[command(
+        after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
+    )]
+    Node(ClusterCommand<NodeCommand>),
+    /// Print a one-time sign-in link for the dashboard
+    #[command(
+        after_help = "Examples:\n  pontoon ui                            as yourself, or as the administrator on a manager\n  pontoon ui --user eve                 with the roles of a user\n  pontoon ui --read-only --for 90d      for a wall display\n  pontoon ui --host ui.example.com      publishes the dashboard with a trusted certificate\n  pontoon ui --sign-out-all"
+    )]
+    Ui(UiOptions),
+    /// Manage users and their Kubernetes API roles
+    #[command(
+        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user rm eve"
+    )]
+    User(ClusterCommand<UserCommand>),
+    /// Get HTTPS certificates from Let's Encrypt
+    #[command(
+        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nPontoon requests certificates for the domains in your Ingresses. You can use another ACME certificate authority instead of Let's Encrypt."
+    )]
+    Acme(ClusterCommand<AcmeCommand>),
 }

@@ -9,6 +9,7 @@ pub(crate) mod contexts;
 pub(crate) mod kubeconfig;
 pub(crate) mod login;
 pub(crate) mod pin;
+pub(crate) mod reach;
 pub(crate) mod remote;
 pub(crate) mod route;
 pub(crate) mod ssh;
@@ -154,6 +155,16 @@ pub fn suggest_ssh(global: &Global, error: anyhow::Error) -> anyhow::Error {
         true => ssh_advice(&ClusterChoice::default()),
         false => error,
     }
+}
+
+/// Replaces the error of a manager that accepts a request only on its own socket, as earlier versions
+/// do, by [`ssh_advice`].
+pub(crate) fn explain_old_server(choice: &ClusterChoice, error: anyhow::Error) -> anyhow::Error {
+    // Those versions give this error no reason, and their text can't change any more.
+    if is_not_found(&error) && error.to_string().ends_with(": no such request") {
+        return ssh_advice(choice).context("the cluster is too old to run this command remotely");
+    }
+    error
 }
 
 /// Whether `--run-dir` names another directory than the default.

@@ -1,5 +1,6 @@
 //! Dispatches commands to their modules.
 
+mod acme;
 pub mod backup;
 pub mod build;
 mod context;
@@ -10,11 +11,13 @@ mod entry;
 pub mod exec;
 pub mod git_head;
 mod history;
+pub mod kubeconfig_file;
 pub mod licenses;
 mod login;
 mod logs;
 mod namespaces;
 pub mod new_file;
+mod node;
 mod notify;
 mod operations;
 pub mod pod_problem;
@@ -29,6 +32,8 @@ mod status;
 mod template;
 mod top;
 pub mod transfer;
+pub mod ui;
+mod user;
 mod volume;
 
 use std::io::Write;
@@ -77,6 +82,10 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Operations(cluster) => operations::list(global, &cluster).await?,
         ClientCommand::Changes(options) => history::changes(global, &options).await?,
         ClientCommand::Notify(options) => notify::run(global, options).await?,
+        ClientCommand::Node(options) => node::run(global, options).await?,
+        ClientCommand::Ui(options) => ui::run(global, &options).await?,
+        ClientCommand::User(options) => user::run(global, options).await?,
+        ClientCommand::Acme(options) => acme::run(global, options).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

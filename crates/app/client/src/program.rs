@@ -11,7 +11,6 @@ use crate::{client, command, output};
 /// The commands of the server's binary that the client lacks.
 pub const SERVER_COMMANDS: &[&str] = &[
     "acl",
-    "acme",
     "audit",
     "ca",
     "cert",
@@ -35,7 +34,6 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "lock",
     "machine",
     "members",
-    "node",
     "policy",
     "run",
     "secrets-key",
@@ -43,11 +41,9 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "settings",
     "stop-pods",
     "store",
-    "ui",
     "uninstall",
     "up",
     "upgrade",
-    "user",
 ];
 
 /// What Linux and macOS give the main thread. Windows gives it an eighth of that.
@@ -63,7 +59,7 @@ const STACK_BYTES: usize = 8 << 20;
     max_term_width = 100,
     mut_arg("data_dir", |option| option.hide(true)),
     mut_arg("run_dir", |option| option.hide(true)),
-    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nAdmin commands such as `node` and `user` only work on a server. Run one here to see how to run it over SSH."
+    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nSome admin commands, such as `settings` and `upgrade`, only work on a server. Run one here to see how to run it over SSH."
 )]
 pub struct ClientProgram {
     #[command(flatten)]

@@ -15,10 +15,10 @@ fn run(arguments: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_command_of_the_server_prints_its_ssh_line() {
-    let (code, error) = run(&["node", "drain", "b"]);
+    let (code, error) = run(&["cert", "revoke", "b"]);
 
     assert_eq!(code, Some(1), "{error}");
-    assert!(error.contains("ssh ") && error.contains("pontoon node drain b"), "{error}");
+    assert!(error.contains("ssh ") && error.contains("pontoon cert revoke b"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The clap definitions of all commands, each with an example.
 
-mod acme;
 mod audit;
 mod build;
 mod ca;
@@ -25,14 +24,12 @@ mod released;
 mod secrets_key;
 mod settings;
 mod store;
-mod user;
 mod values;
 mod workload;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-pub(crate) use acme::{AcmeCommand, AcmeOptions};
 pub(crate) use audit::{AuditKeys, AuditLevelName, AuditLogOptions, AuditQuery};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
@@ -53,14 +50,12 @@ pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
 };
-pub(crate) use page::UiOptions;
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
 use pontoon_client::cli::{ClientCommand, help};
 pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
 pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
-pub(crate) use user::{NewUserOptions, UserCommand};
 pub(crate) use workload::{DEMO_IMAGE, PortMapping, RunOptions, ServiceCommand, WaitOptions};
 
 /// Deploy and run containerized apps on your own Linux servers.
@@ -165,12 +160,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon join-token worker\n  pontoon join-token manager --rotate\n  pontoon join-token worker --rotate --ttl 7d"
     )]
     JoinToken(JoinTokenOptions),
-    /// List, drain, promote and remove nodes (servers)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
-    )]
-    Node(NodeCommand),
     /// List the nodes discovered by the gossip protocol
     #[command(
         after_help = "Examples:\n  pontoon members\n  pontoon members --format consul     in the format of `consul members`"
@@ -182,34 +171,17 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon settings ls\n  pontoon settings set failover-delay=10s"
     )]
     Settings(SettingsCommand),
-    /// Print a one-time sign-in link for the dashboard (on a manager)
-    #[command(
-        after_help = "Examples:\n  pontoon ui                            as the administrator\n  pontoon ui --user eve                 with the roles of a user\n  pontoon ui --read-only --for 90d      for a wall display\n  pontoon ui --host ui.example.com      publishes the dashboard with a trusted certificate\n  pontoon ui --sign-out-all"
-    )]
-    Ui(UiOptions),
     /// Print the admin kubeconfig for kubectl (on a manager)
     #[command(
         after_help = "Examples:\n  pontoon kubeconfig --file ~/.kube/config && kubectl get nodes\n  pontoon kubeconfig --server b                    with manager b as the current context\n  kubectl --context pontoon-b get nodes            uses manager b\n\nThe kubeconfig has a context for each manager."
     )]
     Kubeconfig(Kubeconfig),
-    /// Manage users and their Kubernetes API roles (on a manager)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user rm eve"
-    )]
-    User(UserCommand),
     /// List and revoke admin and user certificates (on a manager)
     #[command(subcommand, after_help = "Examples:\n  pontoon cert ls\n  pontoon cert revoke --all")]
     Cert(Cert),
     /// Show or rotate the cluster certificate authority (on a manager)
     #[command(subcommand, after_help = "Examples:\n  pontoon ca status\n  pontoon ca rotate")]
     Ca(Ca),
-    /// Get HTTPS certificates from Let's Encrypt (on a manager)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nPontoon requests certificates for the domains in your Ingresses. You can use another ACME certificate authority instead of Let's Encrypt."
-    )]
-    Acme(AcmeCommand),
     /// Show this node's audit log
     #[command(
         after_help = "Examples:\n  pontoon audit --since 1h --user admin\n  pontoon audit -f --verb delete\n  pontoon audit -o json | jq .objectRef\n\nEach manager only logs the requests it handled. Each entry shows who did what, from where, and the result."
@@ -381,67 +353,6 @@ pub(crate) struct JoinTokenOptions {
 pub(crate) enum RoleName {
     Worker,
     Manager,
-}
-
-/// Commands on nodes.
-#[derive(Subcommand)]
-pub(crate) enum NodeCommand {
-    /// List the nodes
-    #[command(
-        visible_alias = "list",
-        after_help = "Examples:\n  pontoon node ls\n\nAVAILABILITY is Active (accepts pods), Cordoned (accepts no new pods) or Drained (cordoned, with no pods left to evict)."
-    )]
-    Ls,
-    /// Show a node in detail
-    #[command(after_help = "Examples:\n  pontoon node inspect a -o yaml")]
-    Inspect {
-        /// Node name
-        name: String,
-    },
-    /// Show what uses each node's disk
-    #[command(
-        after_help = "Examples:\n  pontoon node df\n  pontoon node df a -o json\n\nRECLAIMABLE is the build cache and old images, which the node frees automatically when it needs space."
-    )]
-    Df {
-        /// Node name. Default: all nodes
-        name: Option<String>,
-    },
-    /// Evict a node's pods, and stop scheduling new pods on it
-    #[command(after_help = "Examples:\n  pontoon node drain a")]
-    Drain {
-        /// Node name
-        name: String,
-    },
-    /// Let a drained or cordoned node accept pods again
-    #[command(after_help = "Examples:\n  pontoon node activate a")]
-    Activate {
-        /// Node name
-        name: String,
-    },
-    /// Promote a worker to manager
-    #[command(after_help = "Examples:\n  pontoon node promote b")]
-    Promote {
-        /// Node name
-        name: String,
-    },
-    /// Demote a manager to worker
-    #[command(after_help = "Examples:\n  pontoon node demote b")]
-    Demote {
-        /// Node name
-        name: String,
-    },
-    /// Resume automatic deletions after a node was restored from a VM snapshot
-    #[command(after_help = "Examples:\n  pontoon node resume-deletions")]
-    ResumeDeletions,
-    /// Remove a node from the cluster
-    #[command(after_help = "Examples:\n  pontoon node rm b --force")]
-    Rm {
-        /// Node name
-        name: String,
-        /// Remove the node even if it's still running. It then leaves the cluster automatically
-        #[arg(long)]
-        force: bool,
-    },
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Dispatches commands to their modules.
 
 mod acl;
-mod acme;
 mod application;
 mod application_ingress;
 mod application_wait;
@@ -20,12 +19,9 @@ mod image;
 mod import;
 mod ingress;
 mod install;
-mod kube;
 mod kv;
 mod lock;
 mod machine;
-mod node;
-mod page;
 mod pod_problem;
 mod policy;
 mod restore;
@@ -33,7 +29,6 @@ mod secrets_key;
 mod settings;
 mod store;
 mod upgrade;
-mod user;
 
 use std::process::ExitCode;
 
@@ -93,15 +88,11 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Members(options) => cluster::members(&client, output, &options).await?,
         CliCommand::Settings(command) => settings::run(&client, output, command).await?,
         CliCommand::Kubeconfig(options) => cluster::kubeconfig(&client, output, &options).await?,
-        CliCommand::Ui(options) => page::run(&client, output, &options).await?,
         CliCommand::Ca(command) => ca::run(&client, output, command).await?,
-        CliCommand::Acme(command) => acme::run(&client, output, command).await?,
-        CliCommand::User(command) => user::run(&client, output, command).await?,
         CliCommand::Cert(command) => cert::run(&client, output, command).await?,
         CliCommand::Audit(query) => audit::run(&global, &client, &query).await?,
         CliCommand::SecretsKey(command) => secrets_key::run(&client, output, command).await?,
         CliCommand::EtcdEnv(options) => etcd::env(&client, &global, &options).await?,
-        CliCommand::Node(command) => node::run(&client, output, command).await?,
         CliCommand::Store(command) => return store::run(&global, &client, command).await,
         CliCommand::Kv(options) => kv::run(options, output).await?,
         CliCommand::Lock(options) => return lock::run(options).await,

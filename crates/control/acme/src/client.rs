@@ -24,17 +24,15 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::StatusCode;
 use instant_acme::{
-    AccountBuilder, BodyWrapper, CertificateIdentifier, Error, ExternalAccountKey, Key, NewAccount,
-    Problem,
+    AccountBuilder, CertificateIdentifier, Error, ExternalAccountKey, Key, NewAccount, Problem,
 };
 use jiff::Timestamp;
+use pontoon_acme_state::config::Config;
+use pontoon_acme_state::failure::{Failure, FailureKind};
+use pontoon_acme_state::state::{Account, RenewalWindow};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use serde_json::Value;
 
-use crate::config::Config;
 use crate::dns::DnsUpdater;
-use crate::failure::{Failure, FailureKind};
-use crate::state::{Account, RenewalWindow};
 use crate::transport::Transport;
 pub use orders::Progress;
 
@@ -48,24 +46,6 @@ const RENEWAL_CHECK_INTERVAL_MIN: Duration = Duration::from_hours(1);
 pub struct Client {
     transport: Transport,
     account: instant_acme::Account,
-}
-
-/// The URL of the CA's terms, if it has any.
-///
-/// # Errors
-/// When the server has no directory.
-pub async fn terms_of_service(config: &Config) -> Result<Option<String>, Failure> {
-    let transport = Transport::new(config).await?;
-    let request = http::Request::get(&config.server).header(http::header::USER_AGENT, "pontoon");
-    let request = request.body(BodyWrapper::default());
-    let request = request.map_err(|error| Failure::refused(error.to_string()))?;
-    let answer = transport.send(request).await.map_err(Failure::unavailable)?;
-    let directory: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    if !directory["newOrder"].is_string() {
-        let Config { server, .. } = config;
-        return Err(Failure::refused(format!("{server} is no ACME directory ({})", answer.status)));
-    }
-    Ok(directory["meta"]["termsOfService"].as_str().map(str::to_owned))
 }
 
 /// Registers an account, or finds the one that has its key, and returns what to store.

@@ -2,41 +2,29 @@
 //! [Cloudflare](cloudflare).
 
 mod cloudflare;
-mod key;
 #[cfg(test)]
 mod tests;
 
-use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, Query, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::{Name, RData, RecordSet, RecordType};
-use http::uri::Authority;
 use jiff::Timestamp;
+use pontoon_acme_state::config::{CloudflareLogin, DnsConfig, DnsLogin, host_and_port};
+use pontoon_acme_state::failure::Failure;
+pub use pontoon_acme_state::state::TxtRecord;
+pub use pontoon_acme_state::tsig::TsigKey;
 use pontoon_dial::resolver::{DnsTransport, Upstream};
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::config::{CloudflareLogin, DnsConfig, DnsLogin};
-use crate::failure::Failure;
 use cloudflare::Cloudflare;
-pub use key::TsigKey;
 
-const PORT: u16 = 53;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The time to live of a record, in seconds.
 const TTL: u32 = 10;
 /// The most CNAMEs that are followed.
 const ALIASES_MAX: usize = 8;
-
-/// The TXT record of a challenge.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TxtRecord {
-    pub zone: String,
-    pub name: String,
-    pub text: String,
-}
 
 /// Adds and removes records on one server.
 pub struct DnsUpdater<'a> {
@@ -228,18 +216,6 @@ impl<'a> DnsUpdater<'a> {
         let reply = reply.map_err(|error| error.to_string())?;
         Ok((Message::from_vec(&reply).map_err(|error| error.to_string())?, reply))
     }
-}
-
-/// Parses `HOST` or `HOST:PORT`.
-pub(crate) fn host_and_port(server: &str) -> Result<(String, u16), String> {
-    if server.parse::<Ipv6Addr>().is_ok() {
-        return Ok((server.to_owned(), PORT));
-    }
-    let parsed = server.parse::<Authority>().ok().and_then(|authority| {
-        let port = if authority.host() == server { PORT } else { authority.port_u16()? };
-        Some((authority.host().to_owned(), port))
-    });
-    parsed.ok_or_else(|| format!("the DNS server {server:?} is not HOST or HOST:PORT"))
 }
 
 fn query(name: &Name, record_type: RecordType) -> Message {

@@ -5,11 +5,10 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use instant_acme::CertificateIdentifier;
 use jiff::Timestamp;
+use pontoon_acme_state::failure::Failure;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-
-use crate::failure::Failure;
 
 const SELF_SIGNED_LIFETIME: Duration = Duration::from_hours(365 * 24);
 /// A self-signed certificate is valid from so long ago, for clients whose clock is behind.

@@ -4,30 +4,25 @@
 //! at a time, and keeps nothing between two steps: the caller stores the [`Record`], so that
 //! another process can take the next step.
 
-mod budget;
 mod client;
-mod config;
 mod dns;
-mod failure;
-mod hosts;
 mod keys;
 mod plan;
 mod self_check;
-mod state;
 mod transport;
 
-pub use budget::{Budget, PREVIEWS_MAX};
-pub use client::{Client, Progress, register, terms_of_service};
-pub use config::{
+pub use client::{Client, Progress, register};
+pub use dns::{DnsUpdater, TsigKey, TxtRecord};
+pub use keys::{certificate_id, new_account_key, new_certificate_key, self_signed};
+pub use plan::{Certificate, RenewalCheck, SecretState, Situation, Step, plan};
+pub use pontoon_acme_state::budget::{Budget, PREVIEWS_MAX};
+pub use pontoon_acme_state::config::{
     CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin, ExternalAccount, LETS_ENCRYPT,
     LETS_ENCRYPT_TERMS, Trial,
 };
-pub use dns::{DnsUpdater, TsigKey, TxtRecord};
-pub use failure::{Failure, FailureKind};
-pub use keys::{certificate_id, new_account_key, new_certificate_key, self_signed};
-pub use plan::{Certificate, RenewalCheck, SecretState, Situation, Step, plan};
-pub use self_check::wait_for_answers;
-pub use state::{
+pub use pontoon_acme_state::failure::{Failure, FailureKind};
+pub use pontoon_acme_state::state::{
     Account, Backoff, Issued, Leftover, Order, PreviewUse, Record, RenewalWindow, Request,
     STATE_KEY, Stored,
 };
+pub use self_check::wait_for_answers;

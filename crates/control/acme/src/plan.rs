@@ -7,12 +7,13 @@ mod tests;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_acme_state::budget::{Budget, Purpose};
+use pontoon_acme_state::config::Config;
+use pontoon_acme_state::hosts::{self, Obstacle};
+use pontoon_acme_state::state::{
+    Account, Issued, Order, Record, Request, digest, is_awaited, later,
+};
 use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemKind};
-
-use crate::budget::{Budget, Purpose};
-use crate::config::Config;
-use crate::hosts::{self, Obstacle};
-use crate::state::{Account, Issued, Order, Record, Request, digest, is_awaited, later};
 
 /// Without ARI, a certificate is renewed when one part in so many of its lifetime is left.
 const RENEWAL_SHARE: u32 = 3;

@@ -12,15 +12,14 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use parking_lot::{Mutex, MutexGuard};
+use pontoon_acme_state::config::Config;
+use pontoon_acme_state::failure::Failure;
 use pontoon_dial::tls::Trust;
 use pontoon_egress::{Route, retry_after};
 use pontoon_http::BoxedStream;
 use pontoon_http::client::{ClientError, Pool, PoolSettings};
 use serde_json::Value;
 use tokio::time::timeout;
-
-use crate::config::Config;
-use crate::failure::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BODY_BYTES_MAX: usize = 1 << 20;

@@ -1,4 +1,4 @@
-//! The requests of `pontoon ui` on the admin socket, and the page's own for a link.
+//! The requests of `pontoon ui`, and the page's own for a link.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response};
-use hyper::body::Incoming;
 use jiff::Timestamp;
 use pontoon_admin_types::services::dashboard::{
     ChangedHost, EndedSessions, NewHost, NewLink, SignInLink,
@@ -17,7 +16,7 @@ use pontoon_config::is_host;
 use pontoon_dialect::no_such_request;
 use pontoon_http::Body;
 use pontoon_model::status::Status;
-use pontoon_rbac::MASTERS;
+use pontoon_rbac::{AUTHENTICATED, Identity, MASTERS};
 use pontoon_store::Read;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -49,7 +48,8 @@ impl PageCommands {
     /// `own` is where this manager serves the page, or why it does not.
     pub(super) async fn run(
         &self,
-        request: Request<Incoming>,
+        caller: &Identity,
+        request: Request<Body>,
         own: Result<SocketAddr, String>,
     ) -> Result<Value, RpcError> {
         let store = &self.backend.manager.store;
@@ -62,7 +62,10 @@ impl PageCommands {
             )));
         }
         match (request.method(), request.uri().path()) {
-            (&Method::POST, LINKS) => self.link(read_json(request.into_body()).await?, own).await,
+            (&Method::POST, LINKS) => {
+                let new = for_caller(read_json(request.into_body()).await?, caller);
+                self.link(new, own).await
+            }
             (&Method::DELETE, SESSIONS) => {
                 let sessions = end_sessions(store, None).await?;
                 let ledger = self.sessions.ledger(Read::Linearizable).await?;
@@ -174,6 +177,16 @@ impl Endpoint for PageCommands {
     }
 }
 
+/// Makes a link without a user sign in as the caller. A link for the built-in administrator would
+/// bypass RBAC, and would keep working after the caller is removed.
+fn for_caller(new: NewLink, caller: &Identity) -> NewLink {
+    if caller.is_master() || new.user.is_some() || new.read_only || !new.groups.is_empty() {
+        return new;
+    }
+    let groups = caller.groups.iter().filter(|group| *group != AUTHENTICATED);
+    NewLink { user: Some(caller.user.clone()), groups: groups.cloned().collect(), ..new }
+}
+
 fn grant_for(new: &NewLink) -> Result<Grant, RpcError> {
     let (user, groups) = match (&new.user, new.read_only, new.groups.is_empty()) {
         (Some(user), false, _) => {
@@ -222,6 +235,14 @@ mod tests {
         ] {
             assert_eq!(groups(refused.clone()), None, "{refused}");
         }
+    }
+
+    #[test]
+    fn a_remote_user_gets_a_link_for_themselves() {
+        let grant = |caller: &Identity| grant_for(&for_caller(NewLink::default(), caller)).unwrap();
+        let own = grant(&Identity::new("ann", ["ops".to_owned()]));
+        assert_eq!((own.user.as_str(), own.groups), ("ann", vec!["ops".to_owned()]));
+        assert_eq!(grant(&Identity::admin()).groups, [MASTERS]);
     }
 
     #[test]

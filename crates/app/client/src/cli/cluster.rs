@@ -24,6 +24,15 @@ pub struct ClusterChoice {
     pub project: Option<PathBuf>,
 }
 
+// A subcommand, and the cluster that it's for. clap would show a doc comment as the help.
+#[derive(Args)]
+pub struct ClusterCommand<C: Subcommand> {
+    #[command(subcommand)]
+    pub command: C,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
 /// Options of `login`.
 #[derive(Args)]
 pub struct LoginOptions {

@@ -63,19 +63,8 @@ impl Contexts {
 
         let mut contexts = Self::read(path)?;
         let result = edit(&mut contexts)?;
-        contexts.write(directory, path).with_context(action)?;
+        write_private(path, format!("{:#}\n", contexts.0).as_bytes()).with_context(action)?;
         Ok(result)
-    }
-
-    fn write(&self, directory: &Path, path: &Path) -> io::Result<()> {
-        // Only its owner can read a temporary file.
-        let mut file = NamedTempFile::new_in(directory)?;
-        file.write_all(format!("{:#}\n", self.0).as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-
-        // Windows cannot open a directory.
-        if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
     }
 
     pub(crate) fn names(&self) -> Vec<&str> {
@@ -145,6 +134,19 @@ impl Contexts {
             self.set_current("");
         }
     }
+}
+
+/// Replaces a file with one that only its owner can read. Atomic, and durable when this returns.
+pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    // Only its owner can read a temporary file.
+    let mut file = NamedTempFile::new_in(directory)?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+
+    // Windows cannot open a directory.
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
 #[cfg(test)]

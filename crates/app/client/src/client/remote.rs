@@ -37,7 +37,7 @@ const PAUSES: Schedule = Schedule::new(Duration::from_millis(250), Duration::fro
 const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 pub(crate) struct RemoteCluster {
-    context: Arc<ClusterContext>,
+    pub context: Arc<ClusterContext>,
     /// The route of the first connection.
     pub route: Route,
     /// `None` after a failure. Locked while connecting.

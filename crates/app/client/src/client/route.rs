@@ -22,6 +22,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::kubeconfig::ClusterContext;
 use super::login::{ANY_MANAGER, PageSession};
+use super::reach::authority;
 use super::ssh::SshHost;
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -144,10 +145,7 @@ pub(crate) fn host_of(url: &Uri) -> &str {
 
 /// The URL of a port at a name or an IP address.
 pub(crate) fn server_url(host: &str, port: u16) -> String {
-    match host.contains(':') {
-        true => format!("https://[{host}]:{port}"),
-        false => format!("https://{host}:{port}"),
-    }
+    format!("https://{}", authority(host, port))
 }
 
 pub(crate) async fn connect_tcp(url: &Uri, patience: Duration) -> io::Result<BoxedStream> {
@@ -158,7 +156,7 @@ pub(crate) async fn connect_tcp(url: &Uri, patience: Duration) -> io::Result<Box
 }
 
 /// The binary for Linux is static, so it cannot use the C library's resolver.
-async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if !cfg!(target_os = "linux") {
         return Ok(tokio::net::lookup_host((host, port)).await?.collect());
     }

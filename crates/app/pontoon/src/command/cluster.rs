@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -12,7 +11,7 @@ use pontoon_admin_types::cluster::membership::{
 };
 use pontoon_admin_types::cluster::nodes::Role;
 use pontoon_admin_types::cluster::status::Status;
-use pontoon_files::write_private;
+use pontoon_client::command::kubeconfig_file::write_kubeconfig;
 use pontoon_http::percent::encode;
 use pontoon_join::host;
 use pontoon_join::trial::addresses::describe_choice;
@@ -365,66 +364,11 @@ pub(super) async fn kubeconfig(
     output::print_result(output, &json!({ "file": file.display().to_string() }), &message)
 }
 
-/// Writes the file atomically, with mode 0600. With `sudo` it belongs to the user who called that.
-pub(super) fn write_kubeconfig(file: &Path, config: &str) -> anyhow::Result<()> {
-    let action = || format!("write {}", file.display());
-    // If it is a link, replace the file behind it.
-    let path = file.canonicalize().or_else(|_| std::path::absolute(file)).with_context(action)?;
-    if path.exists() && !path.is_file() {
-        anyhow::bail!("{} is not a file; give another name", file.display());
-    }
-    let existing = match std::fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        existing => existing.with_context(action)?,
-    };
-    if !is_replaceable(&String::from_utf8_lossy(&existing), config) {
-        anyhow::bail!(
-            "{} already exists and would be overwritten; choose another name, and list both files in KUBECONFIG",
-            file.display()
-        );
-    }
-    write_private(&path, config.as_bytes()).with_context(action)?;
-    let id = |name| std::env::var(name).ok().and_then(|id| id.parse::<u32>().ok());
-    let (user, group) = (id("SUDO_UID"), id("SUDO_GID"));
-    std::os::unix::fs::chown(&path, user, group).with_context(action)
-}
-
-/// Whether the existing file is empty or an earlier kubeconfig of this command: the lines up to the
-/// list of clusters, with the current context, are the same in all.
-fn is_replaceable(existing: &str, config: &str) -> bool {
-    let head = config.split_inclusive("clusters:\n").next().unwrap_or_default();
-    existing.trim().is_empty() || existing.starts_with(head)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::path::Path;
 
-    #[test]
-    fn a_kubeconfig_replaces_only_its_own_kind() {
-        let of = |context: &str| {
-            format!(
-                "apiVersion: v1\nkind: Config\ncurrent-context: {context}\nclusters:\n- name: a\n"
-            )
-        };
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("config");
-        for existing in ["", " \n", &of("pontoon"), &(of("pontoon") + "- name: b\n")] {
-            std::fs::write(&file, existing).unwrap();
-            write_kubeconfig(&file, &of("pontoon")).unwrap();
-            assert_eq!(std::fs::read_to_string(&file).unwrap(), of("pontoon"));
-        }
-        for existing in ["x", &of("minikube")] {
-            std::fs::write(&file, existing).unwrap();
-            let error = write_kubeconfig(&file, &of("pontoon")).unwrap_err().to_string();
-            assert!(error.contains("KUBECONFIG"), "{error}");
-            assert_eq!(std::fs::read_to_string(&file).unwrap(), existing);
-        }
-        let no_text = b"PK\x03\x04\xff\xfe";
-        std::fs::write(&file, no_text).unwrap();
-        write_kubeconfig(&file, &of("pontoon")).unwrap_err();
-        assert_eq!(std::fs::read(&file).unwrap(), no_text);
-    }
+    use super::*;
 
     #[tokio::test]
     async fn there_is_nothing_to_stop_only_if_no_daemon_runs() {

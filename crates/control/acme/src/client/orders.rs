@@ -7,13 +7,14 @@ use instant_acme::{
     AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, OrderStatus,
 };
 use jiff::Timestamp;
+use pontoon_acme_state::failure::{Failure, FailureKind};
+use pontoon_acme_state::hosts;
+use pontoon_acme_state::state::{Order, later};
 use serde_json::Value;
 
 use super::{Client, describe, has_type, identifier};
 use crate::dns::DnsUpdater;
-use crate::failure::{Failure, FailureKind};
-use crate::state::{Order, later};
-use crate::{hosts, keys};
+use crate::keys;
 
 /// The shortest and the longest pause between two looks at an order, unless the CA asks for more.
 const POLL_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));

@@ -11,13 +11,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use serde_json::json;
+use pontoon_acme_state::state::{Order, Request};
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::keys::{new_account_key, new_certificate_key};
-use crate::state::{Order, Request};
 
 type Reply = Response<Full<Bytes>>;
 
@@ -134,7 +134,7 @@ impl StandIn {
 #[tokio::test]
 async fn the_stored_key_is_registered_if_the_profile_is_offered() {
     let mut ca = StandIn::start().await;
-    assert_eq!(terms_of_service(&ca.config).await.unwrap().as_deref(), Some("terms"));
+
     ca.config.profile = Some("shortlived".into());
     let stored = Account { key: new_account_key().unwrap(), ..Account::default() };
     let account = register(&ca.config, &stored).await.unwrap();

@@ -3,6 +3,8 @@
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{Method, Request, StatusCode};
 use instant_acme::BodyWrapper;
+use pontoon_acme_state::config::{CloudflareLogin, Config};
+use pontoon_acme_state::failure::Failure;
 use pontoon_egress::status_may_pass;
 use pontoon_http::percent::encode;
 use serde::Deserialize;
@@ -10,8 +12,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::TxtRecord;
-use crate::config::{CloudflareLogin, Config};
-use crate::failure::Failure;
 use crate::transport::{Answer, Transport};
 
 /// The shortest time to live that all plans allow, in seconds.

@@ -3,8 +3,9 @@
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::process::{Child, Command, Stdio};
 
+use pontoon_acme_state::failure::FailureKind;
+
 use super::*;
-use crate::failure::FailureKind;
 
 const SECRET: &str = "c2VjcmV0LW9mLXRoZS10ZXN0LXdpdGgtMzItYnl0ZXM=";
 

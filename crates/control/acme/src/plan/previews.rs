@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_acme_state::budget::{PREVIEWS_MAX, Purpose};
+use pontoon_acme_state::state::{PreviewUse, Request, later};
 
 use super::Situation;
-use crate::budget::{PREVIEWS_MAX, Purpose};
-use crate::state::{PreviewUse, Request, later};
 
 /// How long a certificate stays after its preview.
 const RETENTION: Duration = Duration::from_hours(14 * 24);

@@ -2,13 +2,13 @@
 
 mod previews;
 
+use pontoon_acme_state::config::{DnsConfig, DnsLogin};
+use pontoon_acme_state::failure::{Failure, FailureKind};
+use pontoon_acme_state::state::RenewalWindow;
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::{DnsConfig, DnsLogin};
 use crate::dns::{TsigKey, TxtRecord};
-use crate::failure::{Failure, FailureKind};
-use crate::state::RenewalWindow;
 
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);

@@ -1,7 +1,17 @@
 //! The hostnames that the cluster serves, and their certificates.
 
+use std::net::IpAddr;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+
+/// The response to `GET /site-addresses`. A cluster that knows this request also echoes site checks.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SiteAddresses {
+    /// The nodes' addresses, which a domain can point to.
+    pub addresses: Vec<IpAddr>,
+}
 
 /// The response to `GET /ingress`.
 #[derive(Default, Serialize, Deserialize)]

@@ -3,13 +3,13 @@
 use std::io::{self, IsTerminal};
 
 use pontoon_admin_types::services::dashboard::SignInLink;
+use pontoon_client::command::ui::LINKS;
 use pontoon_machine::Machine;
 use serde_json::json;
 use tokio::sync::oneshot;
 
 use crate::client::DaemonClient;
 use crate::command::machine::progress;
-use crate::command::page::LINKS;
 
 /// Prints a link to the page on this machine. Unless the demo is `unattended`, waits until the user
 /// has opened it.

@@ -1,5 +1,6 @@
 //! The small client on another computer, for which the manager's port 6443 is closed.
 
+mod admin;
 mod entry;
 mod everyday;
 mod foreign;
@@ -22,6 +23,8 @@ use crate::world::{CommandOutput, World, binary, cluster_of_managers, run, wait_
 scenario!(one_manager: set_up => [
     a_folder_is_deployed_and_entered_over_ssh,
     everyday::commands_show_what_the_roles_allow (after a_folder_is_deployed_and_entered_over_ssh),
+    admin::server_commands_follow_the_roles,
+    admin::the_dashboard_is_forwarded_if_its_port_is_closed,
     logins::a_second_login_adds_no_role,
     logins::an_invitation_works_through_the_page (after a_folder_is_deployed_and_entered_over_ssh),
     logins::the_certificate_of_an_invitation_has_its_rights_and_ends_with_it,
@@ -145,13 +148,18 @@ impl Laptop {
 
     /// Makes this the manager's only port that other computers cannot reach.
     fn close_port(&self, port: u16) {
+        self.close_ports(&[port]);
+    }
+
+    fn close_ports(&self, ports: &[u16]) {
+        let list = Vec::from_iter(ports.iter().map(u16::to_string)).join(", ");
         let rules = format!(
             "add table inet laptop; flush table inet laptop; \
              add chain inet laptop input {{ type filter hook input priority 0; }}; \
-             add rule inet laptop input iifname eth0 tcp dport {port} reject with tcp reset"
+             add rule inet laptop input iifname eth0 tcp dport {{ {list} }} reject with tcp reset"
         );
         self.world.run_inside("a", &["nft", &rules]).expect_ok();
-        assert!(TcpStream::connect((self.world.address("a"), port)).is_err());
+        assert!(TcpStream::connect((self.world.address("a"), ports[0])).is_err());
     }
 
     fn ssh_logins(&self) -> usize {

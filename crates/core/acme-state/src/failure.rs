@@ -39,7 +39,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub(crate) fn new(kind: FailureKind, message: &str) -> Self {
+    pub fn new(kind: FailureKind, message: &str) -> Self {
         let mut message = message.replace(char::is_control, " ");
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         Self { kind, message, retry_after: None }
@@ -56,7 +56,7 @@ impl Failure {
     }
 
     /// The pause after this failure, if so many of its kind came before it.
-    pub(crate) fn pause(&self, earlier: u32) -> Duration {
+    pub fn pause(&self, earlier: u32) -> Duration {
         let schedule = match self.kind {
             FailureKind::Refused => AFTER_REFUSAL,
             FailureKind::RateLimited if self.retry_after.is_none() => return AFTER_RATE_LIMIT,

@@ -1,5 +1,7 @@
 //! `pontoon node`.
 
+mod drain;
+
 use http::Method;
 use pontoon_admin_types::cluster::nodes::{
     NodeList, NodeSummary, ResumedDeletions, Role, RoleOptions,
@@ -12,9 +14,8 @@ use pontoon_model::stack_volumes::Pins;
 use pontoon_units::format_size;
 use serde_json::json;
 
-use super::kube;
-use crate::cli::{NodeCommand, OutputFormat};
-use crate::client::{DaemonClient, explain_not_found};
+use crate::cli::{ClusterCommand, Global, NodeCommand, OutputFormat};
+use crate::client::{DaemonClient, explain_not_found, explain_old_server};
 use crate::output::{self, TextTable, or_dash};
 
 /// Runs a command on nodes.
@@ -22,6 +23,15 @@ use crate::output::{self, TextTable, or_dash};
 /// # Errors
 /// When there is no such node, or the cluster rejects the change.
 pub(super) async fn run(
+    global: &Global,
+    options: ClusterCommand<NodeCommand>,
+) -> anyhow::Result<()> {
+    let client = &DaemonClient::choose(global, &options.cluster).await?;
+    let result = run_with(client, global.output, options.command).await;
+    result.map_err(|error| explain_old_server(&options.cluster, error))
+}
+
+async fn run_with(
     client: &DaemonClient,
     output: OutputFormat,
     command: NodeCommand,
@@ -37,8 +47,8 @@ pub(super) async fn run(
             output::print_objects(output, node)
         }
         NodeCommand::Drain { name } => {
-            kube::cordon(client, &name).await?;
-            kube::evict_all(client, &name).await?;
+            drain::cordon(client, &name).await?;
+            drain::evict_all(client, &name).await?;
             note_volumes(client, &name).await;
             note_host_paths(client, &name).await;
             output::print_result(
@@ -51,7 +61,7 @@ pub(super) async fn run(
             )
         }
         NodeCommand::Activate { name } => {
-            kube::uncordon(client, &name).await?;
+            drain::uncordon(client, &name).await?;
             output::print_result(
                 output,
                 &json!({ "node": name, "active": true }),

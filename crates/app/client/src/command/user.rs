@@ -8,24 +8,24 @@ use pontoon_admin_types::services::users::{AddedUser, NewUser, RemovedUser, User
 use pontoon_http::percent::encode;
 use serde_json::json;
 
-use crate::cli::{NewUserOptions, OutputFormat, UserCommand};
+use super::kubeconfig_file::write_kubeconfig;
+use crate::cli::{ClusterCommand, Global, NewUserOptions, OutputFormat, UserCommand};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, Stdout, TextTable, text};
-
-use super::cluster::write_kubeconfig;
 
 const PATH: &str = "/pontoon/v1/users";
 
 /// Runs a command on users.
 ///
 /// # Errors
-/// When this node is not a manager, or the cluster does not answer.
+/// When the caller isn't an administrator, or the cluster does not answer.
 pub(super) async fn run(
-    client: &DaemonClient,
-    output: OutputFormat,
-    command: UserCommand,
+    global: &Global,
+    options: ClusterCommand<UserCommand>,
 ) -> anyhow::Result<()> {
-    match command {
+    let client = &DaemonClient::choose(global, &options.cluster).await?;
+    let output = global.output;
+    match options.command {
         UserCommand::Add(options) => add(client, output, &options).await,
         UserCommand::Ls => {
             let users = client.get_as::<UserList>(PATH).await?;

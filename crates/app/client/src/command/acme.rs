@@ -1,6 +1,7 @@
 //! `pontoon acme`. The commands write and read Secrets in `kube-system`; the leader asks the CA.
 
 mod status;
+mod terms;
 
 use std::io::Read;
 use std::path::Path;
@@ -10,10 +11,12 @@ use anyhow::{Context, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Method;
 use jiff::Timestamp;
-use pontoon_acme::{
-    Account, Backoff, CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin, ExternalAccount,
-    LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Record, STATE_KEY, Stored, TsigKey, terms_of_service,
+use pontoon_acme_state::config::{
+    CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin, ExternalAccount, LETS_ENCRYPT,
+    LETS_ENCRYPT_TERMS,
 };
+use pontoon_acme_state::state::{Account, Backoff, Record, STATE_KEY, Stored};
+use pontoon_acme_state::tsig::TsigKey;
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
@@ -23,8 +26,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::status::AcmeStatus;
+use self::terms::terms_of_service;
 use super::secret;
-use crate::cli::{AcmeCommand, AcmeOptions, OutputFormat};
+use crate::cli::{AcmeCommand, AcmeOptions, ClusterCommand, Global, OutputFormat};
 use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, text};
 
@@ -37,13 +41,14 @@ const DISABLED: &str = "Automatic certificates are off. Run `pontoon acme enable
 /// Runs a `pontoon acme` command.
 ///
 /// # Errors
-/// When this node is not a manager, or the CA refuses the account.
+/// When the user may not access those Secrets, or the CA refuses the account.
 pub(super) async fn run(
-    client: &DaemonClient,
-    output: OutputFormat,
-    command: AcmeCommand,
+    global: &Global,
+    options: ClusterCommand<AcmeCommand>,
 ) -> anyhow::Result<()> {
-    match command {
+    let client = &DaemonClient::choose(global, &options.cluster).await?;
+    let output = global.output;
+    match options.command {
         AcmeCommand::Enable(options) => enable(client, output, *options).await,
         AcmeCommand::Disable => {
             delete(client, Config::NAME).await?;

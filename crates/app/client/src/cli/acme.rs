@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use pontoon_acme::LETS_ENCRYPT;
+use pontoon_acme_state::config::LETS_ENCRYPT;
 
 use super::values;
 
@@ -12,7 +12,7 @@ const DNS_WAIT_MAX: u32 = 1800;
 
 /// Commands on the CA that certifies the hosts of Ingresses.
 #[derive(Subcommand)]
-pub(crate) enum AcmeCommand {
+pub enum AcmeCommand {
     /// Turn on automatic HTTPS certificates. If you run this again, repeat the options you want to
     /// keep
     #[command(
@@ -37,7 +37,7 @@ pub(crate) enum AcmeCommand {
 
 /// Options of `pontoon acme enable`.
 #[derive(Args)]
-pub(crate) struct AcmeOptions {
+pub struct AcmeOptions {
     /// Accept the CA's terms of service. Nothing is changed without this option
     #[arg(long)]
     pub accept_terms: bool,

@@ -47,7 +47,7 @@ impl TsigKey {
         Some(Self { name: after("key")?, algorithm: after("algorithm")?, secret: after("secret")? })
     }
 
-    pub(super) fn signer(&self) -> Result<TSigner, String> {
+    pub fn signer(&self) -> Result<TSigner, String> {
         let algorithm = match self.algorithm.to_ascii_lowercase().as_str() {
             "hmac-sha256" => TsigAlgorithm::HmacSha256,
             "hmac-sha384" => TsigAlgorithm::HmacSha384,

@@ -1,7 +1,9 @@
 //! `pontoon acme status`: the settings and pending orders, without any keys.
 
 use jiff::Timestamp;
-use pontoon_acme::{Account, Budget, Config, DnsConfig, DnsLogin, PREVIEWS_MAX, Record};
+use pontoon_acme_state::budget::{Budget, PREVIEWS_MAX};
+use pontoon_acme_state::config::{Config, DnsConfig, DnsLogin};
+use pontoon_acme_state::state::{Account, Record};
 use serde::Serialize;
 use serde_json::json;
 

@@ -13,7 +13,7 @@ use crate::state::{is_awaited, later};
 /// The time in which the CA counts orders.
 const WINDOW: Duration = Duration::from_hours(3);
 /// The limit is divided into so many parts.
-pub(crate) const PARTS: u32 = 15;
+pub const PARTS: u32 = 15;
 /// The new certificates that previews may have in a week. Let's Encrypt allows 50 for a domain.
 pub const PREVIEWS_MAX: usize = 30;
 const WEEK: Duration = Duration::from_hours(7 * 24);
@@ -21,7 +21,7 @@ const WEEK: Duration = Duration::from_hours(7 * 24);
 /// Why a certificate is ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// A host has no certificate from this CA.
     New,
     Renewal,
@@ -72,7 +72,7 @@ impl Budget {
     }
 
     /// Until when such an order has to wait; `None` if it can begin.
-    pub(crate) fn exhausted_until(
+    pub fn exhausted_until(
         &self,
         limit: u32,
         namespace: &str,
@@ -91,7 +91,7 @@ impl Budget {
     }
 
     /// The budget with one more order, and without those that no longer count.
-    pub(crate) fn with(&self, namespace: &str, purpose: Purpose, now: Timestamp) -> Self {
+    pub fn with(&self, namespace: &str, purpose: Purpose, now: Timestamp) -> Self {
         let mut orders = Vec::from_iter(self.recent(now).cloned());
         orders.push(BegunOrder { at: now, namespace: namespace.to_owned(), purpose });
         orders.sort_by_key(|order| order.at);
@@ -110,18 +110,14 @@ impl Budget {
     }
 
     /// Until when a preview with these hosts has to wait. A repeated order counts once.
-    pub(crate) fn closed_to_preview_until(
-        &self,
-        hosts: &[String],
-        now: Timestamp,
-    ) -> Option<Timestamp> {
+    pub fn closed_to_preview_until(&self, hosts: &[String], now: Timestamp) -> Option<Timestamp> {
         let own = hosts.join(",");
         let others = self.recent_previews(now).filter(|(hosts, _)| **hosts != own);
         let ends = Vec::from_iter(others.map(|(_, at)| later(*at, WEEK)));
         ends.iter().copied().min().filter(|_| ends.len() >= PREVIEWS_MAX)
     }
 
-    pub(crate) fn add_preview(&mut self, hosts: &[String], now: Timestamp) {
+    pub fn add_preview(&mut self, hosts: &[String], now: Timestamp) {
         self.previews.insert(hosts.join(","), now);
     }
 }

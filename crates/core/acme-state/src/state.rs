@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use crate::budget::Budget;
 use crate::config::{Config, DnsConfig};
-use crate::dns::TxtRecord;
 use crate::failure::{Failure, FailureKind};
 use crate::hosts;
 
@@ -113,6 +112,14 @@ pub struct Issued {
     pub at: Timestamp,
 }
 
+/// The TXT record of a challenge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxtRecord {
+    pub zone: String,
+    pub name: String,
+    pub text: String,
+}
+
 /// An order that has not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -195,7 +202,7 @@ impl Backoff {
         is_awaited(self.until, now)
     }
 
-    pub(crate) fn is_about(&self, config: &Config, hosts: &[String]) -> bool {
+    pub fn is_about(&self, config: &Config, hosts: &[String]) -> bool {
         self.accepted_at == config.accepted_at && self.hosts == hosts
     }
 }
@@ -267,7 +274,7 @@ impl Record {
     }
 
     /// Forgets the order, but not its TXT records.
-    pub(crate) fn end_order(&mut self, now: Timestamp) {
+    pub fn end_order(&mut self, now: Timestamp) {
         if let Some(Order { dns: Some(dns), records, .. }) = self.order.take()
             && !records.is_empty()
         {
@@ -288,16 +295,16 @@ impl Record {
 }
 
 /// The time so much later.
-pub(crate) fn later(time: Timestamp, by: Duration) -> Timestamp {
+pub fn later(time: Timestamp, by: Duration) -> Timestamp {
     time.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
 /// Whether a stored pause lasts. One that ends too late is from a leader whose clock was ahead.
-pub(crate) fn is_awaited(end: Timestamp, now: Timestamp) -> bool {
+pub fn is_awaited(end: Timestamp, now: Timestamp) -> bool {
     now < end && end <= later(now, PAUSE_MAX)
 }
 
 /// The first half of a text's SHA-256.
-pub(crate) fn digest(text: &str) -> u128 {
+pub fn digest(text: &str) -> u128 {
     Sha256::digest(text).iter().take(16).fold(0, |sum, byte| (sum << 8) | u128::from(*byte))
 }

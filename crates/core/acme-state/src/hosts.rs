@@ -34,7 +34,7 @@ fn is_private(host: &str) -> bool {
 
 /// Why no CA is asked to certify a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Obstacle<'h> {
+pub enum Obstacle<'h> {
     WildcardWithoutDns(&'h str),
     PrivateName(&'h str),
     AcmeIsOff,
@@ -42,7 +42,7 @@ pub(crate) enum Obstacle<'h> {
 
 impl Obstacle<'_> {
     /// Whether users can be assumed to want no certificate from a CA.
-    pub(crate) fn is_chosen(&self) -> bool {
+    pub fn is_chosen(&self) -> bool {
         matches!(self, Self::PrivateName(_) | Self::AcmeIsOff)
     }
 }
@@ -68,7 +68,7 @@ impl fmt::Display for Obstacle<'_> {
 }
 
 /// `None` if a CA is asked to certify this host.
-pub(crate) fn obstacle<'h>(host: &'h str, config: Option<&Config>) -> Option<Obstacle<'h>> {
+pub fn obstacle<'h>(host: &'h str, config: Option<&Config>) -> Option<Obstacle<'h>> {
     if is_private(host) && !config.is_some_and(|config| config.private_names) {
         return Some(Obstacle::PrivateName(host));
     }
@@ -78,12 +78,12 @@ pub(crate) fn obstacle<'h>(host: &'h str, config: Option<&Config>) -> Option<Obs
 }
 
 /// Whether the host is validated by DNS-01, and not by HTTP-01.
-pub(crate) fn uses_dns(host: &str, dns: Option<&DnsConfig>) -> bool {
+pub fn uses_dns(host: &str, dns: Option<&DnsConfig>) -> bool {
     dns.is_some_and(|dns| dns.all_names || host.starts_with("*."))
 }
 
 /// Whether a certificate with these names is valid for the host.
-pub(crate) fn covers(names: &[String], host: &str) -> bool {
+pub fn covers(names: &[String], host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     names.iter().any(|name| name == host || parent.is_some() && name.strip_prefix("*.") == parent)
 }

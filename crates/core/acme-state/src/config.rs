@@ -1,9 +1,11 @@
 //! The configuration that `pontoon acme enable` stores.
 
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use http::Uri;
+use http::uri::Authority;
 use jiff::Timestamp;
 use pontoon_dial::tls::Trust;
 use rustls::RootCertStore;
@@ -12,7 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::PARTS;
-use crate::dns::TsigKey;
+use crate::tsig::TsigKey;
 
 /// The directory of the default CA.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -22,6 +24,7 @@ pub const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
 const LETS_ENCRYPT_ORDERS: u32 = 300;
 /// The URL of Cloudflare's API.
 pub const CLOUDFLARE: &str = "https://api.cloudflare.com/client/v4";
+const DNS_PORT: u16 = 53;
 /// The highest limit of orders. All orders that count are in one Secret.
 const ORDER_LIMIT_MAX: u32 = 3000;
 
@@ -97,13 +100,25 @@ pub struct CloudflareLogin {
 impl DnsConfig {
     fn check(&self) -> Result<(), String> {
         let DnsLogin::Cloudflare(CloudflareLogin { token, .. }) = &self.login else {
-            return crate::dns::host_and_port(&self.server).map(drop);
+            return host_and_port(&self.server).map(drop);
         };
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("the file of --cloudflare-token-file must have only the token".to_owned());
         }
         check_url(&self.server)
     }
+}
+
+/// Parses `HOST` or `HOST:PORT`.
+pub fn host_and_port(server: &str) -> Result<(String, u16), String> {
+    if server.parse::<Ipv6Addr>().is_ok() {
+        return Ok((server.to_owned(), DNS_PORT));
+    }
+    let parsed = server.parse::<Authority>().ok().and_then(|authority| {
+        let port = if authority.host() == server { DNS_PORT } else { authority.port_u16()? };
+        Some((authority.host().to_owned(), port))
+    });
+    parsed.ok_or_else(|| format!("the DNS server {server:?} is not HOST or HOST:PORT"))
 }
 
 fn check_url(server: &str) -> Result<(), String> {
@@ -154,7 +169,7 @@ impl Config {
     }
 
     /// What verifies the server, unless the machine's roots do.
-    pub(crate) fn own_trust(&self) -> Result<Option<Trust>, String> {
+    pub fn own_trust(&self) -> Result<Option<Trust>, String> {
         let Some(pem) = &self.server_roots else { return Ok(None) };
         let certificates: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
@@ -170,7 +185,7 @@ impl Config {
 
 impl ExternalAccount {
     /// The key's bytes. CAs use both alphabets of base64, with and without padding.
-    pub(crate) fn decoded_key(&self) -> Result<Vec<u8>, String> {
+    pub fn decoded_key(&self) -> Result<Vec<u8>, String> {
         let text = self.key.trim_end_matches('=').replace('+', "-").replace('/', "_");
         let key = BASE64_URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty());
         key.ok_or_else(|| "the key of the external account is not in base64".to_owned())

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 /// Commands on users of the Kubernetes API.
 #[derive(Subcommand)]
-pub(crate) enum UserCommand {
+pub enum UserCommand {
     /// Add a user with a role, and print their kubeconfig
     #[command(
         after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve \
@@ -31,7 +31,7 @@ pub(crate) enum UserCommand {
 
 /// Options of `user add`.
 #[derive(Args)]
-pub(crate) struct NewUserOptions {
+pub struct NewUserOptions {
     /// Username
     pub name: String,
     /// ClusterRole to give the user [default: none]

@@ -1,5 +1,8 @@
-//! `pontoon ui`: links that sign in to the page, and its host name.
+//! `pontoon ui`: sign-in links for the dashboard, and its domain.
 
+mod access;
+
+use anyhow::Context;
 use http::Method;
 use pontoon_admin_types::services::dashboard::{
     ChangedHost, EndedSessions, NewHost, NewLink, SignInLink,
@@ -7,19 +10,28 @@ use pontoon_admin_types::services::dashboard::{
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::cli::{OutputFormat, UiOptions};
-use crate::client::DaemonClient;
+use self::access::Access;
+use crate::cli::{Global, OutputFormat, UiOptions};
+use crate::client::reach::note_private_address;
+use crate::client::{DaemonClient, explain_old_server};
 use crate::output::{self, text};
 
-pub(super) const LINKS: &str = "/pontoon/v1/page-links";
+/// The path of the request for a sign-in link.
+pub const LINKS: &str = "/pontoon/v1/page-links";
 const SESSIONS: &str = "/pontoon/v1/page-sessions";
 const HOST: &str = "/pontoon/v1/page-host";
 
 /// Prints a link, or ends sessions.
 ///
 /// # Errors
-/// When this node is not a manager, the managers have no quorum, or none serves the page.
-pub(super) async fn run(
+/// When the user isn't an administrator, the managers have no quorum, or none serves the dashboard.
+pub(super) async fn run(global: &Global, options: &UiOptions) -> anyhow::Result<()> {
+    let client = &DaemonClient::choose(global, &options.cluster).await?;
+    let result = run_with(client, global.output, options).await;
+    result.map_err(|error| explain_old_server(&options.cluster, error))
+}
+
+async fn run_with(
     client: &DaemonClient,
     output: OutputFormat,
     options: &UiOptions,
@@ -49,6 +61,14 @@ pub(super) async fn run(
              the certificate with `pontoon ingress ls`"
         ));
     }
+    print_link(client, output, options).await
+}
+
+async fn print_link(
+    client: &DaemonClient,
+    output: OutputFormat,
+    options: &UiOptions,
+) -> anyhow::Result<()> {
     let body = NewLink {
         user: options.user.clone(),
         groups: options.group.clone(),
@@ -58,21 +78,37 @@ pub(super) async fn run(
         server: options.server.clone(),
     };
     let link = client.post_as::<SignInLink>(LINKS, &body).await?;
+    let (origin, secret) = link.known.url.split_once("/ui/").context("read the sign-in link")?;
+    let access = Access::choose(client, options, origin, link.known.host.is_some()).await?;
+    let url = format!("{}/ui/{secret}", access.origin);
+    let mut document = link.document().clone();
+    document["url"] = url.clone().into();
+
     // Only the link goes to standard output, for `xdg-open "$(pontoon ui)"`.
-    output::print_result(output, link.document(), &link.known.url)?;
+    output::print_result(output, &document, &url)?;
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
         let user = &link.known.user;
         let end = options.valid.map_or("within five minutes".to_owned(), |_| {
             format!("until {}", text(&json!(link.known.expires)))
         });
         output::note(&format!("This link signs you in as {user}. You can use it once, {end}."));
-        output::note("Open it in a browser, or give it to `pontoon login`.");
+        output::note(match access.tunnel {
+            Some(_) => "Open it in a browser on this computer.",
+            None => "Open it in a browser, or give it to `pontoon login`.",
+        });
+        if !client.is_remote() && options.server.is_none() {
+            note_private_address([&url]);
+        }
         if link.known.host.is_none() {
             output::note(
                 "Your browser will show a certificate warning. To get a trusted certificate, run \
                  `pontoon ui --host NAME`.",
             );
         }
+    }
+    if let Some(tunnel) = access.tunnel {
+        output::note("Forwarding the dashboard over SSH. Press Ctrl-C to stop.");
+        tunnel.serve().await;
     }
     Ok(())
 }
