@@ -129,6 +129,9 @@ pub struct DeployOptions {
     /// Return as soon as the cluster has the new version, without waiting for the rollout
     #[arg(long, short)]
     pub detach: bool,
+    /// Don't request the app's URLs from this computer after the deploy
+    #[arg(long)]
+    pub no_site_check: bool,
     #[command(flatten)]
     pub plan: PlanOptions,
     #[command(flatten)]

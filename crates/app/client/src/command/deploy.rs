@@ -91,9 +91,11 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
         );
         return output::print_result(global.output, &json!({ "stack": name }), &text);
     }
-    match options.repository.git {
-        Some(_) => wait::for_commit(client, &stack, global.output).await,
-        None => wait::for_version(client, &stack, global.output).await,
+    let is_commit = options.repository.git.is_some();
+    match (options.no_site_check, is_commit) {
+        (false, _) => wait::for_sites(client, &stack, is_commit, global.output).await,
+        (true, true) => wait::for_commit(client, &stack, global.output).await,
+        (true, false) => wait::for_version(client, &stack, global.output).await,
     }
 }
 

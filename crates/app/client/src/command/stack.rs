@@ -11,6 +11,7 @@ pub(super) mod plan;
 pub(super) mod previews;
 pub(super) mod promote;
 mod show;
+mod site_check;
 pub(crate) mod sleep;
 pub(super) mod wait;
 

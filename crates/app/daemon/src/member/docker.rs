@@ -77,7 +77,10 @@ impl ClusterMember {
             objects: manager.objects.clone(),
             view: manager.view.clone(),
             node: context.membership.node.clone(),
-            address: context.membership.addresses().public,
+            address: match self.inner.config.public_address {
+                Some(address) => address.into(),
+                None => context.membership.addresses().public,
+            },
             images,
             volumes,
             services: Box::new(StackServices { server: server.clone(), access }),

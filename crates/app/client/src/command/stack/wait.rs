@@ -17,6 +17,7 @@ use tokio::sync::Mutex;
 
 use super::client::{StackClient, note_grants};
 use super::plan;
+use super::site_check::{self, SiteCheck};
 use crate::cli::OutputFormat;
 use crate::command::pod_problem;
 use crate::command::resolver::Application;
@@ -67,6 +68,32 @@ pub(in crate::command) async fn for_commit(
     stack: &Stack,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
+    report(client, until_commit_ended(client, stack).await?, output).await
+}
+
+/// Waits like [`for_version`] or [`for_commit`], and then requests the stack's sites.
+pub(in crate::command) async fn for_sites(
+    client: StackClient<'_>,
+    stack: &Stack,
+    is_commit: bool,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let deployment = match is_commit {
+        true => until_commit_ended(client, stack).await?,
+        false => until_ended(client, stack).await?,
+    };
+    let is_serving =
+        deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped;
+    let urls = if is_serving { deployment.status.urls.as_slice() } else { &[] };
+    // The result line stays the last one in a log.
+    let checks = site_check::run(client, urls, &stack.status.urls).await;
+    report_with(client, deployment, Some(&checks), output).await
+}
+
+async fn until_commit_ended(
+    client: StackClient<'_>,
+    stack: &Stack,
+) -> anyhow::Result<StackDeployment> {
     let mut waiter = Waiter::new(client, "fetching")?;
     let request =
         &stack.spec.git.as_ref().context("the stack doesn't deploy from a Git branch")?.request;
@@ -74,9 +101,7 @@ pub(in crate::command) async fn for_commit(
     waiter.spinner.suspend(|| note_grants(&built, &stack.spec.granted()));
 
     (waiter.position, waiter.lacks_plan) = (0, true);
-    let deployment = waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await;
-    drop(waiter);
-    report(client, deployment?, output).await
+    waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await
 }
 
 /// Waits for the deployment of a stack that was just written, and returns it.
@@ -347,15 +372,28 @@ async fn report(
     deployment: StackDeployment,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
+    report_with(client, deployment, None, output).await
+}
+
+async fn report_with(
+    client: StackClient<'_>,
+    deployment: StackDeployment,
+    site_checks: Option<&[SiteCheck]>,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
     let (name, number, status) = (client.name, deployment.spec.number, &deployment.status);
-    let result = json!({
+    let urls = Vec::from_iter(status.urls.iter().map(|url| client.cluster.reachable_url(url)));
+    let mut result = json!({
         "namespace": client.namespace,
         "stack": name, "deployment": number, "phase": status.phase, "cause": status.cause,
-        "urls": status.urls, "images": status.images, "commit": deployment.spec.version.commit,
+        "urls": urls, "images": status.images, "commit": deployment.spec.version.commit,
         "plan": status.plan,
     });
+    if let Some(checks) = site_checks {
+        result["siteChecks"] = json!(checks);
+    }
     if status.phase == DeploymentPhase::Succeeded {
-        let state = match status.urls.as_slice() {
+        let state = match urls.as_slice() {
             _ if deployment.spec.version.stopped => "is stopped".to_owned(),
             _ if deployment.spec.version.controls.maintenance => {
                 "is in maintenance mode".to_owned()

@@ -6,6 +6,7 @@ mod everyday;
 mod foreign;
 mod logins;
 mod projects;
+mod sites;
 
 use std::fs;
 use std::net::TcpStream;
@@ -25,6 +26,7 @@ scenario!(one_manager: set_up => [
     everyday::commands_show_what_the_roles_allow (after a_folder_is_deployed_and_entered_over_ssh),
     admin::server_commands_follow_the_roles,
     admin::the_dashboard_is_forwarded_if_its_port_is_closed,
+    sites::a_deploy_warns_about_dns_and_a_closed_port,
     logins::a_second_login_adds_no_role,
     logins::an_invitation_works_through_the_page (after a_folder_is_deployed_and_entered_over_ssh),
     logins::the_certificate_of_an_invitation_has_its_rights_and_ends_with_it,
@@ -195,6 +197,8 @@ fn a_folder_is_deployed_and_entered_over_ssh(laptop: &Laptop) {
     assert!(laptop.ssh_logins() <= logins + 1, "the commands share a connection");
     wait_until("the server's ends have exited", || (!laptop.is_dial_running()).then_some(()));
 
-    let advice = laptop.pontoon("node ls").expect_error();
-    assert!(advice.contains("ssh root@my-server pontoon node ls"), "{advice}");
+    let advice = laptop.pontoon("cert ls").expect_error();
+    let program = laptop.path("ssh/bin/pontoon");
+    let line = format!("ssh root@my-server {} cert ls", program.display());
+    assert!(advice.contains(&line), "{advice}");
 }
