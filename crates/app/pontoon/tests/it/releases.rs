@@ -11,7 +11,12 @@ use tempfile::TempDir;
 use crate::harness::{require, tests};
 use crate::world::CommandOutput;
 
-tests![a_signed_release_is_installed, a_mirror_cannot_change_a_release];
+tests![
+    a_signed_release_is_installed,
+    a_mirror_cannot_change_a_release,
+    the_script_installs_the_client_for_each_system,
+    a_failed_client_install_keeps_the_old_binary,
+];
 
 const ARCH: &str = std::env::consts::ARCH;
 
@@ -48,6 +53,26 @@ impl Release {
             chmod +x {name}/pontoon; tar -czf files/{name}.tar.gz {name}"
         ))
         .expect_ok();
+    }
+
+    /// Publishes and signs a client for this platform, which is a script with this content.
+    fn pack_client(&self, platform: &str, script: &str) {
+        let name = format!("pontoon-client-1.2.3-{platform}");
+        self.sh(&format!(
+            "mkdir -p {name}; printf '#!/bin/sh\\n%s\\n' '{script}' > {name}/pontoon
+            tar -czf files/{name}.tar.gz {name}"
+        ))
+        .expect_ok();
+        self.sign(&self.directory.path().join("key"));
+    }
+
+    /// Runs the script with `home` as the home directory, and with a mock of `uname`.
+    fn install_on(&self, system: &str, machine: &str, options: &str) -> CommandOutput {
+        self.sh(&format!(
+            "mkdir -p mocks; export HOME=$PWD/home PATH=$PWD/mocks:$PATH
+            echo 'case $1 in -s) echo {system} ;; -m) echo {machine} ;; esac' > mocks/uname
+            chmod +x mocks/uname; sh files/install.sh {options}"
+        ))
     }
 
     fn sign(&self, key: &Path) {
@@ -119,4 +144,55 @@ fn a_mirror_cannot_change_a_release() {
     let older = Release::new("1.2.2");
     older.sign(&key);
     refuses(&older, "has no Pontoon 1.2.3");
+}
+
+fn the_script_installs_the_client_for_each_system() {
+    let release = Release::new("1.2.3");
+    for (system, machine, platform) in [
+        ("Linux", "x86_64", "linux-x86_64"),
+        ("Darwin", "arm64", "macos-aarch64"),
+        ("Darwin", "x86_64", "macos-x86_64"),
+    ] {
+        release.pack_client(platform, &format!("[ $1 = --version ] && echo {platform}"));
+        let output = release.install_on(system, machine, "--client").expect_ok().out;
+        assert!(output.contains("export PATH="), "{output}");
+        assert_eq!(release.sh("home/.local/bin/pontoon --version").out.trim(), platform);
+    }
+
+    release.install_on("Linux", "x86_64", "--prefix \"$PWD/a b\" --client").expect_ok();
+    assert_eq!(release.sh("ls -A 'a b/bin'").out.trim(), "pontoon");
+    assert_eq!(release.sh("ls tmp").out, "");
+
+    for (system, machine, options, reason) in [
+        ("Darwin", "arm64", "", "sh install.sh --client"),
+        ("Linux", "riscv64", "--client", "no client 1.2.3 for linux on riscv64"),
+        ("MINGW64_NT", "x86_64", "--client", "pontoon-client-1.2.3-windows-x86_64.zip"),
+        ("Linux", "x86_64", "--client --join x", "--join can't be used with --client"),
+        ("Linux", "x86_64", "--client --prefix", "--prefix needs a directory"),
+    ] {
+        let output = release.install_on(system, machine, &format!("{options} 2>&1 || echo failed"));
+        assert!(output.out.contains(reason) && output.out.contains("failed"), "{}", output.out);
+    }
+}
+
+fn a_failed_client_install_keeps_the_old_binary() {
+    let release = Release::new("1.2.3");
+    let refuses = |reason: &str| {
+        let installed = "ls -A home/.local/bin; cat home/.local/bin/pontoon";
+        let before = release.sh(installed).expect_ok().out;
+        let error = release.install_on("Linux", "x86_64", "--client").expect_error();
+        assert!(error.contains(reason), "{error}");
+        assert_eq!(release.sh(installed).out, before);
+    };
+    release.pack_client("linux-x86_64", "[ $1 = --version ]");
+    release.install_on("Linux", "x86_64", "--client").expect_ok();
+
+    release.pack_client("linux-x86_64", "exit 1");
+    refuses("doesn't run on this computer");
+
+    release.sh("echo >> files/pontoon-client-1.2.3-linux-x86_64.tar.gz").expect_ok();
+    refuses("has the wrong checksum");
+
+    release.sh(&format!("cp pontoon-1.2.3-linux-{ARCH}/pontoon home/.local/bin")).expect_ok();
+    refuses("is the server binary");
 }
