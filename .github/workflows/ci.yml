@@ -7,12 +7,14 @@ on:
   # New advisories appear without a commit.
   schedule:
     - cron: "17 5 * * 1"
+  # A release waits for these jobs.
+  workflow_call:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  group: ci-${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -25,10 +27,21 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
+      # Preinstalled SDKs that `.ci/free-disk` may delete.
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/local/.ghcup:/unused/haskell
+        - /usr/share/dotnet:/unused/dotnet
+        - /usr/share/swift:/unused/swift
+        - /opt/hostedtoolcache/CodeQL:/unused/codeql
+    env:
+      # The compiler's incremental state is most of the build directory, and a runner never reuses it.
+      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - run: .ci/free-disk 20 /unused/*
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -43,7 +56,7 @@ jobs:
   # A release build takes too long for `.ci/run`, which prints the size of the tests' build.
   # It is packaged, so that the recording of the functions' order is tried before a release needs it.
   size:
-    if: github.event_name != 'schedule'
+    if: github.event_name != 'schedule' && github.ref_type != 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:

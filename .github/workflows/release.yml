@@ -1,4 +1,4 @@
-# Builds a tagged version for both architectures, signs it, and leaves it as a draft for a maintainer to publish.
+# Builds a tagged version, signs it, tests the signed files, and publishes them if every test passes.
 # The secret RELEASE_KEY of the environment `release` is a private SSH key without a passphrase.
 name: release
 
@@ -27,44 +27,108 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - name: The tag names the version
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: .ci/free-disk 10
       # The checkout belongs to the runner's user.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static iproute2 python3 rpm
       - run: packaging/build --order ${{ matrix.order }} packages
       - run: packaging/client linux packages
-      - name: The tag names the version
-        run: test -e "packages/pontoon-${GITHUB_REF_NAME#v}-linux-$(uname -m).tar.gz"
       - uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.runner }}
+          name: packages-${{ matrix.runner }}
           path: packages/pontoon*
           if-no-files-found: error
 
   clients:
     uses: ./.github/workflows/clients.yml
 
-  draft:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
+  sign:
     needs: [build, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release
-    permissions:
-      contents: write
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: actions/download-artifact@v5
         with:
+          pattern: packages-*
           path: packages
           merge-multiple: true
       - name: Sign
         env:
           RELEASE_KEY: ${{ secrets.RELEASE_KEY }}
         run: |
+          : "${RELEASE_KEY:?add this secret to the environment named release, and run the job again}"
           (umask 077 && printenv RELEASE_KEY > "$RUNNER_TEMP/key")
           packaging/sign "$RUNNER_TEMP/key" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME" packages
-      - name: Upload
+      - uses: actions/upload-artifact@v4
+        with:
+          name: signed
+          path: packages
+          if-no-files-found: error
+
+  # Outside a container, so that Pontoon meets Ubuntu's kernel, systemd, AppArmor and Docker's firewall rules.
+  deploy:
+    needs: sign
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: signed
+          path: packages
+      - run: test -x /usr/sbin/sshd || { sudo apt-get update && sudo apt-get install --yes openssh-server; }
+      - run: sudo packaging/smoke/deploy packages http://example.com/
+
+  client:
+    needs: sign
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, macos-15-intel, windows-2025]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: signed
+          path: packages
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: python packaging/smoke/client.py packages
+
+  publish:
+    needs: [tests, deploy, client]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: signed
+          path: packages
+      - name: Publish
         env:
+          GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." packages/*
+          IS_PRERELEASE: ${{ contains(github.ref_name, '-') }}
+        run: gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$IS_PRERELEASE" --notes "See CHANGELOG.md." packages/*
