@@ -4,6 +4,7 @@ mod access;
 mod client;
 mod connection;
 mod description;
+mod documents;
 mod download;
 mod failure;
 mod login;
@@ -33,7 +34,8 @@ use crate::store::{ImageStore, NameAssignment, ResolvedManifest};
 
 pub use connection::web_client;
 pub use description::RemoteImage;
-pub(crate) use description::{defaults, describe};
+pub(crate) use description::{defaults, describe, resolve};
+pub(crate) use documents::DocumentCache;
 pub use login::{LoginError, check_login};
 pub use push::PushedImage;
 pub(crate) use push::push;

@@ -62,6 +62,7 @@ pub(crate) struct StoreState {
     pub(crate) files: ImageStoreFiles,
     pub(crate) pins: Arc<Pins>,
     pub(crate) limits: ContentLimits,
+    pub(crate) documents: Mutex<registry::DocumentCache>,
     names: Mutex<ImageNames>,
     /// The pins of blobs that `add_blob` has added, until `finish` creates their image.
     unfinished: Mutex<Vec<(Digest, PinSession)>>,
@@ -107,6 +108,7 @@ impl ImageStore {
                 files,
                 pins,
                 limits,
+                documents: Mutex::default(),
                 names,
                 unfinished,
                 unnamed_layers,
@@ -206,6 +208,15 @@ impl ImageStore {
         Box::pin(async move {
             self.tidy(registry::pull(self, reference, config, &progress).await).await
         })
+    }
+
+    /// Asks the registry of an image for its digest, with a HEAD request if the registry allows.
+    pub fn remote_digest<'a>(
+        &'a self,
+        reference: &'a ImageReference,
+        config: &'a RegistryConfig,
+    ) -> BoxFuture<'a, Result<Digest>> {
+        Box::pin(registry::resolve(self, reference, config))
     }
 
     /// Asks the registry of an image what it is, without pulling it.

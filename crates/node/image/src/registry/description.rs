@@ -29,6 +29,33 @@ pub struct RemoteImage {
     pub platforms: Vec<ImagePlatform>,
 }
 
+/// The digest of an image, from the same sources as a pull.
+pub(crate) async fn resolve(
+    store: &ImageStore,
+    reference: &ImageReference,
+    config: &RegistryConfig,
+) -> Result<Digest> {
+    let full = store.fully_qualified(reference);
+    let mut failures = SourceFailures::new(reference);
+    for source in ImageSource::all(&full, config) {
+        match resolve_at(store, &full, &source, config).await {
+            Ok(digest) => return Ok(digest),
+            Err(error) => failures.record(&source, error)?,
+        }
+    }
+    Err(failures.refusal())
+}
+
+async fn resolve_at(
+    store: &ImageStore,
+    full: &ImageReference,
+    source: &ImageSource<'_>,
+    config: &RegistryConfig,
+) -> Result<Digest, PullError> {
+    let client = RegistryClient::connect(source, config).await?;
+    ImageManifests::new(store, &client, full).digest().await
+}
+
 /// Describes an image, from the same sources as a pull.
 pub(crate) async fn describe(
     store: &ImageStore,
@@ -59,7 +86,9 @@ async fn describe_at(
         media_type: Option<String>,
     }
     let client = RegistryClient::connect(source, config).await?;
-    let bytes = ImageManifests::new(store, &client, full).target().await?;
+    let manifests = ImageManifests::new(store, &client, full);
+    let bytes = manifests.target().await?;
+    manifests.remember(&bytes);
     let (default_type, platforms) = match Index::parse(&bytes)? {
         Some(index) => {
             let platforms = index.manifests.into_iter().filter_map(|entry| entry.platform);
@@ -68,7 +97,7 @@ async fn describe_at(
         }
         None => {
             let manifest = Manifest::parse(&bytes)?;
-            (MANIFEST_TYPE, vec![read_config(&client, &manifest.config).await?])
+            (MANIFEST_TYPE, vec![read_config(&client, &manifests, &manifest.config).await?])
         }
     };
     let document: ManifestType =
@@ -107,26 +136,33 @@ async fn defaults_at(
     let client = RegistryClient::connect(source, config).await?;
     let manifests = ImageManifests::new(store, &client, full);
     let mut bytes = manifests.target().await?;
+    manifests.remember(&bytes);
     let listed = Index::parse(&bytes)?.and_then(|index| Some(index.native_first().first()?.digest));
     if let Some(digest) = listed {
         bytes = manifests.listed(digest).await?;
+        manifests.remember(&bytes);
     }
 
     let manifest = Manifest::parse(&bytes)?;
-    Ok(read_config::<ImageConfiguration>(&client, &manifest.config).await?.config)
+    Ok(read_config::<ImageConfiguration>(&client, &manifests, &manifest.config).await?.config)
 }
 
 /// Reads a part of an image's configuration.
 async fn read_config<T: DeserializeOwned>(
     client: &RegistryClient<'_>,
+    manifests: &ImageManifests<'_>,
     config: &BlobInfo,
 ) -> Result<T, PullError> {
-    let bytes = body(client.blob(&config.digest, 0).await?, MAX_CONFIG).await?;
+    let bytes = match manifests.remembered(config.digest) {
+        Some(bytes) => bytes,
+        None => body(client.blob(&config.digest, 0).await?, MAX_CONFIG).await?,
+    };
     let actual = Digest::of(&bytes);
     if actual != config.digest {
         let (what, expected) = ("the configuration", config.digest);
         return Err(ImageError::DigestMismatch { what, expected, actual }.into());
     }
+    manifests.remember(&bytes);
     let parsed = serde_json::from_slice(&bytes);
     Ok(parsed.map_err(|error| ImageError::malformed("image configuration", error))?)
 }

@@ -1,5 +1,5 @@
-//! Fetches the manifests of an image, unless the store has them. Docker Hub counts each GET of a
-//! manifest as a pull, and no HEAD.
+//! Fetches the manifests of an image, unless the store has them on disk or in memory. Docker Hub
+//! counts each GET of a manifest as a pull, and no HEAD.
 
 use bytes::Bytes;
 
@@ -19,6 +19,8 @@ pub(super) struct ImageManifests<'m> {
     /// The manifest and the index that the store has under this name. Those of other names do not
     /// count: a registry could name the digest of somebody else's private image.
     stored: Vec<Digest>,
+    /// The key of the repository in the cache of documents. A mirror has its own.
+    repository: String,
 }
 
 impl<'m> ImageManifests<'m> {
@@ -30,23 +32,53 @@ impl<'m> ImageManifests<'m> {
     ) -> Self {
         let image = store.get_any_platform(full);
         let stored = image.map(|image| vec![image.digest, image.target()]).unwrap_or_default();
-        Self { store, client, full, stored }
+        let repository = format!("{} {}", client.host(), full.name());
+        Self { store, client, full, stored, repository }
+    }
+
+    /// The digest that the name refers to now.
+    pub(super) async fn digest(&self) -> Result<Digest, PullError> {
+        if let Some(digest) = self.client.manifest_digest(&self.name()).await {
+            return Ok(digest);
+        }
+        let bytes = self.fetch_target().await?;
+        self.remember(&bytes);
+        Ok(Digest::of(&bytes))
     }
 
     /// The manifest or index that the name refers to now. The registry is asked even for a digest,
     /// because it decides who may have the image.
     pub(super) async fn target(&self) -> Result<Bytes, PullError> {
-        let digest = self.full.digest().map(ToString::to_string);
-        let name = digest.as_deref().or(self.full.tag()).unwrap_or("latest");
-        if !self.stored.is_empty()
-            && let Some(current) = self.client.manifest_digest(name).await
+        let is_cached = self.store.state().documents.lock().has_repository(&self.repository);
+        if (is_cached || !self.stored.is_empty())
+            && let Some(current) = self.client.manifest_digest(&self.name()).await
             && let Some(bytes) = self.read_stored(current).await
         {
             return Ok(bytes);
         }
+        self.fetch_target().await
+    }
+
+    /// Keeps a document of this repository in memory.
+    pub(super) fn remember(&self, document: &[u8]) {
+        self.store.state().documents.lock().insert(&self.repository, document);
+    }
+
+    /// Only for digests that the registry has named to this client, directly or in a manifest.
+    pub(super) fn remembered(&self, digest: Digest) -> Option<Bytes> {
+        self.store.state().documents.lock().get(&self.repository, digest)
+    }
+
+    /// The digest or tag by which the registry knows the image.
+    fn name(&self) -> String {
+        let tag = || self.full.tag().unwrap_or("latest").to_owned();
+        self.full.digest().map_or_else(tag, ToString::to_string)
+    }
+
+    async fn fetch_target(&self) -> Result<Bytes, PullError> {
         match self.full.digest() {
             Some(digest) => self.fetch(*digest).await,
-            None => Ok(self.client.manifest(name).await?),
+            None => Ok(self.client.manifest(&self.name()).await?),
         }
     }
 
@@ -60,7 +92,7 @@ impl<'m> ImageManifests<'m> {
 
     async fn read_stored(&self, digest: Digest) -> Option<Bytes> {
         if !self.stored.contains(&digest) {
-            return None;
+            return self.remembered(digest);
         }
         let read =
             move |store: &StoreState| store.files.read_blob(&digest, "a manifest", MAX_MANIFEST);

@@ -101,6 +101,36 @@ async fn an_unchanged_image_costs_no_get_of_a_manifest() {
 }
 
 #[tokio::test]
+async fn a_repeated_lookup_sends_only_head_and_still_needs_the_password() {
+    let Some(fixture) = fixture() else { return };
+    let mut registry = with_index();
+    registry.password = Some("secret");
+    let (address, log) = serve(registry, |_, answer| {
+        answer.headers.push(("WWW-Authenticate", "Basic realm=\"x\"".to_owned()));
+    })
+    .await;
+    let with_password = |password| RegistryConfig {
+        keychain: keychain_with(&address.to_string(), "me", password),
+        ..plain(address)
+    };
+    let (store, config) = (&fixture.store, with_password("secret"));
+
+    let digest = store.remote_digest(&app(address), &config).await.unwrap();
+    assert_eq!(log.take("/team/"), ["HEAD"]);
+    let pinned = app(address).pinned(digest);
+    for expected in [&["GET", "HEAD", "GET", "GET"][..], &["HEAD", "HEAD"]] {
+        assert_eq!(store.describe_remote(&pinned, &config).await.unwrap().digest, digest);
+        assert_eq!(store.remote_defaults(&pinned, &config).await.unwrap().cmd, ["/bin/x"]);
+        assert_eq!(log.take("/team/"), expected);
+    }
+
+    let wrong = with_password("wrong");
+    assert!(store.remote_digest(&pinned, &wrong).await.unwrap_err().is_refusal());
+    assert!(store.describe_remote(&pinned, &wrong).await.unwrap_err().is_refusal());
+    assert!(store.remote_defaults(&pinned, &wrong).await.unwrap_err().is_refusal());
+}
+
+#[tokio::test]
 async fn the_manifest_is_fetched_unless_head_confirms_it() {
     let Some(fixture) = fixture() else { return };
     let changes: [fn(&mut Answer); 4] = [
