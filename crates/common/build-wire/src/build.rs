@@ -49,6 +49,10 @@ pub struct BuildSummary {
     pub architecture: String,
     /// The TCP ports that the image exposes.
     pub ports: Vec<u16>,
+    /// The digests of the registry images that the build used, by name. This isn't part of the
+    /// protocol, so only the builder's own result has it.
+    #[serde(skip)]
+    pub base_images: BTreeMap<String, String>,
 }
 
 /// An entry of a client's directory.

@@ -113,7 +113,9 @@ impl<'a> Build<'a> {
 
         let StageState { layers, history, created, .. } =
             self.stages.pop().expect("a plan has its target");
-        let mut built = BuiltImage { layers, document: plan.document };
+        let base_images =
+            self.images.values().flat_map(|image| image.base_images.clone()).collect();
+        let mut built = BuiltImage { layers, document: plan.document, base_images };
         (built.document.history, built.document.created) = (history, created);
         Ok(built)
     }
@@ -180,7 +182,7 @@ impl<'a> Build<'a> {
     }
 
     fn first_state(&self, base: &Source) -> StageState {
-        let BuiltImage { layers, document } = match base {
+        let BuiltImage { layers, document, .. } = match base {
             Source::Stage(position) => return self.stages[*position].clone(),
             Source::Image(name) => self.images[name].clone(),
             Source::Scratch | Source::Context(_) => BuiltImage::default(),

@@ -1,5 +1,6 @@
 //! An image before it has a name, and how a layer is added to one.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -16,6 +17,8 @@ use crate::error::{BuildError, BuildResult};
 pub struct BuiltImage {
     pub layers: LayerStack,
     pub document: ImageDocument,
+    /// The digests of the registry images that it was built from, by their names with the tag.
+    pub base_images: BTreeMap<String, String>,
 }
 
 impl BuiltImage {
@@ -25,7 +28,7 @@ impl BuiltImage {
             BuildError::new(format!("the configuration of {} is invalid: {error}", image.reference))
         })?;
 
-        Ok(Self { layers, document }.with_full_history())
+        Ok(Self { layers, document, base_images: BTreeMap::new() }.with_full_history())
     }
 
     /// Adds a line to the history for each layer that has none. Clients match the two by position.

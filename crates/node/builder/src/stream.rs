@@ -153,7 +153,8 @@ impl StreamClient {
 
         let exposed = built.document.config.exposed_ports.keys();
         let ports = exposed.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
-        Ok(BuildSummary { id, names, architecture: built.document.architecture, ports })
+        let BuiltImage { document, base_images, .. } = built;
+        Ok(BuildSummary { id, names, architecture: document.architecture, ports, base_images })
     }
 
     async fn send(&self, message: FromBuilder) {

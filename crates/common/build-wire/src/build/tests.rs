@@ -97,7 +97,9 @@ fn the_messages_of_builders_keep_their_bytes() {
     check(&FromBuilder::Result(Err("w".into())), b"\x05\x01\x01w");
 
     let (id, names) = (Digest::of(b""), vec!["n:1".parse().unwrap()]);
-    let summary = BuildSummary { id, names, architecture: "x".into(), ports: vec![80] };
+    let base_images = Default::default();
+    let summary =
+        BuildSummary { id, names, architecture: "x".into(), ports: vec![80], base_images };
     let bytes = format!("\x05\0\x47{id}\x01\x03n:1\x01x\x01\x50");
     check(&FromBuilder::Result(Ok(summary)), bytes.as_bytes());
 }

@@ -127,6 +127,7 @@ async fn builder(stream: BoxedStream, file: &str) -> Option<()> {
         names: Vec::new(),
         architecture: String::new(),
         ports: vec![80],
+        base_images: Default::default(),
     };
     frames.send(encode(&FromBuilder::Result(Ok(summary))).unwrap()).await.ok()
 }

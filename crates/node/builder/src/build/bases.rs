@@ -56,7 +56,11 @@ impl Build<'_> {
                 "{name} is for {platform}, and this node builds for linux/{own}"
             )));
         }
-        BuiltImage::of_image(&shared.store, &image).await
+        let mut base = BuiltImage::of_image(&shared.store, &image).await?;
+        if image.can_be_pulled() && !name.contains('@') && image.reference.digest().is_none() {
+            base.base_images.insert(image.reference.to_string(), image.target().to_string());
+        }
+        Ok(base)
     }
 }
 
