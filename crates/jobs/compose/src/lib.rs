@@ -62,7 +62,7 @@ pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
 pub use semantics::{ProjectPath, range_without};
 pub use service::{
-    BuildSource, DependencyCondition, ServiceBuild, ServiceDependency, ServicePlaces,
+    BuildSource, DependencyCondition, PullPolicy, ServiceBuild, ServiceDependency, ServicePlaces,
 };
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};
 pub use template::{Template, TemplateVariable, VariableKind, templates};

@@ -10,6 +10,7 @@ mod mounts;
 mod places;
 mod ports;
 mod program;
+mod pull_policy;
 mod reach;
 mod security;
 mod x_ports;
@@ -35,10 +36,12 @@ pub(crate) use copies::{CopiedDirectory, CopiedFile};
 pub(crate) use deploy::MONITOR;
 pub use places::ServicePlaces;
 use program::PreDeploy;
+pub use pull_policy::PullPolicy;
 pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
 pub(crate) const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
+const ONLY_FOR_STACKS: &str = "it only applies to stacks, which `pontoon deploy` creates";
 const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each replica always gets Linux namespaces of its own";
 
@@ -82,8 +85,8 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("pid", OWN_NAMESPACE),
     ("post_start", "run the command in the image's entrypoint"),
     ("pre_stop", "handle the stop signal"),
-    ("pull_policy", "a node pulls an image when it doesn't have it yet"),
-    ("pull_refresh_after", "a node pulls an image when it doesn't have it yet"),
+    ("pull_policy", ONLY_FOR_STACKS),
+    ("pull_refresh_after", ONLY_FOR_STACKS),
     ("runtime", "the cluster has one runtime; ask for a GPU with `gpus`"),
     ("storage_opt", "use a volume"),
     ("userns_mode", OWN_NAMESPACE),
@@ -161,6 +164,7 @@ pub(crate) struct StackService {
     /// The port in `expose`, if that has only one.
     pub exposed_port: Option<u16>,
     pub lifetime: Lifetime,
+    pub pull_policy: PullPolicy,
     /// Its relative paths with Compose semantics, until they have become copies or volumes.
     #[serde(skip)]
     pub binds: Vec<RelativeBind>,
@@ -277,6 +281,9 @@ fn read(
         compose.default_port = draft.exposed_port;
     }
     draft.pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
+    if scope.loader.kept.is_some() {
+        draft.pull_policy = pull_policy::read(&mut fields, context.notices);
+    }
     draft.dependencies = read_dependencies(&mut fields, context.notices)?;
     // These fields were read before.
     for known in ["container_name", "links", "profiles"] {

@@ -17,7 +17,7 @@ use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::lifetime::Lifetime;
 use crate::objects::STACK_LABEL;
 use crate::semantics::ProjectPath;
-use crate::service::{ServiceDependency, ServicePlaces, StackService};
+use crate::service::{PullPolicy, ServiceDependency, ServicePlaces, StackService};
 use crate::sidecars;
 use crate::subnets::NetworkDemand;
 
@@ -57,6 +57,8 @@ pub struct DesiredStack {
     pub is_rollback: bool,
     pub semantics: Semantics,
     pub project_paths: Vec<ProjectPath>,
+    /// By the name in the file of each service and sidecar, including jobs that are left out.
+    pub pull_policies: BTreeMap<String, PullPolicy>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -122,6 +124,8 @@ impl DesiredStack {
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
         stack.name_by_content(&inputs.salt);
+        let pull_policies =
+            stack.containers().map(|it| (it.name.clone(), it.pull_policy)).collect();
         match &inputs.former_images {
             None => stack.mark_jobs(inputs.number),
             Some(images) => {
@@ -160,6 +164,7 @@ impl DesiredStack {
             is_rollback: inputs.former_images.is_some(),
             semantics: version.semantics,
             project_paths: stack.project_paths,
+            pull_policies,
         })
     }
 
