@@ -4,6 +4,7 @@
 
 mod controls;
 mod entry;
+mod images;
 mod older;
 mod plan;
 mod previews;
@@ -41,13 +42,20 @@ pub struct StackGuard {
     roles: OnceLock<Weak<dyn KubernetesApi>>,
     /// Looks up the images for a dry run.
     host: OnceLock<Weak<StackHost>>,
+    plans: images::RecentPlans,
 }
 
 impl StackGuard {
     /// Only administrators pass it until it has its [roles](Self::connect).
     #[must_use]
     pub fn new(objects: Objects, reader: StackReader) -> Arc<Self> {
-        Arc::new(Self { objects, reader, roles: OnceLock::new(), host: OnceLock::new() })
+        Arc::new(Self {
+            objects,
+            reader,
+            roles: OnceLock::new(),
+            host: OnceLock::new(),
+            plans: Default::default(),
+        })
     }
 
     pub(crate) fn connect(&self, kube: &Arc<dyn KubernetesApi>, host: &Arc<StackHost>) {
@@ -106,6 +114,8 @@ impl StackGuard {
 
         controls::settle(old.as_ref(), &mut new, &history, protocol).await?;
         restore::admit(&caller, old.as_ref(), &mut new, &history, protocol)?;
+        images::settle(old.as_ref(), &mut new);
+        images::check_time_zone(old.as_ref(), &new).await?;
 
         let needs = self.needs(&name, old.as_ref(), &new).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };

@@ -18,7 +18,7 @@ use pontoon_build_wire::{PROJECT_PROTOCOL, ProjectClient};
 use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
-use pontoon_model::stack::LABEL_STACK;
+use pontoon_model::stack::{LABEL_STACK, UPDATES_LIST};
 use pontoon_model::stack_order::{
     CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
     ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, TemplateSourceOrder,
@@ -88,6 +88,11 @@ impl Projects {
         match uri.path().strip_prefix(PROJECTS_PATH).unwrap_or_default() {
             "problems" if is_read => Ok(json(&lists::problems(&caller).await?)),
             "templates" if is_read => Ok(json(&lists::templates(&caller).await?)),
+            UPDATES_LIST if is_read => {
+                let caller = caller.with_stack()?;
+                let _turn = self.turn_of(&caller, UPDATES_LIST)?;
+                Ok(json(&lists::updates(&caller).await?))
+            }
             NameOrder::KIND => self.accept(caller.with_any_stack().await?, request, versions::name),
             VersionOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_project),
             ScanOrder::KIND => self.accept(caller.with_stack()?, request, versions::scan),
@@ -109,6 +114,10 @@ impl Projects {
         }
     }
 
+    fn turn_of(&self, caller: &Caller, kind: &'static str) -> Result<Option<Arc<Turn>>, RpcError> {
+        (!caller.user.is_master()).then(|| self.turns.take(&caller.user.user, kind)).transpose()
+    }
+
     fn accept<O, F>(
         &self,
         caller: Caller,
@@ -119,9 +128,7 @@ impl Projects {
         O: ProjectOrder + Send + 'static,
         F: Future<Output = Result<O::Result, String>> + Send + 'static,
     {
-        let turn = (!caller.user.is_master()).then(|| self.turns.take(&caller.user.user, O::KIND));
-        let turn = turn.transpose()?;
-
+        let turn = self.turn_of(&caller, O::KIND)?;
         upgrade::accept(request, PROJECT_PROTOCOL, &self.host.stop, move |stream| {
             Box::pin(async move {
                 let _turn = turn;

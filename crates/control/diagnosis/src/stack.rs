@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
+use pontoon_model::stack::{DeploymentPhase, Stack, StackName, UpdateFailure};
 
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
@@ -51,7 +51,9 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
     if !status.refusal.is_empty() {
         all.push(finding("The next deployment is refused".to_owned(), &status.refusal, None));
     }
-    if matches!(status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack)) {
+    if let Some(failure) = update_failure(stack) {
+        all.push(warning(not_updated(&name, failure), failure.since));
+    } else if has_failed(stack) {
         let mut what = format!("Deployment {} has failed", status.latest);
         if status.phase == Some(DeploymentPhase::RolledBack) {
             what += ", and the previous version is running";
@@ -71,4 +73,86 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         all.push(lasting(AppCause::PlainVariables { stack: name }));
     }
     all
+}
+
+fn has_failed(stack: &Stack) -> bool {
+    matches!(stack.status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack))
+}
+
+/// The scheduled update that needs attention most. A failed deploy of a user goes first, and so does
+/// a failed rollback.
+fn update_failure(stack: &Stack) -> Option<&UpdateFailure> {
+    let status = &stack.status;
+    let failures = || status.updates.iter().flat_map(|updates| &updates.failures);
+    let is_latest = |it: &UpdateFailure| it.deployment == status.latest && !it.services.is_empty();
+    let open = failures().filter(|failure| !failure.is_acknowledged);
+    let worst = open.max_by_key(|it| (it.has_snapshot, !it.digests.is_empty(), it.deployment))?;
+    let is_shown = match status.phase {
+        Some(DeploymentPhase::Failed) => worst.has_snapshot && is_latest(worst),
+        Some(DeploymentPhase::RolledBack) => failures().any(is_latest),
+        _ => true,
+    };
+    is_shown.then_some(worst)
+}
+
+fn not_updated(stack: &str, failure: &UpdateFailure) -> AppCause {
+    let services = Vec::from_iter(failure.services.iter().take(3).map(String::as_str)).join(", ");
+    let subject = match services.as_str() {
+        "" => "The scheduled image update".to_owned(),
+        _ => format!("The scheduled update of {services}"),
+    };
+    let number = failure.deployment;
+    let (outcome, advice) = if failure.digests.is_empty() {
+        ("was skipped", "The next scheduled run tries again".to_owned())
+    } else if failure.has_snapshot {
+        let command = format!("pontoon rollback {stack} --restore-data={number}");
+        let advice = format!(
+            "The new image may have changed your data. To restore the snapshot from before the \
+             update, which discards all later writes, run `{command}`"
+        );
+        ("has failed", advice)
+    } else {
+        ("has failed, and was rolled back", format!("See `pontoon stack logs {stack} {number}`"))
+    };
+    AppCause::NotUpdated {
+        what: format!("{subject} {outcome}"),
+        why: failure.cause.clone(),
+        advice,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::UpdateStatus;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_update_names_the_restore_command_until_a_user_acts() {
+        let failure = UpdateFailure {
+            services: ["db".to_owned()].into(),
+            digests: ["new".to_owned()].into(),
+            deployment: 7,
+            has_snapshot: true,
+            cause: "db exited".to_owned(),
+            ..UpdateFailure::default()
+        };
+        for (latest, phase, is_acknowledged, expected) in [
+            (7, DeploymentPhase::RolledBack, false, "`pontoon rollback shop --restore-data=7`"),
+            (8, DeploymentPhase::Succeeded, false, "`pontoon rollback shop --restore-data=7`"),
+            (8, DeploymentPhase::RolledBack, false, "Deployment 8 has failed"),
+            (8, DeploymentPhase::Succeeded, true, ""),
+        ] {
+            let mut stack = Stack::default();
+            stack.metadata.name = Some("shop".to_owned());
+            stack.status.latest = latest;
+            stack.status.phase = Some(phase);
+            let failures = vec![UpdateFailure { is_acknowledged, ..failure.clone() }];
+            stack.status.updates = Some(UpdateStatus { failures, ..UpdateStatus::default() });
+
+            let found = findings(&stack);
+            assert_eq!(found.len(), usize::from(!expected.is_empty()));
+            assert!(found.iter().all(|it| it.cause.sentence().contains(expected)), "{expected}");
+        }
+    }
 }

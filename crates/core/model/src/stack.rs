@@ -3,6 +3,7 @@
 
 mod controls;
 mod deployment;
+mod images;
 mod project;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,10 @@ use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use deployment::{
     DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord,
+};
+pub use images::{
+    CheckedImage, ImageDetails, ImageRequest, PinnedImage, UPDATES_LIST, UpdateFailure,
+    UpdateReport, UpdateSchedule, UpdateStatus,
 };
 pub use project::{
     ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
@@ -215,6 +220,11 @@ pub struct StackSpec {
     /// Makes a rollback restore the data, too. It has no effect once the request is another one.
     #[serde(skip_serializing_if = "is_default")]
     pub restore_data: Option<DataRestore>,
+    /// Which tags the deployment resolves. The API server fills it in if the client doesn't.
+    #[serde(skip_serializing_if = "is_default")]
+    pub images: Option<ImageRequest>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub updates: Option<UpdateSchedule>,
     #[serde(skip_serializing_if = "is_default")]
     pub timeout_seconds: Option<u32>,
     /// After this time without a request, its tasks stop until the next one.
@@ -235,6 +245,12 @@ impl StackSpec {
     #[must_use]
     pub fn granted(&self) -> Grants {
         grant::parse_all(self.grants.iter().flatten())
+    }
+
+    /// [`Self::images`], unless that is left over from an earlier request.
+    #[must_use]
+    pub fn image_request(&self) -> Option<&ImageRequest> {
+        self.images.as_ref().filter(|images| images.request == self.request)
     }
 }
 
@@ -357,6 +373,22 @@ impl StackVersion {
         self.builds.values_mut().for_each(|build| build.embedded = None);
     }
 
+    /// Removes the records of base images, which managers of 0.6.0 drop.
+    pub fn forget_base_images(&mut self) {
+        self.builds.values_mut().for_each(|build| build.base_images.clear());
+    }
+
+    /// Whether two versions are equal, even if an older manager has stored one of them.
+    #[must_use]
+    pub fn is_equivalent(&self, other: &Self) -> bool {
+        let stripped = |version: &Self| {
+            let mut version = version.clone();
+            version.forget_base_images();
+            version
+        };
+        self == other || (self.builds != other.builds && stripped(self) == stripped(other))
+    }
+
     /// See [`VERSION_BYTES_MAX`].
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -437,6 +469,9 @@ pub struct ServiceImage {
     /// The build arguments and other values that are fixed in the image. Older builds have `None`.
     #[serde(skip_serializing_if = "is_default")]
     pub embedded: Option<BTreeMap<String, String>>,
+    /// The digest of each registry image that the build used, by its name with the tag.
+    #[serde(skip_serializing_if = "is_default")]
+    pub base_images: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -474,9 +509,18 @@ pub struct GitSource {
     /// Any text. A change builds the newest commit again.
     #[serde(skip_serializing_if = "is_default")]
     pub request: String,
+    /// Limits that request to some services, which are built on their newest base images.
+    #[serde(skip_serializing_if = "is_default")]
+    pub images: Option<ImageRequest>,
 }
 
 impl GitSource {
+    /// [`Self::images`], unless that is left over from an earlier request.
+    #[must_use]
+    pub fn image_request(&self) -> Option<&ImageRequest> {
+        self.images.as_ref().filter(|images| images.request == self.request)
+    }
+
     /// The user, host and port of a URL for SSH; `None` for other URLs.
     #[must_use]
     pub fn ssh_authority(&self) -> Option<&str> {
@@ -531,6 +575,8 @@ pub struct StackStatus {
     /// The uids of a preview's claims that have their first data.
     #[serde(skip_serializing_if = "is_default")]
     pub filled_claims: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub updates: Option<UpdateStatus>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -551,6 +597,8 @@ pub struct GitStatus {
     /// A digest of the commit and the settings with which it was built. It is not built twice.
     pub attempt: String,
     pub is_building: bool,
+    /// Whether the request still waits for its deployment. Only that one updates images.
+    pub is_requested: bool,
     /// Why the commit was not deployed.
     pub build_error: String,
     /// The grants that the commit waits for.

@@ -8,6 +8,7 @@ fn source(version: &StackVersion) -> StackVersion {
     (source.stopped, source.origin) = (false, None);
     source.takeover = None;
     source.forget_embedded_values();
+    source.forget_base_images();
     source.app.iter_mut().for_each(|app| app.hosts.clear());
     let plain = StackVersion { app: Some(AppSettings::default()), ..StackVersion::default() };
     copy_build_options(&mut source, &plain);

@@ -12,8 +12,8 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
-    DeploymentPhase, DeploymentStatus, STACK_SECRETS_PROTOCOL, Stack, StackDeployment,
-    StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
+    DeploymentPhase, DeploymentStatus, ImageRequest, STACK_SECRETS_PROTOCOL, Stack,
+    StackDeployment, StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
 };
 use pontoon_model::stack_plan::ACCEPT_ALL;
 use pontoon_model::stack_plan::refusal;
@@ -24,6 +24,7 @@ use tokio::sync::{OnceCell, watch};
 use crate::account::Account;
 use crate::data_rollback::{self, SnapshotRestorer};
 use crate::hosts::{self, Survey};
+use crate::images::{KnownImages, Pinning, Purpose};
 use crate::keeper::{Keeper, patch_status};
 use crate::needs::{Scope, advice};
 use crate::plan::obstacles;
@@ -32,7 +33,7 @@ use crate::reader::StackReader;
 use crate::rollout::{self, Rollout};
 use crate::site::{self, RunningService};
 use crate::takeover::{self, Handoff};
-use crate::volumes::{Copies, present_specs, undelete_warnings};
+use crate::volumes::{Copies, SnapshotScope, present_specs, undelete_warnings};
 use crate::{drift, history, images, log, uploads};
 
 /// How long a node may take to measure the volumes that are copied before the steps.
@@ -255,8 +256,7 @@ impl Run<'_> {
             desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
         let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
-        let pinning = images::Pinning { has_run, is_way_back, patience: images::PATIENCE };
-        images::pin(host, &mut desired, pinning, report).await?;
+        self.pin(&mut desired, has_run.then_some(deployment), is_way_back, report).await?;
         if is_way_back && let Some(Ok(failed)) = self.desired.get() {
             let present = present_specs(&desired, &host.view.read());
             uploads::number(&mut desired, &present, Some(failed));
@@ -266,6 +266,32 @@ impl Run<'_> {
             rollout::leave_out_ended(&mut desired, adjustment, &host.view.read());
         }
         Ok(Arc::new(desired))
+    }
+
+    /// Pins the images, and records them. A version that has run keeps those of its `origin`.
+    async fn pin(
+        &self,
+        desired: &mut DesiredStack,
+        origin: Option<&StackDeployment>,
+        is_way_back: bool,
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        // A new leader keeps what the last one has resolved.
+        let resumed = Some(self.deployment).filter(|own| !own.status.pins.is_empty());
+        let origin = if is_way_back { origin } else { resumed.or(origin) };
+        let request = &match origin {
+            Some(_) => ImageRequest::default(),
+            None => self.deployment.spec.images.clone().unwrap_or(ImageRequest::resolve_all("")),
+        };
+        let known = &KnownImages::new(origin, self.earlier);
+        let purpose = if is_way_back { Purpose::Recovery } else { Purpose::Deployment };
+
+        let pinning = Pinning { request, known, purpose };
+        let pinned = images::pin(&self.keeper.host, desired, pinning, report).await?;
+        if !is_way_back {
+            self.status.send_modify(|status| status.pins = pinned.pins);
+        }
+        Ok(())
     }
 
     /// The objects that this deployment is to bring about.
@@ -354,15 +380,24 @@ impl Run<'_> {
         desired: &DesiredStack,
         report: &StackReporter<'_>,
     ) -> Result<(), String> {
-        if desired.steps.is_empty() || self.status.borrow().copies.is_some() {
+        let (host, spec) = (&self.keeper.host, &self.deployment.spec);
+        let scope = SnapshotScope::new(desired, &spec.version, self.earlier, &host.view.read());
+        if scope.services().is_empty() || self.status.borrow().copies.is_some() {
             return Ok(());
         }
 
-        let host = &self.keeper.host;
-        let copies = Copies::prepare(host, desired, self.earlier, MEASURE_TIMEOUT, report).await?;
+        let copies = Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
+        // Nobody watches a scheduled update, so a warning is not enough.
+        let is_required = spec.is_scheduled() && !scope.upgraded.is_empty();
+        if is_required && let Some(why) = copies.gap(&scope, &host.view.read()) {
+            return Err(why);
+        }
         self.status.send_modify(|status| copies.add_to(status.plan.get_or_insert_default()));
 
         let made = copies.make(host, self.earlier, report).await?;
+        if made.is_empty() && desired.steps.is_empty() && !is_required {
+            return Ok(());
+        }
         self.status.send_modify(|status| status.copies = Some(made));
         self.save().await.map_err(|status| format!("record the snapshots: {}", status.message))
     }
@@ -426,8 +461,13 @@ impl Run<'_> {
         let number = good.spec.number;
         report(StackEvent::Done(format!("rolling back to deployment {number}")));
         if self.status.borrow().copies.as_ref().is_some_and(|copies| !copies.is_empty()) {
+            let desired = self.desired.get().and_then(|desired| desired.as_ref().ok());
+            let writer = match desired.is_some_and(|desired| desired.steps.is_empty()) {
+                true => "new images",
+                false => "pre-deploy commands",
+            };
             report(StackEvent::Notice(format!(
-                "this rollback keeps what the pre-deploy commands wrote to volumes. To roll back \
+                "this rollback keeps what the {writer} wrote to volumes. To roll back \
                  the data too, run `pontoon rollback {} --to {number} --restore-data`, which also \
                  discards all later writes",
                 self.keeper.name.argument()

@@ -130,7 +130,9 @@ async fn check(
     began: Instant,
 ) -> Result<(), Setback> {
     let known = stack.status.git.clone().unwrap_or_default();
-    let status = watch::Sender::new(GitStatus { request: git.request.clone(), ..known.clone() });
+    let is_requested = known.is_requested || known.request != git.request;
+    let request = git.request.clone();
+    let status = watch::Sender::new(GitStatus { request, is_requested, ..known.clone() });
     let save = |status: GitStatus| keeper.patch_status(json!({ "git": status }));
 
     let result = tokio::select! {
@@ -173,7 +175,12 @@ async fn update(
     });
     let (request, since) = (git.request.clone(), Some(Timestamp::now()));
     let fresh = GitStatus { request, commit: newest.id, since, ..GitStatus::default() };
-    status.send_replace(GitStatus { is_building: true, ..unfinished.unwrap_or(fresh) });
+    let is_requested = status.borrow().is_requested;
+    status.send_replace(GitStatus {
+        is_building: true,
+        is_requested,
+        ..unfinished.unwrap_or(fresh)
+    });
 
     let failure = match deploy(keeper, git, stack, status).await {
         Err(setback) if setback.retry_in.is_some() => return Err(setback),
@@ -185,6 +192,8 @@ async fn update(
     status.send_if_modified(|status| {
         status.attempt = attempt(git, &status.commit, failure.is_some().then_some(earlier));
         (status.build_error, status.since) = (failure.unwrap_or_default(), Some(Timestamp::now()));
+        // A commit that waits for grants still answers the request.
+        status.is_requested &= !status.needs.is_empty();
         false
     });
     Ok(())
@@ -226,6 +235,9 @@ async fn deploy(
         status.send_modify(|status| status.commit.clone_from(&commit.id));
 
         let mut builder = OwnBuilder::new(keeper, status);
+        if let Some(update) = git.image_request().filter(|_| status.borrow().is_requested) {
+            builder.pull_base_images(&stack.spec.version, &update.services);
+        }
         let (name, earlier) = (&keeper.name, &stack.spec.version);
         let built = tokio::select! {
             built = build_commit(name, git, earlier, &commit, &checkout.files, &mut builder) => Some(built),

@@ -21,7 +21,8 @@ const KEPT: usize = 10;
 
 /// Whether a deployment is the one that the stack asks for.
 pub(crate) fn is_wanted(stack: &Stack, deployment: &DeploymentSpec) -> bool {
-    stack.spec.request == deployment.request && stack.spec.version == deployment.version
+    stack.spec.request == deployment.request
+        && stack.spec.version.is_equivalent(&deployment.version)
 }
 
 /// Whether no workload and no revision has the value of a variable, as far as the history shows.
@@ -81,7 +82,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
     // A change that was taken back at once has still ended its deployment.
     let is_done = |last: &StackDeployment| {
         spec.request == last.spec.request
-            && spec.version == last.spec.version
+            && spec.version.is_equivalent(&last.spec.version)
             && last.status.phase != DeploymentPhase::Superseded
     };
     if !spec.version.has_source() || last.is_some_and(is_done) {
@@ -111,6 +112,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             user: user.cloned().unwrap_or_default(),
             request: spec.request.clone(),
             restore_data: spec.restore_data.clone(),
+            images: spec.image_request().cloned(),
             rollback_to,
             version: spec.version.clone(),
             resolved_app: origin.map_or("", |origin| stored_app(origin, &spec.version)).to_owned(),

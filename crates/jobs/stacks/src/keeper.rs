@@ -29,7 +29,7 @@ use crate::retention::BUILD_LIFETIME;
 use crate::sleep::{self, SleepState};
 use crate::strays::{remove_build, unneeded};
 use crate::takeover::{self, Handoff};
-use crate::{StackHost, deployment, follow, history, previews, rollout, uploads};
+use crate::{StackHost, deployment, follow, history, previews, rollout, updates, uploads};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 
@@ -108,7 +108,11 @@ impl Keeper {
                 }
             }
         };
-        let following = futures::future::join(follow::run(&self), previews::run(&self));
+        let following = futures::future::join3(
+            follow::run(&self),
+            previews::run(&self),
+            updates::schedule::run(&self),
+        );
         tokio::select! {
             biased;
             () = self.wait_for(|stack| stack.metadata.deletion_timestamp.is_some()) => {}

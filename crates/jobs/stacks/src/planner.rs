@@ -1,25 +1,24 @@
 //! Gathers what the plan of a stack's next deployment depends on.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use pontoon_apiserver::Objects;
 use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
 use pontoon_model::stack::{
-    STACK_SECRETS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
+    ImageRequest, STACK_SECRETS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
 };
 use pontoon_model::stack_plan::DeploymentPlan;
 
 use crate::hosts::Survey;
+use crate::images::{KnownImages, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::Transition;
 use crate::reader::{StackReader, off_runtime};
-use crate::volumes::{Copies, undelete_warnings};
+use crate::volumes::{Copies, SnapshotScope, undelete_warnings};
 use crate::{StackHost, history, images, rollout, takeover};
 
-/// How long a planner waits for registries. Without them, a service keeps its digest.
-const LOOKUP_TIME: Duration = Duration::from_secs(5);
 const WARNINGS_MAX: usize = 30;
 const WARNING_CHARS_MAX: usize = 400;
 
@@ -31,12 +30,18 @@ pub struct Planner<'p> {
     pub history: &'p [StackDeployment],
 }
 
+pub struct Forecast {
+    pub plan: DeploymentPlan,
+    /// The digest of each tag that was resolved for the plan.
+    pub digests: BTreeMap<String, String>,
+}
+
 impl Planner<'_> {
     /// With a host, looks up the images and measures the volumes. The harms depend on neither.
     ///
     /// # Errors
     /// If the files are invalid, or a registry refuses an image.
-    pub async fn plan(&self, host: Option<&StackHost>) -> Result<DeploymentPlan, String> {
+    pub async fn plan(&self, host: Option<&StackHost>) -> Result<Forecast, String> {
         let Self { stack, history, .. } = *self;
         let (name, version) = (StackName::of(stack), &stack.spec.version);
         let origin = history::origin(stack.spec.rollback_to, version, history);
@@ -56,10 +61,17 @@ impl Planner<'_> {
                 warnings.lock().push(text);
             }
         };
+        let mut digests = BTreeMap::new();
         if let Some(host) = host {
-            let has_run = origin.is_some();
-            let pinning = images::Pinning { has_run, is_way_back: false, patience: LOOKUP_TIME };
-            images::pin(host, &mut desired, pinning, &report).await?;
+            let request = &match origin {
+                Some(_) => ImageRequest::default(),
+                None => {
+                    stack.spec.image_request().cloned().unwrap_or(ImageRequest::resolve_all(""))
+                }
+            };
+            let known = &KnownImages::new(origin, history);
+            let pinning = Pinning { request, known, purpose: Purpose::Plan };
+            digests = images::pin(host, &mut desired, pinning, &report).await?.digests;
         }
         if origin.is_some() {
             let adjustment = version.controls.adjustment.as_ref();
@@ -72,7 +84,8 @@ impl Planner<'_> {
         }
         let mut plan = self.reader.plan(history, version, Arc::clone(&desired)).await?;
         if let Some(host) = host {
-            Copies::forecast(host, &desired, history, LOOKUP_TIME).await?.add_to(&mut plan);
+            let scope = SnapshotScope::new(&desired, version, history, &host.view.read());
+            Copies::forecast(host, &scope, history, PLAN_TIMEOUT).await?.add_to(&mut plan);
             let deleted = undelete_warnings(host, &name.namespace, &plan).await;
             warnings.lock().extend(deleted);
             let survey = Survey::take(host, &desired, takeover::pending(version, history)).await?;
@@ -82,7 +95,7 @@ impl Planner<'_> {
         let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);
         let warnings =
             warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect()).collect();
-        Ok(DeploymentPlan { warnings, ..plan })
+        Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
     }
 }
 

@@ -19,7 +19,9 @@ use parking_lot::Mutex;
 use pontoon_compose::{DeploymentInputs, DesiredStack};
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::sleep::ANNOTATION_WAKE;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, deployment_name};
+use pontoon_model::stack::{
+    DeploymentPhase, ImageRequest, Stack, StackDeployment, deployment_name,
+};
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio::sync::OnceCell;
@@ -27,8 +29,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::nodes::WakeSignals;
 use self::transition::Transition;
-use crate::images;
-use crate::keeper::{Keeper, patch_status};
+use crate::images::{self, KnownImages, Pinning, Purpose};
+use crate::keeper::{Keeper, patch_status, read_history};
 use crate::reader::StackReader;
 
 /// How often an obstacle is looked at again.
@@ -38,7 +40,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long waking services are awaited. A deployment may be meant to mend them.
 const START_TIME: Duration = Duration::from_secs(75);
 const START_TIME_OF_DEPLOYMENT: Duration = Duration::from_secs(15);
-const IMAGE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a keeper remembers across changes of its stack.
 pub(crate) struct SleepState {
@@ -232,19 +233,20 @@ impl<'v> IdleWatcher<'v> {
         if stack.status.phase == Some(DeploymentPhase::Failed) {
             return Err("its last deployment has failed".to_owned());
         }
-        let completed = self.completed.get_or_try_init(|| self.complete().boxed()).await?;
+        let completed = self.completed.get_or_try_init(|| self.complete(stack).boxed()).await?;
         obstacles::check(completed, &host.view.read())?;
 
         let idle = nodes::idle_time(host, name).await?;
         Ok(idle.min(self.keeper.sleep.used_at.lock().elapsed()))
     }
 
-    async fn complete(&self) -> Result<DesiredStack, String> {
+    async fn complete(&self, stack: &Stack) -> Result<DesiredStack, String> {
         let (host, mut desired) = (&self.keeper.host, self.desired.clone()?);
         obstacles::use_running_images(&mut desired, &host.view.read());
 
-        let pinning =
-            images::Pinning { has_run: true, is_way_back: true, patience: IMAGE_PATIENCE };
+        let history = read_history(&host.objects, stack).await.map_err(|status| status.message)?;
+        let known = &KnownImages::new(None, &history);
+        let pinning = Pinning { request: &ImageRequest::default(), known, purpose: Purpose::Sleep };
         images::pin(host, &mut desired, pinning, &|_| {}).await?;
         Ok(desired)
     }

@@ -235,7 +235,7 @@ impl Source<'_> {
             };
             built.insert(alias, image.clone());
 
-            let BuildSummary { architecture, ports, .. } = summary;
+            let BuildSummary { architecture, ports, base_images, .. } = summary;
             // The base image of a generated Dockerfile may expose another port.
             let ports = port.filter(|port| ports.contains(port)).map_or(ports, |port| vec![port]);
             // The commit alone must not replace the tasks of a service that it has not changed.
@@ -243,7 +243,7 @@ impl Source<'_> {
             let commit = same.map_or(self.commit, |same| &same.commit).to_owned();
             images.insert(
                 service.clone(),
-                ServiceImage { image, architecture, ports, commit, recipe, embedded },
+                ServiceImage { image, architecture, ports, commit, recipe, embedded, base_images },
             );
         }
         Ok(images)

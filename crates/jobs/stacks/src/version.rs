@@ -14,6 +14,7 @@ pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {
         let mut content =
             StackVersion { commit: String::new(), message: String::new(), ..version.clone() };
         content.forget_embedded_values();
+        content.forget_base_images();
         content
     };
     content(old) == content(new)

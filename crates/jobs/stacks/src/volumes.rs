@@ -8,6 +8,7 @@ mod groups;
 mod handover;
 mod harms;
 pub(crate) mod retention;
+mod scope;
 mod splits;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub(crate) use self::deleted::undelete_warnings;
 pub(crate) use self::groups::linked_services;
 pub(crate) use self::handover::hand_over;
 use self::mounted::{Mounted, Storage, constraints};
+pub(crate) use self::scope::{SnapshotScope, has_data};
 use self::unnamed::Naming;
 use crate::needs::workloads_of;
 

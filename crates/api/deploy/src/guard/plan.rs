@@ -7,10 +7,11 @@ use pontoon_model::stack_plan::{
     ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan, refusal,
 };
 use pontoon_model::status::Status;
-use pontoon_stacks::{Planner, check_rollback_builds, complete_rollback, obstacles};
+use pontoon_stacks::{Forecast, Planner, check_rollback_builds, complete_rollback, obstacles};
 use serde_json::json;
 
 use super::StackGuard;
+use super::images::PlanKey;
 
 pub(super) fn take_annotation(stack: &mut Stack, name: &str) -> Option<String> {
     stack.metadata.annotations.as_mut()?.remove(name)
@@ -86,9 +87,16 @@ impl StackGuard {
         let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
         let planner = Planner { objects: &self.objects, reader: &self.reader, stack: new, history };
         match (planner.plan(host.as_deref()).await, is_dry_run) {
-            (Ok(plan), true) => set_annotation(new, ANNOTATION_PLAN, json!(plan).to_string()),
+            (Ok(Forecast { plan, digests }), true) => {
+                self.plans.remember(PlanKey::new(old, new), digests);
+                set_annotation(new, ANNOTATION_PLAN, json!(plan).to_string());
+            }
             (Err(why), true) => return Err(Status::unprocessable(why)),
-            (Ok(plan), false) => check_harms(new, &plan, &accepted)?,
+            (Ok(Forecast { plan, .. }), false) => {
+                check_harms(new, &plan, &accepted)?;
+                let digests = self.plans.digests(&PlanKey::new(old, new));
+                new.spec.images.get_or_insert_default().digests = digests;
+            }
             // Its deployment fails with this cause, before it changes anything.
             (Err(_), false) => {}
         }

@@ -8,9 +8,9 @@ use pontoon_diagnosis::stack::findings;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, STACKS};
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName};
+use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName, UpdateReport};
 use pontoon_model::status::Status;
-use pontoon_stacks::off_runtime;
+use pontoon_stacks::{check_updates, off_runtime, read_history};
 use serde_json::{Value, json};
 
 use super::caller::Caller;
@@ -37,6 +37,14 @@ pub(super) async fn problems(caller: &Caller) -> Result<Value, RpcError> {
         problems.entry(namespace).or_default().insert(name, sentences);
     }
     Ok(json!(problems))
+}
+
+/// Checks the registries for newer images of the caller's stack.
+pub(super) async fn updates(caller: &Caller) -> Result<UpdateReport, RpcError> {
+    let Caller { host, stack: name, .. } = caller;
+    let stack = host.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await?;
+    let history = read_history(&host.objects, &stack).await?;
+    Ok(check_updates(host, &stack, &history).await)
 }
 
 /// The built-in templates, and the added ones if the user may list their ConfigMaps.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::channel::oneshot;
 use futures::future::BoxFuture;
 use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
 use pontoon_compose::{ProjectOptions, pinned_context};
@@ -134,7 +135,14 @@ impl SourceBuilder for ClientBuilder<'_> {
         build.order.ignores_cache |= self.ignores_cache;
         build.order.pulls |= self.pulls;
         let Session { caller, client } = self.session;
-        Box::pin(async move { client.build(build, caller.build_server()?).await })
+        Box::pin(async move {
+            let server = caller.build_server()?;
+            let (sender, served) = oneshot::channel();
+            let serve = |stream| server(stream).map(|result| drop(sender.send(result)));
+            let built = client.build(build, serve).await?;
+            // The builder's own summary also has the base images.
+            Ok(served.await.ok().and_then(Result::ok).unwrap_or(built))
+        })
     }
 }
 
@@ -155,7 +163,10 @@ impl SourceBuilder for CheckoutBuilder<'_> {
         let log =
             move |text: &str| text.trim_matches('\n').lines().for_each(|line| client.note(line));
         match server {
-            Ok(server) => Box::pin(build_checkout(build, server, log).map(|(built, _)| built)),
+            Ok(server) => Box::pin(
+                build_checkout(build, server, log)
+                    .map(|(built, served)| built.map(|built| served.unwrap_or(built))),
+            ),
             Err(why) => Box::pin(std::future::ready(Err(why))),
         }
     }

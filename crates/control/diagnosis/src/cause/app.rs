@@ -32,6 +32,12 @@ pub enum AppCause {
         what: String,
         why: String,
     },
+    /// A scheduled image update has failed, or was skipped.
+    NotUpdated {
+        what: String,
+        why: String,
+        advice: String,
+    },
     /// A commit needs more than its stack was granted. `command` grants that.
     AwaitsApproval {
         commit: String,
@@ -71,6 +77,10 @@ impl AppCause {
             }
             Self::NotDeployed { stack, what, why } => {
                 format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
+            }
+            // A long cause is cut, so the advice comes first.
+            Self::NotUpdated { what, why, advice } => {
+                format!("{what}. {advice}. Cause: {}", clause(why))
             }
             Self::AwaitsApproval { commit, command } => format!(
                 "Commit {commit:.12} is waiting for approval because it needs new permissions. To \

@@ -79,6 +79,7 @@ impl Cause {
             Self::Backup(_) => Topic::Backup,
             Self::App(
                 AppCause::NotDeployed { .. }
+                | AppCause::NotUpdated { .. }
                 | AppCause::AwaitsApproval { .. }
                 | AppCause::RepositoryUnreadable(_),
             ) => Topic::Deployment,
@@ -179,6 +180,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::AutoscalerFailed(_) => "Not scaling",
         AppCause::RepositoryUnreadable(_) => "Repository unreadable",
         AppCause::NotDeployed { .. } => "Deployment failed",
+        AppCause::NotUpdated { .. } => "Update failed",
         AppCause::AwaitsApproval { .. } => "Approval needed",
         AppCause::Drifted { .. } => "Drifted",
         AppCause::PlainVariables { .. } => "Variables exposed",

@@ -1,12 +1,13 @@
 //! Stacks: Compose projects that the cluster keeps and deploys.
 
+use crate::cron_schedule::{CronSchedule, is_time_zone_name};
 use crate::grant::{GRANTS_MAX, Grant};
 use crate::ingress_label;
 use crate::printer::value::{integer, list, scalar, shortened, text};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
 use crate::sleep::{ANNOTATION_WAKE, SLEEP_AFTER_SECONDS};
-use crate::stack::{GitSource, Stack, StackName, VERSION_BYTES_MAX};
+use crate::stack::{GitSource, Stack, StackName, UpdateSchedule, VERSION_BYTES_MAX};
 use crate::stack_previews::{LIMIT_MAX, PreviewSettings};
 use crate::validate::name::LABEL_MAX;
 use crate::validate::{ErrorList, FieldPath, SPEC};
@@ -19,6 +20,7 @@ const REQUEST_BYTES_MAX: usize = 256;
 const PREVIEW_DOMAIN_MAX: usize = 189;
 const PREVIEW_SETTINGS_BYTES_MAX: usize = 64 << 10;
 const PREVIEW_NAME_BYTES_MAX: usize = 1_024;
+const UPDATES_BYTES_MAX: usize = 32 << 10;
 
 /// The resource `stacks`.
 pub const STACKS: &Resource = &RESOURCE;
@@ -113,6 +115,7 @@ impl Typed for Stack {
             check_git(git, &SPEC.child("git"), errors);
         }
         check_sleep(self, errors);
+        check_updates(self, errors);
         if let Some(settings) = &spec.previews {
             check_previews(settings, errors);
         }
@@ -136,6 +139,34 @@ fn check_sleep(stack: &Stack, errors: &mut ErrorList) {
     if request.is_some_and(|request| request.len() > REQUEST_BYTES_MAX) {
         let metadata = FieldPath::root("metadata");
         errors.too_long(&metadata.child("annotations").child(ANNOTATION_WAKE), REQUEST_BYTES_MAX);
+    }
+}
+
+fn check_updates(stack: &Stack, errors: &mut ErrorList) {
+    let spec = &stack.spec;
+    let of_git = spec.git.as_ref().and_then(|git| git.images.as_ref());
+    let requests = spec.images.iter().chain(of_git);
+    let names = requests.flat_map(|request| request.services.iter().chain([&request.request]));
+    if names.map(String::len).sum::<usize>() > UPDATES_BYTES_MAX {
+        errors.too_long(&SPEC.child("images"), UPDATES_BYTES_MAX);
+    }
+
+    let Some(UpdateSchedule { schedule, time_zone, include, exclude }) = &spec.updates else {
+        return;
+    };
+    let at = SPEC.child("updates");
+    if serde_json::json!(spec.updates).to_string().len() > UPDATES_BYTES_MAX {
+        errors.too_long(&at, UPDATES_BYTES_MAX);
+        return;
+    }
+    if let Err(why) = CronSchedule::parse(schedule) {
+        errors.invalid(&at.child("schedule"), schedule, &why);
+    }
+    if !time_zone.is_empty() && !is_time_zone_name(time_zone) {
+        errors.invalid(&at.child("timeZone"), time_zone, "must be a name such as Europe/Paris");
+    }
+    for service in include.intersection(exclude) {
+        errors.invalid(&at.child("exclude"), service, "must not also be included");
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{LogTail, StackVersion, is_default};
+use super::{ImageRequest, LogTail, PinnedImage, StackVersion, is_default};
 use crate::stack_plan::DeploymentPlan;
 
 /// The specification of a [`super::StackDeployment`]. Nothing in it can change.
@@ -27,6 +27,17 @@ pub struct DeploymentSpec {
     /// Set in both deployments of a rollback with data.
     #[serde(skip_serializing_if = "is_default")]
     pub restore_data: Option<DataRestore>,
+    /// Which tags it resolves. Without it, all of them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub images: Option<ImageRequest>,
+}
+
+impl DeploymentSpec {
+    /// Whether the stack's update schedule has asked for it.
+    #[must_use]
+    pub fn is_scheduled(&self) -> bool {
+        self.images.as_ref().is_some_and(|images| images.is_scheduled)
+    }
 }
 
 /// A rollback that also restores the snapshots from before a migration. It takes two deployments,
@@ -60,6 +71,10 @@ pub struct DeploymentStatus {
     pub finished_at: Option<Timestamp>,
     /// The image of each service, with its digest if a registry has it.
     pub images: BTreeMap<String, String>,
+    /// The images that it chose before it changed anything, by service. Unlike `images`, this
+    /// includes the services that a rollback or a stop leaves out.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pins: BTreeMap<String, PinnedImage>,
     pub urls: Vec<String>,
     pub log: LogTail,
     /// What it has set out to change.
@@ -71,7 +86,8 @@ pub struct DeploymentStatus {
     /// Whether those keep their variables in Secrets, and no older revision has them in plain text.
     #[serde(skip_serializing_if = "is_default")]
     pub hides_variables: bool,
-    /// The copies of the volumes from before its steps. `None` unless it has come to run steps.
+    /// The copies of the volumes from before its steps or image updates. `None` if it needed none,
+    /// or has failed before it had them.
     #[serde(skip_serializing_if = "is_default")]
     pub copies: Option<Vec<DataCopy>>,
 }

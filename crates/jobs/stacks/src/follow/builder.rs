@@ -1,5 +1,6 @@
 //! Builds the images of a commit on the leader.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -7,7 +8,7 @@ use pontoon_builder::{BuildGuest, BuildSummary, LocalBuild, serve_build_with_log
 use pontoon_image::ImageReference;
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack::GitStatus;
+use pontoon_model::stack::{GitStatus, StackVersion};
 use pontoon_services::logins;
 use tokio::sync::watch;
 
@@ -15,20 +16,34 @@ use crate::checkout::build_checkout;
 use crate::isolation::check_needs;
 use crate::keeper::Keeper;
 use crate::needs::advice;
-use crate::source::SourceBuilder;
+use crate::source::{SourceBuilder, repository};
 use crate::uploads::DataOptions;
 
 /// Builds a repository on this node, with the same restrictions as a user's build.
 pub(super) struct OwnBuilder<'o> {
     keeper: &'o Keeper,
     status: &'o watch::Sender<GitStatus>,
+    /// The repositories of the builds that check for newer base images.
+    pulling: BTreeSet<String>,
     /// Set if a registry or a volume's node is busy or down.
     pub retry_in: Option<Duration>,
 }
 
 impl<'o> OwnBuilder<'o> {
     pub(super) fn new(keeper: &'o Keeper, status: &'o watch::Sender<GitStatus>) -> Self {
-        Self { keeper, status, retry_in: None }
+        Self { keeper, status, pulling: BTreeSet::new(), retry_in: None }
+    }
+
+    /// Builds these services on their newest base images. Services with the same base image pull it
+    /// too, because identical builds run only once.
+    pub(super) fn pull_base_images(&mut self, version: &StackVersion, services: &BTreeSet<String>) {
+        let chosen = services.iter().filter_map(|service| version.builds.get(service));
+        let bases = BTreeSet::from_iter(chosen.flat_map(|build| build.base_images.keys()));
+        for (service, build) in &version.builds {
+            if build.base_images.keys().any(|base| bases.contains(base)) {
+                self.pulling.insert(repository(&self.keeper.name, service));
+            }
+        }
     }
 
     /// A commit reads the images of other stacks and namespaces only if the stack was granted them.
@@ -74,7 +89,9 @@ impl SourceBuilder for OwnBuilder<'_> {
         self.status.send_modify(|status| status.log.push(&format!("{text}\n")));
     }
 
-    fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+    fn build(&mut self, mut build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        let order = &mut build.order;
+        order.pulls |= order.repository.as_ref().is_some_and(|name| self.pulling.contains(name));
         let host = &self.keeper.host;
         let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
         let (builder, guest) = (host.services.builder().clone(), Some(self.guest()));
@@ -89,8 +106,9 @@ impl SourceBuilder for OwnBuilder<'_> {
         });
         Box::pin(async move {
             let (built, served) = building.await;
-            self.retry_in = served.err().and_then(|error| error.retry_in);
-            built
+            self.retry_in = served.as_ref().err().and_then(|error| error.retry_in);
+            // The builder's own summary also has the base images.
+            built.map(|built| served.unwrap_or(built))
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use pontoon_model::grant;
 use pontoon_model::stack::{
-    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase, GitSource, GitStatus,
+    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase, GitSource, GitStatus, ImageRequest,
     STACK_SECRETS_PROTOCOL, Stack, StackVersion,
 };
 use pontoon_model::stack_plan::refusal;
@@ -15,7 +15,7 @@ use crate::controls::inherit_controls;
 use crate::keeper::{Keeper, read_history};
 use crate::needs::advice;
 use crate::plan::obstacles;
-use crate::planner::Planner;
+use crate::planner::{Forecast, Planner};
 use crate::version::{drop_descriptions, has_same_content};
 
 /// The user in the history.
@@ -52,24 +52,43 @@ impl Publication<'_> {
         (stack.spec.request, stack.spec.rollback_to) =
             (format!("{}/{}", git.request, version.commit), None);
         stack.spec.version = version;
+        stack.spec.images = Some(self.image_request(&stack.spec.request));
         let annotations = stack.metadata.annotations.get_or_insert_default();
         let accepted = annotations.remove(ANNOTATION_ACCEPT).unwrap_or_default();
         let authors = [ANNOTATION_CHANGED_BY, ANNOTATION_AUTHOR];
         annotations.extend(authors.map(|name| (name.to_owned(), USER.to_owned())));
 
-        // A tag may name a new image, although the files are the same.
+        // The services may have drifted, although the files are the same.
         let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
         inherit_controls(&keeper.name, &mut stack.spec.version, history).await;
         let planner =
             Planner { objects: &host.objects, reader: &host.reader, stack: &stack, history };
-        let plan = planner.plan(may_skip.then_some(host)).await;
-        if may_skip && plan.as_ref().is_ok_and(changes_nothing) {
+        let Forecast { plan, digests } = match planner.plan(may_skip.then_some(host)).await {
+            Ok(forecast) => forecast,
+            Err(why) => return Ok(Err(why)),
+        };
+        if may_skip && changes_nothing(&plan) {
             self.status.send_modify(|status| status.log.push("the commit changes nothing\n"));
             return Ok(Ok(()));
         }
-        match plan.and_then(|plan| self.check_harms(&plan, &accepted)) {
+        stack.spec.images.get_or_insert_default().digests = digests;
+        match self.check_harms(&plan, &accepted) {
             Ok(()) => save(keeper, &stack).await,
             Err(why) => Ok(Err(why)),
+        }
+    }
+
+    /// The update that this commit is built for, if any.
+    fn update(&self) -> Option<&ImageRequest> {
+        self.git.image_request().filter(|_| self.status.borrow().is_requested)
+    }
+
+    /// A commit that nobody has asked to deploy keeps the digests.
+    fn image_request(&self, request: &str) -> ImageRequest {
+        match self.update() {
+            Some(update) => ImageRequest { request: request.to_owned(), ..update.clone() },
+            None if self.status.borrow().is_requested => ImageRequest::resolve_all(request),
+            None => ImageRequest::keep(request),
         }
     }
 
@@ -77,6 +96,15 @@ impl Publication<'_> {
     fn version_after(&self, present: &StackVersion) -> Result<StackVersion, String> {
         let mut version =
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
+        if let Some(update) = self.update().filter(|_| version.commit == present.commit) {
+            // Other services must not get a base image that they share with the updated ones.
+            let others = version.builds.iter_mut().filter(|it| !update.services.contains(it.0));
+            for (service, build) in others {
+                if let Some(kept) = present.builds.get(service) {
+                    build.clone_from(kept);
+                }
+            }
+        }
         let protocol = self.keeper.objects().store().protocol();
         if protocol < STACK_SECRETS_PROTOCOL && version.has_new_features() {
             return Err(

@@ -98,8 +98,9 @@ fn update(
     let has_new_tasks = effect == UpdateEffect::Tasks || is_restarted;
     let counts = (old.mode.tasks_at_once(), new.mode.tasks_at_once());
     let scaling = format!("from {} to {} replicas", counts.0.unwrap_or(0), counts.1.unwrap_or(0));
+    let image = moved_tag(old, new).unwrap_or_else(|| "image".to_owned());
     let aspects = [
-        (images(old) != images(new), "image"),
+        (images(old) != images(new), image.as_str()),
         (variables(old) != variables(new), "variables"),
         (files(old) != files(new) || uploads(old) != uploads(new) || is_restarted, "files"),
         (counts.0 != counts.1, &scaling),
@@ -113,6 +114,19 @@ fn update(
 
     let gap = has_new_tasks && stops_all_first(old, new);
     Some(PlannedChange { gap, ..line(PlannedAction::Change, &new.name, &detail) })
+}
+
+/// Describes the first image whose name is the same, but now has another digest.
+fn moved_tag(old: &AppService, new: &AppService) -> Option<String> {
+    let short = |digest: &str| format!("{:.12}", digest.trim_start_matches("sha256:"));
+    old.configs().zip(new.configs()).find_map(|(old, new)| {
+        let (old_name, old_digest) = old.image.split_once('@')?;
+        let (name, digest) = new.image.split_once('@')?;
+        let (_, tag) = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'))?;
+        (name == old_name && digest != old_digest).then(|| {
+            format!("image (tag {tag} has moved from {} to {})", short(old_digest), short(digest))
+        })
+    })
 }
 
 /// Whether an update ends all tasks of a server before it starts one. Each node has a gap of its own

@@ -1,12 +1,12 @@
-//! Copies a stack's volumes before its steps run, so that a rollback can bring back the data from
-//! before a migration.
+//! Copies a stack's volumes before its steps run or its images are updated, so that a rollback can
+//! bring back the data from before a migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
-use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
+use pontoon_compose::{StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
 use pontoon_docker_types::names::object_name;
 use pontoon_local_volumes::ClaimName;
@@ -25,7 +25,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::retention::{ranking, snapshots};
+use super::scope::{SnapshotScope, holds_data};
 use crate::StackHost;
+use crate::hosts::HostNeeds;
 use crate::keeper::patch_status;
 
 /// The most volumes of a stack that are copied.
@@ -43,6 +45,9 @@ pub(crate) struct Copies {
     sets: Vec<MigrationSet>,
     /// The names of the volumes that get no copy, each with the reason.
     skipped: BTreeSet<(String, String)>,
+    /// Those of them that need none, or whose label turns snapshots off.
+    exempt: BTreeSet<String>,
+    has_steps: bool,
     /// The number of the deployment that took each earlier snapshot.
     taken_by: BTreeMap<String, u32>,
     down_node: Option<String>,
@@ -52,11 +57,11 @@ impl Copies {
     /// Asks the nodes what they can copy, and waits for each answer with this patience.
     pub(crate) async fn forecast(
         host: &StackHost,
-        desired: &DesiredStack,
+        scope: &SnapshotScope<'_>,
         earlier: &[StackDeployment],
         patience: Duration,
     ) -> Result<Self, String> {
-        let mut copies = Self::wanted(desired, &host.view.read());
+        let mut copies = Self::wanted(scope, &host.view.read());
 
         if copies.pauses.is_empty() {
             return Ok(copies);
@@ -83,7 +88,7 @@ impl Copies {
     /// would miss the snapshot, and still be in time for the migration.
     pub(crate) async fn prepare(
         host: &StackHost,
-        desired: &DesiredStack,
+        scope: &SnapshotScope<'_>,
         earlier: &[StackDeployment],
         patience: Duration,
         report: &StackReporter<'_>,
@@ -91,7 +96,7 @@ impl Copies {
         let deadline = Instant::now() + NODE_WAIT;
         let snapshots = MigrationSnapshots::new(&host.volumes);
         loop {
-            let copies = Self::forecast(host, desired, earlier, patience).await?;
+            let copies = Self::forecast(host, scope, earlier, patience).await?;
             let Some(node) = copies.down_node.as_ref().filter(|_| Instant::now() < deadline) else {
                 return Ok(copies);
             };
@@ -102,17 +107,19 @@ impl Copies {
         }
     }
 
-    /// Finds the volumes that exist and that the stack writes to.
-    fn wanted(desired: &DesiredStack, cache: &Cache) -> Self {
-        let mut copies = Self::default();
-        let is_on = !desired.is_preview && PRE_DEPLOY_COPIES.is_on(cache.setting_annotations());
-        if desired.steps.is_empty() || !is_on {
+    /// Finds the volumes that exist and that the services write to.
+    fn wanted(scope: &SnapshotScope<'_>, cache: &Cache) -> Self {
+        let desired = scope.desired;
+        let mut copies = Self { has_steps: !desired.steps.is_empty(), ..Self::default() };
+        if desired.is_preview || !PRE_DEPLOY_COPIES.is_on(cache.setting_annotations()) {
             return copies;
         }
 
-        let services = desired.services.iter().chain(&desired.steps);
-        let mounts = services.flat_map(|service| Mounted::all(&service.spec));
+        let mounts = scope.services().into_iter().flat_map(|service| Mounted::all(&service.spec));
         for volume in mounts.filter(|volume| !volume.mount.read_only) {
+            if !holds_data(&volume) {
+                copies.exempt.insert(volume.name());
+            }
             if volume.storage() == Storage::Elsewhere {
                 let why = "its files are not managed by Pontoon";
                 copies.skipped.insert((volume.name(), why.to_owned()));
@@ -145,7 +152,10 @@ impl Copies {
         let pause = option.and_then(|text| parse_pre_deploy_copy(text).ok());
 
         let why = match pause.unwrap_or(Some(PAUSE_SECONDS)) {
-            None => format!("{ANNOTATION_PRE_DEPLOY_COPY} is false"),
+            None => {
+                self.exempt.insert(shown.clone());
+                format!("{ANNOTATION_PRE_DEPLOY_COPY} is false")
+            }
             Some(_) if !is_kept_by_node(volume) => "it is not on a node's disk".to_owned(),
             Some(_) if self.pauses.len() >= VOLUMES_MAX => {
                 format!("snapshots are limited to {VOLUMES_MAX} volumes per stack")
@@ -156,6 +166,19 @@ impl Copies {
             }
         };
         self.skipped.insert((shown, why));
+    }
+
+    /// Why some data of the upgraded services would have no snapshot.
+    pub(crate) fn gap(&self, scope: &SnapshotScope<'_>, cache: &Cache) -> Option<String> {
+        if !PRE_DEPLOY_COPIES.is_on(cache.setting_annotations()) {
+            return Some("pre-deploy snapshots are turned off in this cluster".to_owned());
+        }
+        let mut paths = scope.upgraded.iter().flat_map(|it| HostNeeds::of(&it.spec).written);
+        if let Some(path) = paths.next() {
+            return Some(format!("the host path {path} can't have a snapshot"));
+        }
+        let (name, why) = self.skipped.iter().find(|(name, _)| !self.exempt.contains(name))?;
+        Some(format!("the volume {name} can't have a snapshot: {why}"))
     }
 
     fn names_in(&self, set: &MigrationSet) -> Vec<String> {
@@ -224,9 +247,14 @@ impl Copies {
                 }
             };
 
+            let untouched = if self.has_steps {
+                "No pre-deploy command has run"
+            } else {
+                "No image was updated"
+            };
             let copy = copied.map_err(|error| {
                 format!(
-                    "take a pre-deploy snapshot of {names}: {}\nNo pre-deploy command has run. \
+                    "take a pre-deploy snapshot of {names}: {}\n{untouched}. \
                      Set the volume label {ANNOTATION_PRE_DEPLOY_COPY} to pause=1m to allow a \
                      longer pause, or to false to skip the snapshot.",
                     error.message
