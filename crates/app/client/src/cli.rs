@@ -15,6 +15,7 @@ mod previews;
 mod restore;
 mod top;
 mod ui;
+mod updates;
 mod user;
 pub mod values;
 mod volume;
@@ -47,6 +48,7 @@ pub use previews::{PreviewChanges, PreviewsOptions};
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use top::{Top, TopOrder, TopSubject};
 pub use ui::UiOptions;
+pub use updates::{ApplyUpdates, ScheduleUpdates, UpdatesCommand};
 pub use user::{NewUserOptions, UserCommand};
 pub use volume::{ClaimOptions, EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions};
 pub use workload::{Logs, NamespaceOptions, Ps};
@@ -160,6 +162,11 @@ pub enum ClientCommand {
     /// Turn maintenance mode on or off
     #[command(after_help = "Examples:\n  pontoon maintenance on\n  pontoon maintenance off")]
     Maintenance(StackAction<MaintenanceCommand>),
+    /// List and apply newer images, now or on a schedule
+    #[command(
+        after_help = "Examples:\n  pontoon updates\n  pontoon updates apply --stack shop\n  pontoon updates schedule '0 4 * * *' --stack shop"
+    )]
+    Updates(StackAction<UpdatesCommand>),
     /// Deploy your staging images to production, without a build
     #[command(
         after_help = "Examples:\n  pontoon promote shop-staging --to shop\n\nProduction keeps its own files, environment variables, domains and data."

@@ -63,6 +63,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Scale(options) => stack::adjust::scale(global, options).await?,
         ClientCommand::Restart(options) => stack::adjust::restart(global, options).await?,
         ClientCommand::Maintenance(options) => stack::adjust::maintenance(global, options).await?,
+        ClientCommand::Updates(options) => stack::updates::run(global, options).await?,
         ClientCommand::Domain(options) => stack::domain::run(global, options).await?,
         ClientCommand::Preview(options) => stack::previews::run_action(global, options).await?,
         ClientCommand::Promote(options) => stack::promote::run(global, options).await?,

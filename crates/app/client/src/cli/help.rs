@@ -24,7 +24,7 @@ const GROUPS: &[Group] = &[
     Group {
         title: "Manage your app",
         everyday: &["env", "domain", "scale", "restart", "maintenance", "stack"],
-        others: &["service"],
+        others: &["updates", "service"],
     },
     Group {
         title: "Monitor and debug",

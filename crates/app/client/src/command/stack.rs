@@ -13,13 +13,16 @@ pub(super) mod promote;
 mod show;
 mod site_check;
 pub(crate) mod sleep;
+pub(super) mod updates;
 pub(super) mod wait;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec, StackVersion};
+use pontoon_model::stack::{
+    DeploymentPhase, ImageRequest, Stack, StackDeployment, StackSpec, StackVersion,
+};
 use pontoon_model::stack_plan::ANNOTATION_EXACT;
 use pontoon_model::stack_rollback::{has_only_lasting_changes, rollback_target};
 use serde_json::json;
@@ -185,7 +188,8 @@ async fn change(
     client.change(existing).await
 }
 
-/// Changes a stack's version, and waits for its deployment.
+/// Changes a stack's version, and waits for its deployment. Services keep their digests, unless the
+/// edit says otherwise.
 async fn deploy_change(
     deployer: Deployer<'_>,
     edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
@@ -194,6 +198,7 @@ async fn deploy_change(
     let requested = |stack: &mut Stack| {
         ensure!(stack.metadata.uid.is_some(), client.not_found());
         (stack.spec.request, stack.spec.rollback_to) = (request.clone(), None);
+        stack.spec.images = Some(ImageRequest::keep(&request));
         edit(stack)?;
 
         let spec = &mut stack.spec;
@@ -227,7 +232,11 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
     let client = deployer.client;
     let present = &client.find_whole().await?.with_context(|| client.not_found())?;
     let Some(git) = &present.known.spec.git else {
-        return deploy_change(deployer, |_| Ok(())).await;
+        let resolve = |Stack { spec, .. }: &mut Stack| {
+            spec.images = Some(ImageRequest::resolve_all(&spec.request));
+            Ok(())
+        };
+        return deploy_change(deployer, resolve).await;
     };
 
     let commit = NextCommit { deployer, present, git, credentials: &[].into() };

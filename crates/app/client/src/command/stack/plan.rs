@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, bail, ensure};
-use pontoon_model::stack::{Stack, StackVersion};
+use pontoon_model::stack::{ImageRequest, Stack, StackVersion};
 use pontoon_model::stack_plan::{
     ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction, PlannedChange, PlannedKind, refusal,
 };
@@ -48,13 +48,21 @@ impl<'d> Deployer<'d> {
         self.submit_amended(None, change, |_| {}).await
     }
 
-    /// Like [`Self::submit`], for a change that puts a version of the manager in place.
+    /// Like [`Self::submit`], for a change that puts a version of the manager in place. That
+    /// is a deploy, so it resolves tags unless the change says otherwise.
     pub(in crate::command) async fn submit_version(
         &self,
         version: &Whole<StackVersion>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<Stack>> {
-        self.submit_amended(Some(version), change, |_| {}).await
+        let deploy = |stack: &mut Stack| {
+            change(stack)?;
+            if stack.spec.image_request().is_none() {
+                stack.spec.images = Some(ImageRequest::resolve_all(&stack.spec.request));
+            }
+            Ok(())
+        };
+        self.submit_amended(Some(version), deploy, |_| {}).await
     }
 
     /// Like [`Self::submit`], for a command that does more than the manager's plan says.

@@ -1,7 +1,7 @@
 //! `pontoon promote`.
 
 use anyhow::{Context, ensure};
-use pontoon_model::stack::{Stack, StackVersion};
+use pontoon_model::stack::{ImageRequest, Stack, StackVersion};
 use pontoon_model::stack_order::PromoteOrder;
 
 use super::chosen::ChosenStack;
@@ -48,6 +48,7 @@ pub(in crate::command) async fn run(
         stack.spec.version.clone_from(&version.known);
         stack.spec.request.clone_from(&request);
         stack.spec.rollback_to = None;
+        stack.spec.images = Some(ImageRequest::keep(&request));
         Ok(())
     };
     match deployer.submit_version(&version, replace).await? {

@@ -2,6 +2,7 @@
 
 mod outage;
 mod stacks;
+mod updates;
 
 use std::fs;
 use std::net::TcpStream;
@@ -85,6 +86,7 @@ scenario!(registry: set_up => [
     stacks::deploy_stores_the_clients_login,
     stacks::deploy_runs_a_credential_helper,
     stacks::a_revoked_login_is_a_problem_until_it_is_removed,
+    updates::a_moved_tag_waits_for_an_update,
 ]);
 
 /// A single-node cluster that may use its registry over plain HTTP.
