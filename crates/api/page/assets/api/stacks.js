@@ -23,8 +23,13 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  * `accepted` has the IDs of harms. An exact rollback also takes back variables and domains.
  * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[], adjustment?: object}} WriteOptions
  */
-/** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string}} GitSource */
-/** @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[], previews?: object}} StackSpec */
+/** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string, images?: ImageRequest}} GitSource */
+/** The tags that a deployment resolves. @typedef {{request?: string, resolveAll?: boolean, services?: string[]}} ImageRequest */
+/** @typedef {{schedule: string, timeZone?: string, include?: string[], exclude?: string[]}} UpdateSchedule */
+/**
+ * @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[], previews?: object,
+ *   images?: ImageRequest, updates?: UpdateSchedule}} StackSpec
+ */
 /**
  * @typedef {{request: string, commit: string, isBuilding: boolean, buildError: string, fetchError: string,
  *   needs?: string[], harms?: Harm[], log: {text: string}}} GitStatus
@@ -32,7 +37,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 /**
  * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string, annotations?: Record<string, string | undefined>}, spec: StackSpec,
  *   status?: {latest: number, current: number, phase?: string, git?: GitStatus, drift?: string[],
- *   hasPlainVariables?: boolean, sleepObstacle?: string}}} Stack
+ *   hasPlainVariables?: boolean, sleepObstacle?: string, updates?: {nextRun?: string}}}} Stack
  */
 /**
  * @typedef {{metadata: {creationTimestamp: string},
@@ -142,11 +147,12 @@ export async function changeStack({ namespace, name }, change, { isNew, isDryRun
 }
 
 /**
- * Changes a stack's version, checks it, and has it deployed.
+ * Changes a stack's version, checks it, and has it deployed. Services keep their digests, unless the change says otherwise.
  * @param {StackName} name @param {(spec: StackSpec) => unknown} change @param {WriteOptions} [options]
  */
 export const deployChange = (name, change, options) => changeStack(name, async (spec) => {
   Object.assign(spec, { request: randomText(), rollbackTo: undefined });
+  spec.images = { request: spec.request };
   change(spec);
   if (options?.isNew) spec.version.semantics = 'compose';
   if (hasSource(spec.version)) await checkVersion(name, spec.version);

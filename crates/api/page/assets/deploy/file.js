@@ -85,7 +85,10 @@ async function checkStack(name, { text, namespace, variables }) {
   const { services, notices } = await checkVersion(stack, after(present?.version));
   const warnings = [
     ...(present ? [`This replaces the version of ${name}${present.git ? ', until the next commit' : ''}.`] : []), ...notices];
-  const write = (/** @type {WriteOptions} */ options) => deployChange(stack, (spec) => (spec.version = after(spec.version)), { ...options, isNew: !present });
+  const write = (/** @type {WriteOptions} */ options) => deployChange(stack, (spec) => {
+    spec.version = after(spec.version);
+    spec.images = { request: spec.request, resolveAll: true };
+  }, { ...options, isNew: !present });
   const before = present?.version.files?.[FILE];
   /** @type {ReturnType<typeof propose> | undefined} */
   let proposal;

@@ -25,6 +25,7 @@ import { stackFile } from './file.js';
 import { changeRepository } from './git.js';
 import { approval, stackGrants } from './grants.js';
 import { harmFields } from './plan.js';
+import { stackUpdates } from './updates.js';
 import { stackVariables } from './variables.js';
 
 /** @import { View } from '../core/html.js' */
@@ -52,6 +53,7 @@ export function stackParts(row) {
       Variables: body(stackVariables),
       Domains: body(stackDomains),
       Volumes: () => scrolling(volumes(row)),
+      Updates: body(stackUpdates),
       Grants: body(stackGrants),
       ...(may('list', deploymentRef(row.namespace)) && { Deployments: body(stackDeployments) }),
       ...(may('get', { kind: 'Pod', namespace: row.namespace, name: '' }, 'log') && {
@@ -115,7 +117,7 @@ const redeploy = (open) => withPlan(open, {
   label: 'Redeploy', title: `Deploy ${open.name} again`,
   body: () => html`<p>This checks each image tag for a newer image.</p>`,
   command: () => `pontoon stack redeploy ${argumentOf(open)}`,
-  write: (options) => deployChange(open, () => undefined, options),
+  write: (options) => deployChange(open, (spec) => (spec.images = { request: spec.request, resolveAll: true }), options),
 });
 
 /** A commit has a plan only after its build, so this asks about the harms that the last build has found. @param {OpenStack} open @returns {Action} */

@@ -192,6 +192,20 @@ async function changeGrants(page) {
 }
 
 /** @param {Page} page */
+async function scheduleUpdates(page) {
+  await tab(page, 'Updates').click();
+  await sees(details(page), 'Automatic updates are off');
+  await button(page, 'Set a schedule').click();
+  await fillDialog(page, { Schedule: '0 4 1 1 *' });
+  await sees(page.getByRole('dialog'), "pontoon updates schedule '0 4 1 1 *' --stack board -n team");
+  await confirm(page, 'Save');
+  await sees(details(page), /Next run\s*\d{4}-/);
+  await button(details(page), 'Turn off').click();
+  await confirm(page, 'Turn off');
+  await until('the schedule is gone', async () => !(await get('stack board -n team')).spec.updates);
+}
+
+/** @param {Page} page */
 async function approveACommit(page) {
   const url = `${await repository('board', { 'compose.yaml': `${BOARD}    ports: ["8391:8080"]\n` })}/board.git`;
   await fillDeploy(page, 'Git', { Repository: 'git@git.test:board.git', 'Deploy key': 'not sent' });
@@ -227,6 +241,7 @@ export async function aTeamDeploysInItsNamespace() {
   await button(page, 'Check').click();
   await confirm(page, 'Deploy 1 service');
   await sees(details(page), /Running\s*Deployment 1/);
+  await scheduleUpdates(page);
   await changeGrants(page);
 
   await kubectl('scale deployments --all -n team --replicas 0');
