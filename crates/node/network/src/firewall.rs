@@ -2,11 +2,13 @@
 //! override a `drop` in another program's base chain, so the rules of those chains are evaluated
 //! for the packets that pods need.
 
+mod commands;
 mod direct;
 mod evaluate;
 pub(crate) mod expression;
 mod extension;
 mod legacy;
+mod missing;
 mod packet;
 mod peer;
 mod remedy;
@@ -16,12 +18,15 @@ use crate::bridges::HostBridge;
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::link;
 use crate::{Netns, Result, TransportProtocol, network};
+pub use commands::FirewallCommand;
 use evaluate::{PacketEvaluator, Ruleset};
 use expression::{Expression, FirewallVerdict};
 use legacy::LegacyTable;
+pub use missing::{Allowance, Certainty, FirewallRule, MissingRule, NodeDevices};
 use packet::{DeviceIndexes, Packet};
 pub use peer::{Opener, PortRulings, PortTraffic, Ruling};
-use remedy::{ChainLocation, Tool, TrafficKind};
+pub use remedy::Tool;
+use remedy::{ChainLocation, TrafficKind};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -74,14 +79,18 @@ pub struct BlockedTraffic {
     pub command: String,
 }
 
+impl BlockedTraffic {
+    /// What is dropped and where, without the command.
+    #[must_use]
+    pub fn cause(&self) -> String {
+        let Self { table, chain, what, .. } = self;
+        format!("the host's firewall drops {} (table {table}, chain {chain})", what.join(", "))
+    }
+}
+
 impl fmt::Display for BlockedTraffic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { table, chain, what, command } = self;
-        let what = what.join(", ");
-        write!(
-            f,
-            "the host's firewall drops {what} (table {table}, chain {chain}); to allow it, run: {command}"
-        )
+        write!(f, "{}; to allow it, run: {}", self.cause(), self.command)
     }
 }
 

@@ -41,7 +41,8 @@ pub use direct::{
 };
 pub use error::NetworkError;
 pub use firewall::{
-    BlockedTraffic, Firewall, Opener, PortRulings, PortTraffic, RequiredTraffic, Ruling,
+    Allowance, BlockedTraffic, Certainty, Firewall, FirewallCommand, FirewallRule, MissingRule,
+    NodeDevices, Opener, PortRulings, PortTraffic, RequiredTraffic, Ruling, Tool as FirewallTool,
 };
 pub use links::is_link_down;
 pub use listeners::{Listener, PROXY_UID, tcp_listeners};

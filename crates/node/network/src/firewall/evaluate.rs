@@ -74,6 +74,8 @@ pub(super) struct PacketEvaluator<'a, R> {
     /// The outcomes of evaluated chains, by name and whether a rule that leads there matches one of
     /// our devices.
     evaluated: HashMap<(String, bool), Outcomes>,
+    /// Whether a rule that is not fully understood counts as not matching.
+    skips_unknown_rules: bool,
 }
 
 /// The result of evaluating a rule.
@@ -89,7 +91,17 @@ struct RuleMatch {
 
 impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
     pub(super) fn new(rules: &'a mut R, packet: &'a Packet, own_devices: &'a [&'a str]) -> Self {
-        Self { rules, packet, own_devices, evaluated: HashMap::new() }
+        Self { rules, packet, own_devices, evaluated: HashMap::new(), skips_unknown_rules: false }
+    }
+
+    /// Follows only the likely branch: limits, blocklists and allowlists rarely match.
+    pub(super) fn without_unknown_rules(self) -> Self {
+        Self { skips_unknown_rules: true, ..self }
+    }
+
+    /// Whether the evaluation has led the packet into this chain.
+    pub(super) fn has_entered(&self, chain: &str) -> bool {
+        self.evaluated.keys().any(|(name, _)| name == chain)
     }
 
     /// Evaluates a base chain, whose policy applies at its end.
@@ -164,7 +176,7 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
                 None => rule_match.is_certain = false,
             }
         }
-        Ok(Some(rule_match))
+        Ok((rule_match.is_certain || !self.skips_unknown_rules).then_some(rule_match))
     }
 
     /// Whether the packet matches the expression; `None` if unknown.

@@ -5,6 +5,8 @@ use crate::TransportProtocol;
 
 /// `XT_CONNTRACK_STATE`, the only conntrack match that is evaluated.
 const CONNECTION_STATE: u16 = 1;
+/// `XT_CONNTRACK_STATE_ALIAS`: the rule was written with `-m state`, which means the same.
+const STATE_ALIAS: u16 = 1 << 13;
 /// Offset in `xt_conntrack_mtinfo` (revisions 1 to 3) of the flags that say what is matched. The
 /// inversions follow, and then the states.
 const CONNECTION_FLAGS: usize = 146;
@@ -100,7 +102,7 @@ fn address_type(info: &[u8], packet: &Packet) -> Option<bool> {
 /// `XT_CONNTRACK_STATE_BIT` are the same as those of `ct state`.
 fn conntrack(revision: u32, info: &[u8], packet: &Packet) -> Option<bool> {
     let at = |offset: usize| ne_u16(info.get(CONNECTION_FLAGS + offset..)?);
-    let (conditions, inversions) = (at(0)?, at(2)?);
+    let (conditions, inversions) = (at(0)? & !STATE_ALIAS, at(2)?);
     if conditions & !CONNECTION_STATE != 0 {
         return None;
     }

@@ -26,6 +26,9 @@ const PACKET_HOST: u8 = 0;
 /// Stands for a port that is not known.
 pub(super) const ANY_PORT: u16 = 0;
 
+/// Stands for a source address that is not known.
+pub(super) const ANY_ADDRESS: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
+
 const SYN: u8 = 2;
 const ACK: u8 = 16;
 
@@ -140,7 +143,9 @@ impl Packet {
         // Not a fragment.
         header[6..8].fill(Some(0));
         header[9] = Some(self.protocol.number());
-        header[12..16].copy_from_slice(&self.source.octets().map(Some));
+        if self.source != ANY_ADDRESS {
+            header[12..16].copy_from_slice(&self.source.octets().map(Some));
+        }
         header[16..20].copy_from_slice(&self.destination.octets().map(Some));
         header
     }

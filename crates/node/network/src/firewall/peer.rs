@@ -113,7 +113,9 @@ impl Firewall {
             let inbound = inner.judge(&Question {
                 packet: Packet { input: link.name.clone(), ..received },
                 what: format!("packets from {} to {}/{protocol}", remote.ip(), local.port()),
-                command: &|tool, chain| remedy::open_port(tool, local.port(), protocol, chain),
+                command: &|tool, chain| {
+                    remedy::open_port(tool, *remote.ip(), (local.port(), protocol), chain)
+                },
             })?;
             let outbound = inner.judge(&Question {
                 packet: Packet { output: Some(link.name.clone()), ..sent },
@@ -190,7 +192,7 @@ impl Question<'_> {
 }
 
 /// Connecting a UDP socket sends nothing, but chooses a route.
-fn source_towards(remote: SocketAddrV4) -> Option<Ipv4Addr> {
+pub(super) fn source_towards(remote: SocketAddrV4) -> Option<Ipv4Addr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect(remote).ok()?;
     match socket.local_addr().ok()?.ip() {

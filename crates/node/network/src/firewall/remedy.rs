@@ -1,11 +1,17 @@
 //! The commands that allow pods' traffic, for each program that manages a firewall.
 
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde::{Deserialize, Serialize};
+
 use super::RequiredTraffic;
+use super::missing::{Allowance, FirewallRule};
 use crate::TransportProtocol;
 
 /// The program that manages a filter chain, as far as its table and rules tell.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tool {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Tool {
     Ufw,
     Firewalld,
     /// `iptables`, or a program that uses it.
@@ -64,7 +70,8 @@ pub(super) fn command(
     let tunnel = needs.tunnel.iter();
     match (tool, kind) {
         (_, TrafficKind::Overlay) => {
-            open_port(tool, needs.overlay_port, TransportProtocol::Udp, base)
+            let peer = needs.peer.map_or(needs.node, |(peer, _)| peer);
+            open_port(tool, peer, (needs.overlay_port, TransportProtocol::Udp), base)
         }
         (Tool::Ufw, TrafficKind::Forward) => {
             let pods = [bridge, overlay].map(|device| {
@@ -100,25 +107,23 @@ pub(super) fn command(
     }
 }
 
-/// The command that admits packets to a port of this host.
+/// The command that admits one node's packets to a port of this host.
 pub(super) fn open_port(
     tool: Tool,
-    port: u16,
-    protocol: TransportProtocol,
+    node: Ipv4Addr,
+    (port, protocol): (u16, TransportProtocol),
     base: ChainLocation<'_>,
 ) -> String {
-    let rule = format!("-I {} -p {protocol} --dport {port} -j ACCEPT", base.chain);
-    match tool {
-        Tool::Ufw => format!("ufw allow {port}/{protocol}"),
-        Tool::Firewalld => {
-            format!(
-                "firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload"
-            )
-        }
-        Tool::Iptables => format!("iptables {rule}"),
-        Tool::Legacy { .. } => format!("iptables-legacy {rule}"),
-        Tool::Nftables => nft(base, &[format!("{protocol} dport {port}")]),
-    }
+    let source = IpAddr::V4(node).into();
+    let rule = FirewallRule {
+        tool,
+        family: base.family.to_owned(),
+        table: base.table.to_owned(),
+        chain: base.chain.to_owned(),
+        zone: None,
+        allowance: Allowance::Node { source, protocol, ports: vec![port..=port] },
+    };
+    one_line(rule.add().iter().map(ToString::to_string))
 }
 
 /// The command that lets this host send packets to a port.
@@ -133,7 +138,10 @@ pub(super) fn open_outbound_port(
         Tool::Firewalld => format!(
             "firewall-cmd --permanent --policy=YOUR_POLICY --add-port={port}/{protocol} && firewall-cmd --reload"
         ),
-        _ => open_port(tool, port, protocol, base),
+        Tool::Iptables | Tool::Legacy { .. } => {
+            format!("{} -I {} -p {protocol} --dport {port} -j ACCEPT", tool.name(), base.chain)
+        }
+        Tool::Nftables => nft(base, &[format!("{protocol} dport {port}")]),
     }
 }
 

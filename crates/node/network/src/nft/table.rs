@@ -10,7 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The transport protocol of a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "lowercase")]
 pub enum TransportProtocol {
     Tcp,
     Udp,

@@ -7,8 +7,8 @@ use crate::world::{
     shell_with_input, table, udp_socket,
 };
 use crate::{
-    BlockedTraffic, DockerUser, Firewall, Network, Opener, PortTraffic, RequiredTraffic, Ruling,
-    TransportProtocol,
+    Allowance, BlockedTraffic, Certainty, DockerUser, Firewall, FirewallTool, MissingRule, Network,
+    NodeDevices, Opener, PortTraffic, RequiredTraffic, Ruling, TransportProtocol,
 };
 use pontoon_test_support::find_program;
 use std::net::SocketAddrV4;
@@ -18,6 +18,15 @@ const DOCKER: &str = include_str!("firewalls/docker.rules");
 const UFW: &str = include_str!("firewalls/ufw.rules");
 const FIREWALLD: &str = include_str!("firewalls/firewalld.nft");
 const NFTABLES: &str = include_str!("firewalls/nftables.conf");
+/// As in the images of Oracle Cloud.
+const WITH_STATE: &str = "*filter
+-A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT
+-A INPUT -i lo -j ACCEPT
+-A INPUT -p tcp -m state --state NEW -m tcp --dport 22 -j ACCEPT
+-A INPUT -j REJECT --reject-with icmp-host-prohibited
+-A FORWARD -j REJECT --reject-with icmp-host-prohibited
+COMMIT
+";
 const ADMITTED: [Ruling; 3] = [const { Ruling::Admits }; 3];
 
 /// Two nodes, of which the first has the firewall, their pods, and a server outside.
@@ -67,6 +76,20 @@ impl FirewalledHost {
         [port.inbound, port.outbound, self.firewall.judge_forwarding(self.needs()).await.unwrap()]
     }
 
+    /// The rules that the first node lacks for this traffic.
+    async fn missing(&self, wanted: Vec<Allowance>) -> Vec<MissingRule> {
+        let network = self.node().netns.run(|| Network::new("test").unwrap()).unwrap();
+        self.firewall.missing_rules(&network, devices(), wanted).await.unwrap()
+    }
+
+    /// All that the first node needs.
+    fn allowances(&self) -> Vec<Allowance> {
+        let source = std::net::IpAddr::V4(self.world.nodes[1].underlay).into();
+        let ports = vec![4789..=4789, 17_800..=17_899];
+        let node = Allowance::Node { source, protocol: TransportProtocol::Udp, ports };
+        [devices().allowances(), vec![Allowance::Public { port: 443 }, node]].concat()
+    }
+
     fn needs(&self) -> RequiredTraffic {
         let [node, other] = [&self.world.nodes[0], &self.world.nodes[1]];
         RequiredTraffic {
@@ -114,6 +137,11 @@ impl FirewalledHost {
         }
         assert!(request(&one.netns, far.target()).unwrap().starts_with(&far.name));
     }
+}
+
+fn devices() -> NodeDevices {
+    let [bridge, overlay, tunnel, builds] = ["br0", "vx0", "wg0", "builds0"].map(str::to_owned);
+    NodeDevices { bridge, gateway: "10.244.1.1".parse().unwrap(), overlay, tunnel, builds }
 }
 
 fn docker() -> DockerUser {
@@ -203,7 +231,9 @@ async fn the_reported_ufw_commands_allow_pods_traffic() {
     shell(netns, "iptables -D ufw-user-input -p udp -m udp --dport 4789 -j ACCEPT");
     let blocked = host.check().await;
     assert_eq!(blocked.len(), 1);
-    assert_eq!(blocked[0].command, "ufw allow 4789/udp");
+    let peer = host.world.nodes[1].underlay;
+    let command = format!("ufw allow from {peer} to any port 4789 proto udp comment pontoon");
+    assert_eq!(blocked[0].command, command);
 }
 
 #[tokio::test]
@@ -326,5 +356,76 @@ async fn a_firewall_that_allows_pods_traffic_is_not_reported() {
         shell_with_input(netns, "nft -f -", &table);
         assert_eq!(host.check().await, [], "{rules}");
         shell(netns, "nft delete table ip t");
+    }
+}
+
+#[tokio::test]
+async fn the_missing_rules_are_complete_and_can_be_removed() {
+    for (program, load, rules, list, chains) in [
+        ("iptables", "iptables-restore", WITH_STATE, "iptables -S", ["INPUT", "FORWARD"]),
+        ("nft", "nft -f -", NFTABLES, "nft list table inet filter", ["input", "forward"]),
+    ] {
+        let Some(host) = FirewalledHost::new(program).await else { return };
+        let netns = &host.node().netns;
+        shell_with_input(netns, load, rules);
+        host.world.sync(&table([])).await;
+        let before = shell(netns, list);
+        let missing = host.missing(host.allowances()).await;
+        assert!(missing.iter().all(|one| one.certainty == Certainty::Certain), "{missing:?}");
+
+        let mut reported = Vec::from_iter(host.check().await.into_iter().map(|one| one.chain));
+        reported.dedup();
+        assert_eq!(reported, chains);
+        for command in missing.iter().flat_map(|one| one.rule.add()) {
+            shell(netns, &command.to_string());
+        }
+        assert_eq!(host.missing(host.allowances()).await, []);
+        assert_eq!(host.check().await, []);
+        let [one, _, far] = &host.pods;
+        assert!(request(&one.netns, far.target()).unwrap().starts_with(&far.name));
+
+        for MissingRule { rule, .. } in &missing {
+            let listing = rule.list_chain().map(|list| shell(netns, &list.to_string()));
+            for command in listing.map_or_else(|| rule.remove(), |all| rule.remove_listed(&all)) {
+                shell(netns, &command.to_string());
+            }
+        }
+        assert_eq!(shell(netns, list), before);
+    }
+}
+
+#[tokio::test]
+async fn a_rule_belongs_to_ufw_only_if_packets_reach_its_chains() {
+    let Some(host) = FirewalledHost::new("iptables").await else { return };
+    let netns = &host.node().netns;
+    shell_with_input(netns, "iptables-restore", UFW);
+    let tools = async || {
+        let missing = host.missing(vec![Allowance::Public { port: 443 }]).await;
+        Vec::from_iter(missing.iter().map(|one| one.rule.tool))
+    };
+    assert_eq!(tools().await, [FirewallTool::Ufw]);
+    shell(netns, "iptables -I INPUT -j REJECT");
+    assert_eq!(tools().await, [FirewallTool::Iptables]);
+}
+
+#[tokio::test]
+async fn a_site_port_is_open_only_if_that_is_certain_or_intended() {
+    use Certainty::{Certain, Possible, Probable};
+    let Some(host) = FirewalledHost::new("nft").await else { return };
+    let netns = &host.node().netns;
+    for (rules, expected) in [
+        ("tcp dport 443 accept; drop", None),
+        ("tcp dport 80 accept; drop", Some(Certain)),
+        ("meta length > 99 accept; drop", Some(Probable)),
+        ("meta length > 99 drop", Some(Possible)),
+        // Only a CDN may connect. An office that may use any port doesn't count.
+        ("ip saddr 198.51.100.0/24 tcp dport 443 accept; drop", None),
+        ("ip saddr 198.51.100.0/24 accept; drop", Some(Certain)),
+    ] {
+        let chain = format!("chain c {{ type filter hook input priority 0; {rules}; }}");
+        shell_with_input(netns, "nft -f -", &format!("table inet t {{ {chain}; }}"));
+        let missing = host.missing(vec![Allowance::Public { port: 443 }]).await;
+        assert_eq!(missing.first().map(|one| one.certainty), expected, "{rules}");
+        shell(netns, "nft delete table inet t");
     }
 }
