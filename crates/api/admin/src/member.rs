@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use pontoon_admin_types::cluster::self_test::SelfTest;
 use pontoon_api_kube::KubeApi;
 use pontoon_apiserver::Objects;
 use pontoon_backup::offsite::BackupCoordinator;
@@ -46,6 +47,9 @@ pub struct Member {
 /// member, or make it wait until the node has left.
 pub trait RunningMember: Send + Sync {
     fn readiness(&self) -> NodeReadiness;
+
+    /// Runs the node's self-test.
+    fn self_test(&self) -> BoxFuture<'_, Result<SelfTest, RpcError>>;
 
     /// The node's view of the tunnel, if it uses that.
     fn tunnel(&self) -> Option<TunnelStatus>;

@@ -132,6 +132,9 @@ async fn route(
         (method @ (&Method::GET | &Method::POST), ["nodes", name, "upgrade"]) => {
             upgrade::forward(&daemon.member().await?, name, method.clone(), body).await
         }
+        (&Method::POST, ["self-test"]) => {
+            daemon.member().await?.running.self_test().await.map(|v| json(&v))
+        }
         (&Method::POST, ["tunnel-trial"]) => tunnel_trial::run(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["paths"]) => Ok(json(&paths::survey(&daemon.member().await?).await)),
         (&Method::GET, ["ingress"]) => ingress::list(daemon).await.map(|v| json(&v)),

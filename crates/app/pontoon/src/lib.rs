@@ -31,6 +31,7 @@ pub fn main() -> ExitCode {
     pontoon_tunnel::run_if_tunnel();
     pontoon_restic::run_if_restic();
     pontoon_builder::run_if_download();
+    pontoon_agent::self_test::run_if_self_test();
     pontoon_git::run_if_git();
     pontoon_machine::run_if_machine(hide_tokens);
     BUILT_IN_GIT.get_or_init(|| git_head);

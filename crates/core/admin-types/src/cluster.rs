@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod membership;
 pub mod nodes;
 pub mod optional;
+pub mod self_test;
 pub mod status;
 pub mod store;
 #[cfg(test)]

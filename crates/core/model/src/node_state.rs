@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
 use crate::api_enum::api_enum;
 use crate::conditions::{self, ConditionExt};
-use crate::names::{CONDITION_STORE_STALLED, FIREWALL_BLOCKS_PODS};
+use crate::names::{CONDITION_STORE_STALLED, FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED};
 
 /// The reason of a node's conditions that are Unknown because the node is lost.
 pub const LOST: &str = "NodeStatusUnknown";
@@ -56,8 +56,8 @@ pub trait NodeExt {
         self.ready_condition().is_some_and(ConditionExt::is_true)
     }
 
-    /// Whether the node can run pods. A node whose firewall drops pods' packets is not ready, so
-    /// that it gets no new pods, but those that it has stay.
+    /// Whether the node can run pods. A node whose firewall drops pods' packets, or whose self-test
+    /// fails, is not ready, so that it gets no new pods, but those that it has stay.
     fn can_run_pods(&self) -> bool {
         can_run_pods_with(self.conditions())
     }
@@ -89,8 +89,9 @@ impl NodeExt for Node {
 
 /// [`NodeExt::can_run_pods`] for conditions that are not written yet.
 pub fn can_run_pods_with(conditions: &[NodeCondition]) -> bool {
-    conditions::find(conditions, NodeConditionType::Ready)
-        .is_some_and(|ready| ready.is_true() || ready.reason() == FIREWALL_BLOCKS_PODS)
+    conditions::find(conditions, NodeConditionType::Ready).is_some_and(|ready| {
+        ready.is_true() || [FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED].contains(&ready.reason())
+    })
 }
 
 #[cfg(test)]
@@ -109,6 +110,7 @@ mod tests {
         for (status, reason, expected) in [
             ("True", "KubeletReady", [true, true, false, false]),
             ("False", FIREWALL_BLOCKS_PODS, [false, true, false, false]),
+            ("False", SELF_TEST_FAILED, [false, true, false, false]),
             ("False", AGENT_SILENT, [false; 4]),
             ("False", DAEMON_DOWN, [false, false, true, false]),
             ("Unknown", LOST, [false, false, true, true]),

@@ -109,7 +109,7 @@ fn addresses_in_pool(allowed: &AllowedAddresses, node: &Node) -> Vec<Ipv4Addr> {
     addresses.filter(|address| allowed.is_of_pool(*address)).collect()
 }
 
-fn is_excluded(assignments: &Assignments) -> bool {
+pub(crate) fn is_excluded(assignments: &Assignments) -> bool {
     let labels = assignments.node.as_ref().and_then(|node| node.metadata.labels.as_ref());
     labels.is_some_and(|labels| labels.contains_key(LABEL_EXCLUDED))
 }

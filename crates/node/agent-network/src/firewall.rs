@@ -2,6 +2,7 @@
 //! that accept pods' packets are added. Otherwise the node reports which chain drops the packets,
 //! and the command that allows them.
 
+mod needs;
 mod peer;
 
 use std::collections::BTreeSet;
@@ -23,10 +24,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::config::NetworkConfig;
+use crate::external_access::is_excluded;
 use crate::firewalld;
 use crate::network::NodeNetwork;
 use crate::pod_network::PodNetworkError;
 use crate::topology::{peers, pod_range};
+pub use needs::{BuildNetwork, DEFAULT_BRIDGE, FIREWALL_ADVICE, SITE_PORTS, describe_missing};
 pub use peer::firewall_finding;
 
 /// The nftables table of firewalld, by which it is recognized.
@@ -61,7 +64,10 @@ impl FirewallKeeper {
         // This cannot fail: the network owns the sender.
         drop(self.network.up().wait_for(|up| *up).await);
         let mut was_open = false;
+        let mut is_first_check = true;
+        let mut proxy_ports = self.network.proxy_ports.subscribe();
         loop {
+            proxy_ports.mark_unchanged();
             let checked_at = Instant::now();
             let assignments = self.assignments.borrow().clone();
             let sample = sample_of(peers(&assignments, &self.network.config().node_name));
@@ -73,13 +79,20 @@ impl FirewallKeeper {
                 sleep(RECHECK_DELAY).await;
                 result = self.check(&sample).await;
             }
-            was_open = result.as_ref().is_ok_and(Vec::is_empty);
+            let is_open = result.as_ref().is_ok_and(Vec::is_empty);
+            let is_first = std::mem::take(&mut is_first_check);
+            if std::mem::replace(&mut was_open, is_open) != is_open && !is_first {
+                // `iptables-legacy` sends no notification.
+                self.network.firewall.changes.send_replace(());
+            }
             let dropped = if was_open { self.dropped_old_peer().await } else { None };
             // A peer that has just joined is probed a moment later.
             let interval = if dropped.is_some() { OLD_PEER_INTERVAL } else { CHECK_INTERVAL };
             report(&self.problems, result, dropped);
+            self.check_site_ports().await;
             tokio::select! {
                 () = sleep(interval) => {}
+                _ = proxy_ports.changed() => sleep_until(checked_at + MIN_INTERVAL).await,
                 () = self.changed(&sample, is_encrypted) => {
                     sleep_until(checked_at + MIN_INTERVAL).await;
                 }
@@ -92,7 +105,7 @@ impl FirewallKeeper {
     async fn check(&self, sample: &[OverlayPeer]) -> Result<Vec<String>, PodNetworkError> {
         let blocked = self.network.open_firewall(sample.first().copied()).await?;
         if blocked.is_empty() {
-            return Ok(blocked);
+            return Ok(Vec::new());
         }
 
         for peer in sample.iter().skip(1) {
@@ -100,7 +113,33 @@ impl FirewallKeeper {
                 return Ok(Vec::new());
             }
         }
-        Ok(blocked)
+        Ok(blocked.iter().map(BlockedTraffic::cause).collect())
+    }
+
+    /// Reports the ports of sites that the firewall closes. The node stays ready.
+    async fn check_site_ports(&self) {
+        let ports = self.public_site_ports();
+        let mut closed = self.network.closed_site_ports(&ports).await;
+        let is_reported = self.problems.all().contains_key(&ProblemKind::SitePorts);
+        if matches!(closed, Ok(Some(_))) && !is_reported {
+            sleep(RECHECK_DELAY).await;
+            closed = self.network.closed_site_ports(&ports).await;
+        }
+        // The check of the pods' traffic reports rules that cannot be read.
+        if let Ok(problem) = closed {
+            self.problems.set(ProblemKind::SitePorts, problem);
+        }
+    }
+
+    /// The ports at which this node serves sites; none if visitors aren't meant to reach it.
+    fn public_site_ports(&self) -> Vec<u16> {
+        let assignments = self.assignments.borrow();
+        let own = assignments.tunnel.get(&self.network.config().node_name);
+        if is_excluded(&assignments) || own.is_some_and(|own| own.is_behind_nat) {
+            return Vec::new();
+        }
+        let held = self.network.proxy_ports.borrow();
+        held.iter().flatten().copied().filter(|port| SITE_PORTS.contains(port)).collect()
     }
 
     /// Names a dropped peer that is too old to be probed, so that no report of a path would.
@@ -114,6 +153,7 @@ impl FirewallKeeper {
         for peer in sample_of(peers) {
             let blocked = self.network.open_firewall(Some(peer)).await.ok()?;
             if !blocked.is_empty() {
+                let blocked = Vec::from_iter(blocked.iter().map(ToString::to_string));
                 return Some(format!("for the node at {}, {}", peer.underlay, blocked.join("; ")));
             }
         }
@@ -138,7 +178,7 @@ impl FirewallKeeper {
             }
         };
         tokio::select! {
-            () = network.firewall_changed() => {}
+            () = network.firewall_changed() => network.firewall.changes.send_replace(()),
             () = peer_changed => {}
         }
     }
@@ -171,7 +211,8 @@ fn report(
     });
     problems.set(ProblemKind::FirewallCheck, check_error.or(dropped));
     if let Ok(blocked) = result {
-        problems.set(ProblemKind::Firewall, (!blocked.is_empty()).then(|| blocked.join("; ")));
+        let problem = || format!("{}; {FIREWALL_ADVICE}", blocked.join("; "));
+        problems.set(ProblemKind::Firewall, (!blocked.is_empty()).then(problem));
     }
 }
 
@@ -182,6 +223,8 @@ pub(crate) struct HostFirewall {
     watch: FirewallWatch,
     docker: DockerUser,
     config: NetworkConfig,
+    /// Notified when another program may have changed the rules.
+    pub(crate) changes: watch::Sender<()>,
 }
 
 impl HostFirewall {
@@ -190,7 +233,8 @@ impl HostFirewall {
         let devices = vec![config.bridge.clone(), config.vxlan.clone(), config.tunnel.clone()];
         let docker = DockerUser::new(&config.table, devices)?;
         let watch = FirewallWatch::new(&config.table)?;
-        Ok(Self { firewall: Firewall::new(&config.table)?, watch, docker, config })
+        let changes = watch::Sender::new(());
+        Ok(Self { firewall: Firewall::new(&config.table)?, watch, docker, config, changes })
     }
 
     /// Waits until another program may have changed a firewall.

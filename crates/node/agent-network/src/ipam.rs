@@ -14,6 +14,9 @@ const PREFIX_MAX: u8 = 29;
 
 /// The owner of the probe endpoint's address, which is the highest that is free.
 pub(crate) const PROBE_OWNER: &str = "probe";
+/// The owner of the self-test's address, which is the highest free one after the probe endpoint's.
+/// So the test doesn't change which addresses pods get.
+pub(crate) const SELF_TEST_OWNER: &str = "self-test";
 
 /// Why a pod got no address.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -84,6 +87,8 @@ impl Ipam {
         }
         let number = match owner {
             PROBE_OWNER => (0..self.size()).rfind(|number| !self.is_used(*number)),
+            SELF_TEST_OWNER => (0..self.size() - 2)
+                .rfind(|number| !self.is_used(*number) && !self.former.contains_key(number)),
             _ => self.former_number(owner).or_else(|| self.next_free()),
         };
         let Some(number) = number else {
@@ -213,6 +218,13 @@ mod tests {
         let first = ipam.allocate("a").unwrap();
         ipam.release("a");
         assert_ne!(ipam.allocate("b").unwrap(), first);
+    }
+
+    #[test]
+    fn the_self_test_does_not_change_the_addresses_of_others() {
+        let mut ipam = range("10.244.1.0/24");
+        let owners = [SELF_TEST_OWNER, PROBE_OWNER, "a"];
+        assert_eq!(owners.map(|one| ipam.allocate(one).unwrap().octets()[3]), [253, 254, 2]);
     }
 
     #[test]

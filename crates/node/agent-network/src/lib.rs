@@ -42,7 +42,9 @@ mod topology;
 mod tunnel;
 
 pub use config::NetworkConfig;
-pub use firewall::firewall_finding;
+pub use firewall::{
+    BuildNetwork, DEFAULT_BRIDGE, FIREWALL_ADVICE, SITE_PORTS, describe_missing, firewall_finding,
+};
 pub use host_ports::{PodPort, PodPorts, all_host_ports, host_ports};
 pub use ipam::IpamError;
 pub use ipv6::NodeIpv6;

@@ -15,9 +15,9 @@ use parking_lot::MutexGuard;
 use pontoon_metrics::maps::{Counted, Entries};
 use pontoon_model::tunnel;
 use pontoon_network::{
-    DirectRoutes, ForwardGuard, ForwardingSettings, HostForwarding, MssClamp, NarrowPaths, Network,
-    NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PodNamespaces, PortGuard,
-    TransportProtocol,
+    BlockedTraffic, DirectRoutes, ForwardGuard, ForwardingSettings, HostForwarding, MssClamp,
+    NarrowPaths, Network, NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PodNamespaces,
+    PortGuard, TransportProtocol,
 };
 use pontoon_paths::Choices;
 use tokio::sync::{Notify, watch};
@@ -196,16 +196,15 @@ impl NodeNetwork {
         None
     }
 
-    /// Opens the host's firewall for pods where possible; returns a sentence for each chain that
-    /// still drops their packets. `peer` is another node, if any.
+    /// Opens the host's firewall for pods where possible; returns the chains that
+    /// still drop their packets. `peer` is another node, if any.
     pub(crate) async fn open_firewall(
         &self,
         peer: Option<OverlayPeer>,
-    ) -> Result<Vec<String>, PodNetworkError> {
+    ) -> Result<Vec<BlockedTraffic>, PodNetworkError> {
         let Some(gateway) = self.gateway() else { return Ok(Vec::new()) };
         let local = self.lock().underlay.address.unwrap_or(self.config.node_address);
-        let blocked = self.firewall.open(&self.network, (local, gateway), peer).await?;
-        Ok(blocked.iter().map(ToString::to_string).collect())
+        Ok(self.firewall.open(&self.network, (local, gateway), peer).await?)
     }
 
     /// Waits until another program may have changed the host's firewall.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -23,9 +24,10 @@ use crate::bridges::NodeBridges;
 use crate::config::NetworkConfig;
 use crate::direct_routes;
 use crate::docker_networks::DockerNetworks;
-use crate::firewall::FirewallKeeper;
+use crate::firewall::{BuildNetwork, FirewallKeeper};
 use crate::host_ports::PodPorts;
 use crate::ingress::{IngressTraffic, ProxyKeeper};
+use crate::ipam::SELF_TEST_OWNER;
 use crate::local_networking::Bridge;
 use crate::network::NodeNetwork;
 use crate::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
@@ -190,6 +192,33 @@ impl Networking {
     /// Whether pods can be connected. Notifies of changes.
     pub fn up(&self) -> watch::Receiver<bool> {
         self.network.up()
+    }
+
+    /// Notifies when another program may have changed the host's firewall.
+    pub fn firewall_changes(&self) -> watch::Receiver<()> {
+        self.network.firewall.changes.subscribe()
+    }
+
+    /// The network by which a build step can reach the outside.
+    pub async fn build_network(&self) -> BuildNetwork {
+        self.network.build_network().await
+    }
+
+    /// Says why the DNS queries of pods may not arrive, if the host's firewall can be the reason.
+    pub async fn explain_lost_queries(&self) -> Option<String> {
+        self.network.explain_lost_queries().await
+    }
+
+    /// Connects the self-test's pod, to which no NetworkPolicy applies. Returns its DNS server.
+    pub async fn connect_self_test(&self, netns: PathBuf) -> Result<Ipv4Addr, PodNetworkError> {
+        let address = self.network.allocate(SELF_TEST_OWNER)?;
+        self.network.attach(netns, SELF_TEST_OWNER, address).await?;
+        self.network.gateway().ok_or(PodNetworkError::NoRange)
+    }
+
+    /// Reverts [`Self::connect_self_test`], also after it has failed.
+    pub async fn disconnect_self_test(&self) {
+        self.network.detach(SELF_TEST_OWNER).await;
     }
 
     /// Reserves the address of a pod that an earlier daemon started.

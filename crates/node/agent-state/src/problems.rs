@@ -39,6 +39,16 @@ pub enum ProblemKind {
     Firewall,
     /// The firewall cannot be checked, or drops only a peer that is not probed.
     FirewallCheck,
+    /// The host's firewall drops the visitors of sites.
+    SitePorts,
+    /// The self-test cannot run a pod.
+    SelfTest,
+    /// The self-test cannot run a build step, or the firewall blocks the downloads of builds.
+    Builds,
+    /// The self-test's pod gets no answer from the node's DNS server.
+    ClusterDns,
+    /// The host's name servers no longer resolve public names.
+    OutsideDns,
     /// The paths to other nodes cannot be probed.
     Probes,
     /// Pods cannot look up names.
@@ -100,6 +110,7 @@ impl ProblemKind {
                     | Self::WorkerRelay
                     | Self::DiskFilling
             )
+            || matches!(self, Self::SitePorts | Self::Builds | Self::ClusterDns | Self::OutsideDns)
             || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(
                 self,

@@ -18,6 +18,7 @@ mod plugins;
 mod protection;
 pub(crate) mod removal;
 mod sampling;
+mod self_test;
 mod shutdown;
 mod sleeping_volumes;
 
@@ -123,6 +124,7 @@ struct AgentInner {
     waiting_clients: Arc<WaitingClients>,
     probe_counts: ProbeCounts,
     sampler: sampling::Sampler,
+    self_tester: self_test::SelfTester,
     /// The pod workers by their pods' uids.
     pods: Counted<HashMap<String, PodHandle>>,
     /// Whether `pods` includes the pods of an earlier daemon.
@@ -186,6 +188,7 @@ impl Agent {
                 waiting_clients: Arc::default(),
                 probe_counts: ProbeCounts::default(),
                 sampler: sampling::Sampler::default(),
+                self_tester: self_test::SelfTester::default(),
                 pods: Counted::default(),
                 adopted: AtomicBool::new(false),
                 stopped_pods: AtomicUsize::new(0),
@@ -345,6 +348,7 @@ impl Agent {
         if self.inner.config.in_cluster {
             let replicas = self.inner.replicas.clone();
             tasks.spawn(replicas.run(assignments.clone(), shutdown.clone()).boxed());
+            tasks.spawn(self.clone().test_repeatedly(shutdown.clone()).boxed());
             tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
             tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());
             let old_logs = self.clone().keep_old_logs(assignments.clone());

@@ -22,6 +22,7 @@ mod pressure;
 mod probe;
 mod ready;
 mod runtime;
+pub mod self_test;
 mod shared;
 pub mod start_failure;
 mod usage;

@@ -230,7 +230,7 @@ impl SandboxHandle for Sandbox {
 }
 
 /// The beginning of a stream as text; the rest is discarded.
-async fn read_beginning(stream: Option<impl AsyncRead + Unpin>) -> String {
+pub(crate) async fn read_beginning(stream: Option<impl AsyncRead + Unpin>) -> String {
     let Some(mut stream) = stream else { return String::new() };
     let mut bytes = Vec::new();
     // After a read error, what was read so far is used.

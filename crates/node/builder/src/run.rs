@@ -129,6 +129,9 @@ impl Build<'_> {
             error = watcher.until_exceeded(&changes) => return Err(error),
         };
         watcher.check(&changes).await?;
+        if let Some(problem) = container.network_problem().filter(|_| exit.code != 0) {
+            reporter.output(true, format!("This build cannot download: {problem}\n")).await;
+        }
         check_exit(&exit, &arguments, memory).map(|()| container)
     }
 

@@ -90,6 +90,16 @@ impl SandboxRuntime {
         hierarchies().is_ok_and(|hierarchies| hierarchies.with_controller("pids").is_some())
     }
 
+    /// Whether the process that forks shims was started. The first sandbox does that.
+    pub fn has_spawner(&self) -> bool {
+        self.inner.spawner.is_started()
+    }
+
+    /// Ends that process, to free its memory. Shims keep running, and the next sandbox restarts it.
+    pub fn stop_spawner(&self) {
+        self.inner.spawner.stop();
+    }
+
     /// Subscribes to the events of all sandboxes, recovered ones included. After `Lagged`, list the
     /// containers again.
     pub fn events(&self) -> broadcast::Receiver<RuntimeEvent> {

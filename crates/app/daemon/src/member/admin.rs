@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pontoon_admin::{Manager, Member, RunningMember};
+use pontoon_admin_types::cluster::self_test::SelfTest;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_cluster::rpc::RpcError;
@@ -54,6 +55,12 @@ impl ClusterMember {
 impl RunningMember for ClusterMember {
     fn readiness(&self) -> NodeReadiness {
         ClusterMember::readiness(self)
+    }
+
+    fn self_test(&self) -> BoxFuture<'_, Result<SelfTest, RpcError>> {
+        Box::pin(async move {
+            self.agent().self_test().await.map_err(|error| RpcError::unavailable(error.to_string()))
+        })
     }
 
     fn tunnel(&self) -> Option<TunnelStatus> {

@@ -151,7 +151,12 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::Cgroups
         | Kind::Network
         | Kind::Tunnel
+        | Kind::SelfTest
         | Kind::Firewall => Ailment::NotReady,
+        Kind::SitePorts => Ailment::SitePortsClosed,
+        Kind::Builds => Ailment::BuildsFailing,
+        Kind::ClusterDns => Ailment::ClusterDnsFailing,
+        Kind::OutsideDns => Ailment::OutsideDnsFailing,
         Kind::Networks
         | Kind::Bridges
         | Kind::ReturnPaths

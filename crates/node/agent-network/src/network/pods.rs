@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 
 use super::NodeNetwork;
 use crate::host_ports::PodPort;
-use crate::ipam::{Ipam, PROBE_OWNER};
+use crate::ipam::{Ipam, PROBE_OWNER, SELF_TEST_OWNER};
 use crate::ipv6::NodeIpv6;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::ports;
@@ -46,7 +46,8 @@ impl NodeNetwork {
     pub(crate) fn addresses(&self) -> Vec<(String, Ipv4Addr)> {
         let state = self.lock();
         let owners = state.ipam.as_ref().map_or(&state.recovered, Ipam::owners).clone();
-        owners.into_iter().filter(|(owner, _)| owner != PROBE_OWNER).collect()
+        let is_pod = |owner: &str| ![PROBE_OWNER, SELF_TEST_OWNER].contains(&owner);
+        owners.into_iter().filter(|(owner, _)| is_pod(owner)).collect()
     }
 
     /// Enables address allocation, after reserving the addresses of the recovered pods.

@@ -363,9 +363,9 @@ fn a_firewall_that_drops_pods_packets_is_a_problem_until_it_is_opened() {
             [&ProblemKind::Firewall]
             .clone();
         // The problem names the chain, and the command that opens it.
-        let (cause, command) = problem.split_once("; to allow it, run: ").unwrap();
-        assert!(cause.ends_with("(table ip t, chain f)"), "{cause}");
-        run(command);
+        let advice = format!("(table ip t, chain f); {}", crate::FIREWALL_ADVICE);
+        assert!(problem.ends_with(&advice), "{problem}");
+        run("nft insert rule ip t f accept");
         let solved = problems.wait_for(|all| !all.contains_key(&ProblemKind::Firewall));
         tokio::time::timeout(TIMEOUT, solved).await.unwrap().unwrap();
     });

@@ -52,6 +52,7 @@ impl Agent {
         let (mut offer, mut bad_paths) = (self.paths().offer(), self.paths().report());
         let mut found = BTreeMap::new();
         let mut host_networks = HostNetworksReport::default();
+        let mut awaits_self_test = config.in_cluster;
         loop {
             let networks = host_networks.annotation(&self.inner.networking).await;
             let now = Timestamp::now();
@@ -66,6 +67,10 @@ impl Agent {
                 }
             }
             let mut health = ReportedProblems::of(&problems.borrow_and_update());
+            if health.not_ready.is_empty() && std::mem::take(&mut awaits_self_test) {
+                shutdown.run_until_cancelled(self.wait_for_first_self_test()).await;
+                continue;
+            }
             health.others.extend_from_slice(&self.inner.daemon_conditions.borrow());
             let last_status = reported.as_ref().map(|(status, _)| status);
             let mut status = node_status(now, config, &facts, &health, last_status);

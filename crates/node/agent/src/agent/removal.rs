@@ -152,9 +152,10 @@ impl Agent {
     /// The agent's directories, without those that remaining pods need.
     fn unused_directories(&self, are_all_pods_gone: bool) -> Vec<PathBuf> {
         let (data_dir, run_dir) = (&self.inner.config.data_dir, &self.inner.config.run_dir);
-        let mut directories = [ended_tasks::DIRECTORY, pontoon_devices::DIRECTORY]
-            .map(|name| data_dir.join(name))
-            .to_vec();
+        let mut directories =
+            [ended_tasks::DIRECTORY, pontoon_devices::DIRECTORY, crate::self_test::DIRECTORY]
+                .map(|name| data_dir.join(name))
+                .to_vec();
         directories.push(self.log_archive().path().to_owned());
         if are_all_pods_gone {
             let mount_points = data_dir.join(mount_points::DIRECTORY);

@@ -15,7 +15,7 @@ use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::{
     CONDITION_DISK_UNWRITABLE, CONDITION_GATEWAY_PORTS_IN_USE, CONDITION_INGRESS_UNAVAILABLE,
     CONDITION_IPV6_UNAVAILABLE, CONDITION_NAMES_UNAVAILABLE, CONDITION_PUBLISHED_PORTS_IN_USE,
-    FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES,
+    FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES, SELF_TEST_FAILED,
 };
 use pontoon_model::node_state::NodeConditionType;
 
@@ -60,13 +60,14 @@ impl ReportedProblems {
     /// Selects the problems that are part of the status.
     pub(crate) fn of(problems: &ProblemMap) -> Self {
         let problem = |kind| problems.get(&kind).cloned();
-        // The condition has the first reason. Only with the last one do the node's pods stay.
+        // The condition has the first reason. Only with the last two do the node's pods stay.
         let required = [
             (ProblemKind::Kernel, "KernelTooOld"),
             (ProblemKind::Cgroups, "CgroupsNotReady"),
             (ProblemKind::Network, "NetworkNotReady"),
             (ProblemKind::Tunnel, "TunnelNotReady"),
             (ProblemKind::Firewall, FIREWALL_BLOCKS_PODS),
+            (ProblemKind::SelfTest, SELF_TEST_FAILED),
         ];
         let not_ready =
             required.into_iter().filter_map(|(kind, reason)| Some((reason, problem(kind)?)));
@@ -403,6 +404,7 @@ mod tests {
         }
         for (problem, condition, reason) in [
             (ProblemKind::Network, "Ready", "NetworkNotReady"),
+            (ProblemKind::SelfTest, "Ready", "SelfTestFailed"),
             (ProblemKind::Kernel, "Ready", "KernelTooOld"),
             (ProblemKind::Cgroups, "Ready", "CgroupsNotReady"),
             (ProblemKind::PublishedPorts, "PublishedPortsInUse", "PortInUse"),

@@ -95,6 +95,15 @@ impl Spawner {
         self.exe.command()
     }
 
+    pub(super) fn is_started(&self) -> bool {
+        self.socket.lock().is_some()
+    }
+
+    /// The spawner process exits once it has forked the shims that were requested.
+    pub(super) fn stop(&self) {
+        *self.socket.lock() = None;
+    }
+
     /// Starts a shim and waits until it listens on its socket.
     pub(super) async fn spawn(&self, config: &ShimConfig) -> Result<()> {
         let start_error =

@@ -10,13 +10,16 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{Agent, ContainerDirectory};
+use pontoon_agent_network::BuildNetwork;
 use pontoon_container::{AttachStdin, AttachedStreams};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
+use pontoon_docker_types::networks::builtin;
 use pontoon_docker_types::spec::TaskMount;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
+use super::connections::is_default;
 use super::found::FoundContainer;
 use super::record::{ContainerRecord, DockerRun};
 use super::remove::{forget, remove};
@@ -24,6 +27,8 @@ use super::request::ContainerRequest;
 use super::start::start;
 use super::table::DockerContainer;
 use crate::engine::Engine;
+use crate::host::MemberState;
+use crate::networks::uses_pod_network;
 
 /// The name of the image of all steps, which tells them from other containers.
 const IMAGE: &str = "pontoon.local/build-step";
@@ -51,6 +56,7 @@ pub struct StepContainer {
     files: Option<OwnedMutexGuard<()>>,
     /// What the command uses. It is dropped when the command has ended or was killed.
     borrowed: Option<Box<dyn Send + Sync>>,
+    network_problem: Option<String>,
 }
 
 /// How a step has ended.
@@ -69,7 +75,20 @@ impl StepContainer {
         borrowed: Box<dyn Send + Sync>,
     ) -> DockerResult<Self> {
         // The steps of an earlier daemon are removed before this returns.
-        engine.agent().await?;
+        let agent = engine.agent().await?;
+
+        let mut network_problem = None;
+        let mode = host["NetworkMode"].as_str().unwrap_or_default();
+        if is_default(mode, &engine.node_name()) && !uses_pod_network(engine) {
+            let has_pod_network = engine.cluster.membership().state == MemberState::Running;
+            match agent.build_network().await {
+                BuildNetwork::Pods if has_pod_network => {
+                    host["NetworkMode"] = json!(builtin::GATEWAY.name);
+                }
+                BuildNetwork::Blocked(problem) => network_problem = Some(problem),
+                BuildNetwork::Pods | BuildNetwork::Bridge => {}
+            }
+        }
 
         let id = id::random();
         config["Image"] = json!(IMAGE);
@@ -93,9 +112,15 @@ impl StepContainer {
         let creating = async move {
             let prepare = |directory: &ContainerDirectory| directory.set_layers(IMAGE, layers);
             let container = engine.containers.add(id, record, prepare).await?;
-            Ok(Self { engine, container, files: None, borrowed: Some(borrowed) })
+            Ok(Self { engine, container, files: None, borrowed: Some(borrowed), network_problem })
         };
         tokio::spawn(creating.boxed()).await.map_err(DockerError::internal)?
+    }
+
+    /// Why the command cannot reach the outside, if the host's firewall is known to block it.
+    #[must_use]
+    pub fn network_problem(&self) -> Option<&str> {
+        self.network_problem.as_deref()
     }
 
     /// The directory with the files that the command has changed.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use parking_lot::MutexGuard;
-use pontoon_agent_network::Bridge;
+use pontoon_agent_network::{Bridge, DEFAULT_BRIDGE};
 use pontoon_docker_types::names::Labels;
 use pontoon_files::{damage, spare};
 use pontoon_metrics::maps::Counted;
@@ -20,8 +20,6 @@ use serde::{Deserialize, Serialize};
 
 /// The ID under which the default network is stored. Clients see that of `builtin::BRIDGE`.
 pub const DEFAULT_ID: &str = "default";
-/// Its device. A Docker engine on the same host would take `docker0` over.
-const DEFAULT_DEVICE: &str = "pn-docker0";
 /// The digits of a network's ID in the name of its device.
 const DEVICE_DIGITS: usize = 12;
 /// The prefix of the options that Docker defines. Others are for other drivers, and only stored.
@@ -54,7 +52,7 @@ impl BridgeNetwork {
     /// A network with the defaults.
     pub fn new(id: String, name: &str, subnet: Ipv4Net) -> Self {
         let device = match id.as_str() {
-            DEFAULT_ID => DEFAULT_DEVICE.to_owned(),
+            DEFAULT_ID => DEFAULT_BRIDGE.to_owned(),
             id => format!("br-{id:.DEVICE_DIGITS$}"),
         };
         let gateway = subnet.hosts().next().unwrap_or(subnet.network());
