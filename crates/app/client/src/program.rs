@@ -20,6 +20,7 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "dial-stdio",
     "doctor",
     "etcd-env",
+    "firewall",
     "hello",
     "image",
     "import",

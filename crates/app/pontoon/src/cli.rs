@@ -8,6 +8,7 @@ mod compose;
 mod consul;
 mod daemon;
 mod etcd;
+mod firewall;
 mod forwarding;
 mod hints;
 mod image;
@@ -43,6 +44,7 @@ pub(crate) use daemon::{
     UpOptions,
 };
 pub(crate) use etcd::EtcdPort;
+pub(crate) use firewall::{FirewallCommand, FirewallMode, FirewallNodes};
 pub(crate) use image::ImageCommand;
 pub(crate) use ingress::{IngressCommand, IngressLogs};
 pub(crate) use install::{Install, Uninstall, Upgrade};
@@ -130,11 +132,17 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon up\n  pontoon up --join PNTN-1-…@192.0.2.1:2377\n  pontoon up --manager-port 12377 --gossip-port 17946     runs alongside Docker Swarm"
     )]
     Up(UpOptions),
-    /// Check server requirements and node connectivity (read-only)
+    /// Check server requirements and node connectivity, and run a test pod
     #[command(
         after_help = "Examples:\n  pontoon doctor\n  pontoon doctor --join PNTN-1-…@192.0.2.1:2377     also tests cluster connectivity"
     )]
     Doctor(DoctorOptions),
+    /// Add or remove the firewall rules that this server needs
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon firewall rules\n  pontoon firewall allow"
+    )]
+    Firewall(FirewallCommand),
     /// Install Pontoon as a system service and start or join a cluster
     #[command(
         after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun this command again to update the installation. If you pass no options, the daemon keeps the options from the previous install."

@@ -15,6 +15,7 @@ mod daemon;
 mod demo;
 mod doctor;
 mod etcd;
+mod firewall;
 mod image;
 mod import;
 mod ingress;
@@ -50,6 +51,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let is_for_this_computer = matches!(
         cli.command,
         CliCommand::Demo(_)
+            | CliCommand::Firewall(_)
             | CliCommand::Init(_)
             | CliCommand::Install(_)
             | CliCommand::Join(_)
@@ -80,6 +82,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Join(options) => cluster::join(&client, output, &options).await?,
         CliCommand::Leave(options) => cluster::leave(&client, output, &options).await?,
         CliCommand::Doctor(options) => return doctor::run(&global, &client, options).await,
+        CliCommand::Firewall(command) => firewall::run(&global, &client, command).await?,
         CliCommand::Install(options) => install::run(&global, options).await?,
         CliCommand::Uninstall(options) => install::uninstall(&global, &options).await?,
         CliCommand::Upgrade(options) => upgrade::run(&global, &options).await?,

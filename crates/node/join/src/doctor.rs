@@ -2,12 +2,14 @@
 //! nothing.
 
 mod cluster;
+pub mod firewall;
 mod host;
 pub mod probe;
 mod reflinks;
 
 use std::path::PathBuf;
 
+use ipnet::Ipv4Net;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_config::{ClusterPorts, Ports};
 use pontoon_model::tunnel::TunnelStatus;
@@ -23,6 +25,8 @@ pub struct DoctorOptions {
     pub tunnel_port: u16,
     /// Those of a new cluster. A manager's answer replaces them.
     pub cluster_ports: ClusterPorts,
+    /// The address range of pods, if the server is in a cluster.
+    pub cluster_cidr: Option<Ipv4Net>,
     /// Whether the server is a node already, whose daemon has the ports.
     pub is_member: bool,
     /// What this server's daemon finds wrong with the clock.

@@ -46,6 +46,7 @@ const GROUPS: &[Group] = &[
             "init",
             "leave",
             "members",
+            "firewall",
             "upgrade",
             "settings",
             "machine",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::UpOptions;
+use super::{FirewallMode, UpOptions};
 
 /// Options of `install`.
 #[derive(Args, Clone)]
@@ -22,6 +22,9 @@ pub(crate) struct Install {
     /// join` or `docker swarm`
     #[arg(long, conflicts_with_all = ["join", "cluster_cidr", "service_cidr"])]
     pub no_cluster: bool,
+    /// What to do if the firewall blocks pods, builds, ports 80 and 443, or other nodes
+    #[arg(long, value_enum, value_name = "MODE", default_value_t = FirewallMode::Ask, conflicts_with_all = ["no_start", "root"])]
+    pub firewall: FirewallMode,
     /// Install under this directory instead of /, for example to build a package or disk image.
     /// Implies --no-start
     #[arg(long, value_name = "DIR", conflicts_with = "join")]

@@ -2,9 +2,11 @@
 
 mod paths;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::bail;
+use pontoon_admin_types::cluster::self_test::{CheckResult, SelfTest};
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::{ClusterPorts, Ports};
 use pontoon_diagnosis::words::clause;
@@ -55,13 +57,17 @@ pub(super) async fn run(
             kube: ports.kube_port.unwrap_or(defaults.kube),
             vxlan: ports.vxlan_port.unwrap_or(defaults.vxlan),
         },
+        cluster_cidr: status.cluster_cidr.as_ref().and_then(|range| range.parse().ok()),
         is_member: status.cluster.is_some(),
         clock_fault: status.clock.clone(),
         tunnel: status.tunnel.get().cloned(),
         join,
     };
     let spinner = output::spinner("checking");
-    let mut findings = doctor::examine(options).await;
+    let data_dir = options.data_dir.clone();
+    let (mut findings, tested) =
+        tokio::join!(doctor::examine(options), self_test(client, &data_dir));
+    findings.extend(self_test_findings(&tested));
     let survey = paths::survey(client, &status).await;
     findings.extend(paths::findings(&survey));
     findings.extend(problems(&status));
@@ -74,6 +80,29 @@ pub(super) async fn run(
 
     let has_failed = findings.iter().any(|finding| finding.result == Verdict::Failed);
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Has the daemon run its self-test. Without a daemon that can, runs the test in this process.
+pub(super) async fn self_test(client: &DaemonClient, data_dir: &Path) -> SelfTest {
+    match client.post_as::<SelfTest>("/pontoon/v1/self-test", &json!({})).await {
+        Ok(result) => result.known,
+        Err(_) => Box::pin(pontoon_agent::self_test::without_daemon(data_dir)).await,
+    }
+}
+
+/// A node works without builds and without outside DNS, so those are only warnings.
+fn self_test_findings(test: &SelfTest) -> impl Iterator<Item = Finding> {
+    test.checks().into_iter().map(|(name, check)| {
+        let is_optional =
+            std::ptr::eq(check, &test.build) || std::ptr::eq(check, &test.outside_dns);
+        let result = match check.result {
+            CheckResult::Ok => Verdict::Ok,
+            CheckResult::Skipped => Verdict::Skipped,
+            CheckResult::Failed if is_optional => Verdict::Warning,
+            CheckResult::Failed => Verdict::Failed,
+        };
+        Finding { check: name.to_owned(), result, detail: check.detail.clone() }
+    })
 }
 
 /// What the daemon knows to be wrong with the nodes and their network, apart from the paths.

@@ -1,6 +1,7 @@
 //! `pontoon install`: installs this executable as a systemd or OpenRC service, with manual page and
 //! shell completion.
 
+mod checks;
 mod disk;
 mod files;
 mod init_script;
@@ -25,7 +26,9 @@ use super::daemon::{check_pod_range, check_range};
 use crate::cli::{self, Cli, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::output::{self, note, or_dash};
-pub(super) use disk::copy_binary;
+use checks::Checks;
+pub(super) use checks::installed_config;
+pub(super) use disk::{copy_binary, replace as replace_file};
 pub(super) use files::Layout;
 use files::OWN_BINARY;
 pub(super) use remove::uninstall;
@@ -87,6 +90,7 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
         let result = json!({ "program": layout.binary(), "started": false });
         return output::print_result(global.output, &result, &message);
     };
+    let checks = Checks::begin(&settings, options.firewall, join.as_ref()).await?;
     service.enable()?;
     service.restart(&settings.run_dir())?;
     drop(install_lock);
@@ -99,9 +103,11 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
                 "Pontoon runs as a service. Run `pontoon init` to create a cluster, or `pontoon join` to join one."
             }
         };
-        return output::print_result(global.output, status.document(), message);
+        return checks
+            .finish(output::print_result(global.output, status.document(), message))
+            .await;
     }
-    join_or_create_cluster(&client, global.output, join, options.up).await
+    checks.finish(join_or_create_cluster(&client, global.output, join, options.up).await).await
 }
 
 /// A script that the user wrote would ignore the options of this command.

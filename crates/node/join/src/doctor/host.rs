@@ -4,13 +4,13 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::Path;
 
-use pontoon_agent_network::NetworkConfig;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::error_chain;
 use pontoon_container::{apparmor, host};
-use pontoon_network::{Firewall, HostAddress, NetworkError, RequiredTraffic};
+use pontoon_network::HostAddress;
 use pontoon_plugins::{KUBELET_DIR, has_kubelet};
 
+use super::firewall::{self, FirewallNeeds};
 use super::{DoctorOptions, Finding, Verdict};
 use crate::host::{default_address, host_network};
 
@@ -36,10 +36,13 @@ pub(super) async fn examine(options: &DoctorOptions, role: NodeRole) -> Vec<Find
         Err(error) => Err(error.message),
     };
     match address {
-        Ok(Some(address)) => findings.extend([device(&address), firewall(options, address).await]),
+        Ok(Some(address)) => findings.push(device(&address)),
         Ok(None) => findings.push(without_ipv4().await),
         Err(why) => findings.push(Finding::new("address", Verdict::Failed, why)),
     }
+    // Other checks try the ports between nodes.
+    let needs = FirewallNeeds { cluster_cidr: options.cluster_cidr, ..FirewallNeeds::default() };
+    findings.push(firewall::examine(&needs).await);
     findings
 }
 
@@ -147,40 +150,6 @@ fn device(address: &HostAddress) -> Finding {
     match pod_mtu < LEAST_POD_MTU {
         true => Finding::new("address", Verdict::Warning, format!("{found}, too little for QUIC")),
         false => Finding::new("address", Verdict::Ok, found),
-    }
-}
-
-/// Only a warning: the node opens Docker's and firewalld's chains by itself.
-async fn firewall(options: &DoctorOptions, address: HostAddress) -> Finding {
-    let node = address.address.addr();
-    let defaults = NetworkConfig::new("doctor", node, "/", "/");
-    let required = RequiredTraffic {
-        bridge: defaults.bridge,
-        gateway: defaults.cluster_cidr.hosts().next().unwrap_or(node),
-        overlay: defaults.vxlan,
-        overlay_port: options.cluster_ports.vxlan,
-        tunnel: Some(defaults.tunnel),
-        node,
-        underlay: Some(address.link.clone()),
-        uplink: Some(address.link),
-        peer: None,
-    };
-    let check = async { Firewall::new(&defaults.table)?.check(required).await };
-    let blocked: Result<_, NetworkError> = check.await;
-    match blocked {
-        Ok(blocked) if blocked.is_empty() => {
-            Finding::new("firewall", Verdict::Ok, "no rule drops the packets of pods")
-        }
-        Ok(blocked) => {
-            let blocked: Vec<String> = blocked.iter().map(ToString::to_string).collect();
-            let exception = "the node itself opens the chains of Docker and firewalld";
-            Finding::new(
-                "firewall",
-                Verdict::Warning,
-                format!("{} ({exception})", blocked.join("; ")),
-            )
-        }
-        Err(error) => Finding::new("firewall", Verdict::Failed, error_chain(&error)),
     }
 }
 

@@ -6,7 +6,8 @@ use crate::tree::{non_test_code, product_sources};
 /// machine, for a lock, in a script check, as a new version), `systemctl` and OpenRC's tools for
 /// `pontoon install`, `apparmor_parser`, `ssh` and `scp` for machines that are servers, `ssh` for Git repositories,
 /// the user's `ssh`, `git` and credential helper of Docker in the client, the tools of replicated
-/// volumes, and the hooks of CDI, which start as the programs of containers do.
+/// volumes, the tools of the host's firewall for `pontoon firewall`, and the hooks of CDI, which
+/// start as the programs of containers do.
 #[test]
 fn the_source_executes_only_allowed_programs() {
     // What follows `Command::new(` where a file executes this executable itself: by its path, or by
@@ -26,6 +27,7 @@ fn the_source_executes_only_allowed_programs() {
         "machine/src/init.rs",
         "machine/src/enter.rs",
         "machine/src/ssh.rs",
+        "pontoon/src/command/firewall/apply.rs",
         "pontoon/src/command/install/service.rs",
         "pontoon/src/command/lock.rs",
         "pontoon/src/command/upgrade.rs",

@@ -20,7 +20,7 @@ use super::{require_root, service, units};
 use crate::cli::{self, Cli, CliCommand, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::command::upgrade::get_with_timeout;
-use crate::command::{cluster, daemon};
+use crate::command::{cluster, daemon, firewall};
 use crate::output::{self, note};
 
 /// Removes the installation, and with `purge` also the node's data.
@@ -62,6 +62,11 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
     }
     // After a regular leave, the daemon has already done this.
     Daemon::clear(&config).await.context("clean up this node")?;
+    match firewall::remove_added(&config.data_dir) {
+        Ok(0) => {}
+        Ok(removed) => note(&format!("Removed {}.", firewall::count(removed))),
+        Err(error) => note(&format!("warning: the firewall rules stay: {error:#}")),
+    }
     if let Err(why) = pontoon_container::apparmor::unload() {
         note(&format!("The AppArmor profile stays until the next boot: {why}"));
     }
@@ -145,7 +150,7 @@ async fn is_only_node(client: &DaemonClient) -> anyhow::Result<bool> {
 }
 
 /// The daemon's configuration, which says what must be cleaned up.
-fn config(settings: &EnvironmentFile) -> anyhow::Result<DaemonConfig> {
+pub(super) fn config(settings: &EnvironmentFile) -> anyhow::Result<DaemonConfig> {
     let mut arguments = vec!["pontoon".to_owned(), "daemon".to_owned()];
     arguments.extend(settings.options());
     let mut cli = Cli::try_parse_from(arguments).context("read the daemon's options")?;

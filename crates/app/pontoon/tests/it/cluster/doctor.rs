@@ -11,6 +11,7 @@ scenario!(before_joining: set_up => [
     a_path_that_loses_large_packets_is_named,
     a_wrong_token_is_refused,
     a_member_checks_the_others,
+    the_self_test_finds_what_the_rules_hide,
     an_address_behind_nat_is_explained,
     a_closed_port_refuses_a_join_unless_it_insists,
 ]);
@@ -70,6 +71,9 @@ fn a_fit_server_passes_and_joins_nothing(world: &World) {
     {
         assert!(passed.iter().any(|line| line.starts_with(check)), "{check}: {findings:?}");
     }
+    for check in ["pod:", "build:"] {
+        assert!(passed.iter().any(|line| line.starts_with(check)), "{check} {findings:?}");
+    }
     assert_eq!(world.json("new", &["status"])["cluster"], Value::Null);
 }
 
@@ -105,7 +109,10 @@ fn a_closed_port_refuses_a_join_unless_it_insists(world: &World) {
             let diagnosis =
                 "on 4789/udp do not arrive; the other direction works. On a, the host's";
             assert!(refusal.contains(diagnosis), "{refusal}");
-            assert!(refusal.contains("insert rule ip test c tcp dport 10250 accept"), "{refusal}");
+            let source = world.address("new");
+            let rule =
+                format!("insert rule ip test c ip saddr {source} tcp dport {{ 10250 }} accept");
+            assert!(refusal.contains(&rule), "{refusal}");
             assert!(
                 refusal.contains("nodes need 7946/tcp+udp, 10250/tcp and 4789/udp"),
                 "{refusal}"
@@ -142,7 +149,37 @@ fn a_wrong_token_is_refused(world: &World) {
 fn a_member_checks_the_others(world: &World) {
     let (code, findings) = doctor(world, "a", None);
     assert_eq!(code, Some(0), "{findings:?}");
-    assert!(with_result(&findings, "ok").iter().any(|line| line.starts_with("node a")));
+    let passed = with_result(&findings, "ok");
+    for check in ["node a", "pod:", "build:", "cluster DNS:"] {
+        assert!(passed.iter().any(|line| line.starts_with(check)), "{check} {findings:?}");
+    }
+}
+
+/// The rules alone don't tell, because one of them can't be evaluated.
+fn the_self_test_finds_what_the_rules_hide(world: &World) {
+    let problems = || world.pontoon("a", &["problems", "-o", "json"]).out;
+    let rules = "iifname != pontoon0 accept; meta length < 20 accept; udp dport 53 reject";
+    with_rule(world, "a", "input", rules, || {
+        let (code, findings) = doctor(world, "a", None);
+        assert_eq!(code, Some(1), "{findings:?}");
+        let failures = with_result(&findings, "failed");
+        assert!(failures.iter().any(|line| line.starts_with("cluster DNS:")), "{failures:?}");
+        wait_until("the lost queries are a problem", || {
+            problems().contains("pontoon firewall allow").then_some(())
+        });
+        assert_eq!(world.json("a", &["node", "ls"])["nodes"][0]["status"], "Ready");
+
+        world.run_inside("a", &["pontoon", "firewall", "allow"]).expect_ok();
+        wait_until("the node has tested itself again", || {
+            world.json("a", &["status"])["warning"]
+                .as_str()
+                .is_none_or(|all| !all.contains("cluster DNS"))
+                .then_some(())
+        });
+        world.run_inside("a", &["pontoon", "firewall", "remove"]).expect_ok();
+        let left = world.run_inside("a", &["nft", "list table ip test"]).expect_ok().out;
+        assert!(!left.contains("comment"), "{left}");
+    });
 }
 
 fn an_address_behind_nat_is_explained(world: &World) {
