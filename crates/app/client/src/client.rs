@@ -100,6 +100,12 @@ pub fn is_not_found(error: &anyhow::Error) -> bool {
     response.is_some_and(|response| response.status == StatusCode::NOT_FOUND)
 }
 
+/// Whether the daemon answered 400.
+pub fn is_bad_request(error: &anyhow::Error) -> bool {
+    let response = error.downcast_ref::<ErrorResponse>();
+    response.is_some_and(|response| response.status == StatusCode::BAD_REQUEST)
+}
+
 /// Adds advice to a refusal in the namespace `default`, which a user may not have meant.
 pub fn suggest_namespace(namespace: &str, mut error: anyhow::Error) -> anyhow::Error {
     const ADVICE: &str = "; name your namespace with --namespace";
