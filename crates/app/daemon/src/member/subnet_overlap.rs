@@ -8,6 +8,7 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_manager::view::View;
 use pontoon_model::host_networks::{HostNetworks, overlap};
+use pontoon_model::names::ANNOTATION_DOCKER_NAME;
 use pontoon_model::networks::OverlayNetwork;
 use pontoon_model::resource::{NETWORKS, NODES};
 
@@ -48,8 +49,8 @@ fn describe(networks: &[OverlayNetwork], nodes: impl Iterator<Item = Node>) -> O
     };
     Some(format!(
         "{named}{others}. Containers on such a network can't reach other servers at those \
-         addresses. Recreate the network to give it a free subnet: see \"Change a subnet\" in \
-         docs/reference/networks.md"
+         addresses. To get a free subnet, remove the network's services (`docker service rm`) and \
+         the network (`docker network rm`), then deploy again. See docs/reference/networks.md"
     ))
 }
 
@@ -59,7 +60,9 @@ fn overlap_of(
 ) -> Option<String> {
     let subnet = network.spec.range()?;
     let namespace = network.metadata.namespace.as_deref()?;
-    let name = network.metadata.name.as_deref()?;
+    let annotations = network.metadata.annotations.as_ref();
+    let docker_name = annotations.and_then(|all| all.get(ANNOTATION_DOCKER_NAME));
+    let name = docker_name.or(network.metadata.name.as_ref())?;
     // A network with the driver `bridge` exists on only one node.
     let has_network =
         |node: &&String| network.spec.node_name.as_ref().is_none_or(|own| own == *node);
