@@ -23,6 +23,8 @@ use crate::output::{self, note};
 
 /// How long a server may take to say whether its daemon runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a daemon may take to open its sockets.
+const START_SECONDS: u32 = 60;
 /// Where `pontoon install` puts the binary.
 const BINARY: &str = "/usr/local/bin/pontoon";
 
@@ -236,7 +238,14 @@ fn service_script(action: &str) -> String {
 
 /// Starts the service of the server's node. Returns the machine's description.
 pub(super) fn start(machine: &SshMachine) -> anyhow::Result<Value> {
-    let started = run(machine.script(&[], &service_script("start")));
+    // Unlike systemd, OpenRC doesn't wait until the daemon is ready.
+    let socket = shell_quoted(&machine.socket);
+    let script = format!(
+        "{} && for _ in $(seq {START_SECONDS}); do $root test -S {socket} && exit; sleep 1; done \
+         && echo 'the daemon is not running' >&2 && false",
+        service_script("start")
+    );
+    let started = run(machine.script(&[], &script));
     started.with_context(|| format!("start the node on {}", machine.name))?;
     Ok(description(machine, "running"))
 }

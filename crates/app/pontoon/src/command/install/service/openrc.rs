@@ -41,23 +41,38 @@ impl Service for OpenRc {
     }
 
     fn restart(&self, run_dir: &Path) -> anyhow::Result<()> {
-        run("rc-service", &[NAME, "restart"])
-            .and_then(|()| wait_for_socket(&run_dir.join("pontoon.sock"), Path::new(RESPAWN_COUNT)))
+        let socket = run_dir.join("pontoon.sock");
+        run("rc-service", &[NAME, "stop"])?;
+        // Its socket would be mistaken for that of the service, which can't start next to it.
+        if UnixStream::connect(&socket).is_ok() {
+            bail!(
+                "another Pontoon daemon is listening on {}, such as a `pontoon up` that you \
+                 started yourself. Stop it and try again. Your pods keep running",
+                socket.display()
+            );
+        }
+        run("rc-service", &[NAME, "start"])
+            .and_then(|()| wait_for_socket(&socket, Path::new(RESPAWN_COUNT)))
             .with_context(|| start_failed(ServiceManager::OpenRc))
     }
 
     fn disable(&self) -> anyhow::Result<()> {
         run("rc-service", &["--ifexists", NAME, "stop"])?;
-        // `rc-update` fails for a service that is in no runlevel.
-        let mut runlevels = fs::read_dir(RUNLEVELS).into_iter().flatten().flatten();
-        if runlevels.any(|runlevel| runlevel.path().join(NAME).is_symlink()) {
-            run("rc-update", &["--all", "delete", NAME])?;
+        // `rc-update --all` fails unless the service is in every runlevel.
+        for runlevel in fs::read_dir(RUNLEVELS).into_iter().flatten().flatten() {
+            if runlevel.path().join(NAME).is_symlink() {
+                run("rc-update", &["delete", NAME, &runlevel.file_name().to_string_lossy()])?;
+            }
         }
         Ok(())
     }
 
     fn clean_up(&self, layout: &Layout) -> anyhow::Result<()> {
-        // A package has only the systemd units, so the script is ours in any case.
+        // The log of the user's own script belongs to the user too.
+        if layout.custom_init_script()?.is_some() {
+            return Ok(());
+        }
+        // A package has only the systemd units, so it would leave the script behind.
         layout.remove_init_script()?;
         remove_file(Path::new(LOG_FILE))?;
         remove_file(&rotated_path(Path::new(LOG_FILE)))
