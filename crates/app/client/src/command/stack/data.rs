@@ -150,14 +150,19 @@ async fn check(client: StackClient<'_>, migration: &StackDeployment) -> anyhow::
     Ok(())
 }
 
-/// Says how to get the data back, if steps have run since the target of a rollback.
+/// Says how to get the data back, if steps or new images have run since the target of a rollback.
 pub(super) fn offer(client: StackClient<'_>, history: &[StackDeployment], target: u32) {
     let Some(migration) = first_migration(history, target) else { return };
     let (stack, number) = (client.id().argument(), migration.spec.number);
 
+    let has_steps =
+        |plan: &DeploymentPlan| plan.changes.iter().any(|it| it.kind == PlannedKind::Step);
+    let cause = match migration.status.plan.as_ref().is_none_or(has_steps) {
+        true => "ran pre-deploy commands",
+        false => "deployed new images",
+    };
     output::note(&format!(
-        "deployment {number} ran pre-deploy commands; this rollback won't undo any changes they \
-         made to your data"
+        "deployment {number} {cause}; this rollback won't undo any changes they made to your data"
     ));
     if !copies(migration).is_empty() {
         output::note(&format!(
