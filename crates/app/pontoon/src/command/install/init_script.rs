@@ -45,10 +45,9 @@ error_log={LOG_FILE}
 rc_cgroup_cleanup=no
 
 depend() {{
-    want cgroups
     use net dns
     # DNS and SSH servers of the host get their ports first.
-    after localmount netmount firewall iptables nftables ssh sshd
+    after cgroups localmount netmount firewall iptables nftables ssh sshd
 }}
 
 load_settings() {{
@@ -62,6 +61,8 @@ start_pre() {{
     # The daemon rotates this file.
     export {LOG_FILE_VARIABLE}={LOG_FILE}
     checkpath --quiet --file --mode 0600 {LOG_FILE} || return
+    # This is not a dependency, because that service would mount over a container's own cgroups.
+    grep -Eq '^[^ ]+ [^ ]+ cgroup2? ' /proc/mounts || rc-service cgroups start
     # An unprivileged container can't raise its limit.
     ulimit -n 1048576 2> /dev/null
     # Older versions of OpenRC run the service in the cgroup `pontoon`. That is the parent of all

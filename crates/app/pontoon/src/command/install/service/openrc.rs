@@ -25,7 +25,7 @@ pub(super) struct OpenRc;
 
 impl Service for OpenRc {
     fn enable(&self) -> anyhow::Result<()> {
-        // The service wants OpenRC's `cgroups` service, so this only starts it a moment earlier.
+        // The script starts OpenRC's `cgroups` service too, but it can't report a failure.
         if pontoon_container::host::check_controllers().is_err() {
             let started = run("rc-service", &["cgroups", "start"]);
             if let Err(why) = pontoon_container::host::check_controllers() {
