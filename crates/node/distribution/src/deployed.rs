@@ -62,6 +62,8 @@ pub enum KeepError {
     NoSource,
     #[error("the registry did not confirm that the namespace can pull {0}")]
     Unconfirmed(Digest),
+    #[error("the pull took too long")]
+    TimedOut,
     #[error(transparent)]
     Image(#[from] ImageError),
     #[error("{}", .0.message)]
@@ -175,12 +177,18 @@ impl Images {
             // pulled with another namespace's credentials.
             (Some(running), _) => {
                 if !self.store.registry_confirms(&image.name, running, &config).await {
+                    // A failover to the former image could start an old database on newer files.
+                    if recorded.is_some() {
+                        records.forget(&tag).await.map_err(KeepError::Records)?;
+                    }
                     return Err(KeepError::Unconfirmed(running));
                 }
                 running
             }
             (None, None) if image.is_scheduled => {
-                self.store.describe_remote(&image.name, &config).await?.digest
+                let target = self.store.describe_remote(&image.name, &config).await?.digest;
+                // Pods report the digest of their platform, so the record must have that one.
+                self.pull_scheduled(image, &tag.name.pinned(target)).await?.digest
             }
             (None, None) => return Err(KeepError::NoSource),
         };
@@ -188,8 +196,7 @@ impl Images {
         Ok(digest)
     }
 
-    /// Finds a node outside the ranked ones that has the image. For a CronJob that hasn't run yet,
-    /// this manager pulls the image, so that no other node sees the credentials.
+    /// Finds a node outside the ranked ones that has the image, or pulls it for a CronJob.
     async fn find_source(
         &self,
         image: &DeployedImage,
@@ -204,10 +211,20 @@ impl Images {
         if !image.is_scheduled {
             return Err(KeepError::NoSource);
         }
-        self.store.check_spare_space(0)?;
-        tracing::info!(image = %image.name, "pulling the image of a scheduled job");
-        self.pull(pinned, &image.keychain, Progress::none()).await?;
+        self.pull_scheduled(image, pinned).await?;
         Ok(peers.this_node.clone())
+    }
+
+    /// Pulls the image of a CronJob on this manager, so that no other node sees the credentials.
+    async fn pull_scheduled(
+        &self,
+        image: &DeployedImage,
+        pinned: &ImageReference,
+    ) -> Result<Arc<Image>, KeepError> {
+        tracing::info!(image = %image.name, "pulling the image of a scheduled job");
+        let config = self.registry_config(&image.keychain);
+        let pull = tokio::time::timeout(COPY_TIMEOUT, self.store.pull_spare(pinned, &config));
+        Ok(pull.await.map_err(|_| KeepError::TimedOut)??)
     }
 
     fn is_this_node(&self, node: &str) -> bool {

@@ -18,8 +18,6 @@ use crate::store::{ImageStore, NameAssignment, PinSession, ResolvedManifest, Sto
 
 /// The number of concurrent blob downloads.
 pub(crate) const PARALLEL: usize = 4;
-/// The store keeps a layer's blob and its files, which are about three times as large.
-const DISK_BYTES_PER_BLOB_BYTE: u64 = 4;
 
 /// Another node's image store, over an authenticated connection. Its responses are verified
 /// nevertheless.
@@ -58,9 +56,7 @@ impl Fetch<'_> {
     pub(crate) async fn spare_copy(&self) -> Result<Arc<Image>> {
         let mut session = self.store.state().pins.session();
         let resolved = self.resolve(&mut session).await?;
-        let missing = self.store.missing_blobs(&resolved.manifest)?;
-        let compressed = missing.iter().map(|blob| blob.size).fold(0, u64::saturating_add);
-        self.store.check_spare_space(compressed.saturating_mul(DISK_BYTES_PER_BLOB_BYTE))?;
+        self.store.check_spare_space(&resolved.manifest)?;
         self.complete(resolved, Origin::Pulled, session).await
     }
 

@@ -67,6 +67,14 @@ impl RegistryConfig {
     }
 }
 
+/// Why an image is pulled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    Now,
+    /// Nothing waits for it, so it must not crowd the disk.
+    Spare,
+}
+
 /// Pulls an image from the first mirror that has it, or else from its registry. If several
 /// credentials match the repository, each is tried until one is accepted, and then none.
 pub(crate) async fn pull(
@@ -74,13 +82,14 @@ pub(crate) async fn pull(
     reference: &ImageReference,
     config: &RegistryConfig,
     progress: &Progress,
+    need: Need,
 ) -> Result<Arc<Image>> {
     let full = store.fully_qualified(reference);
     let mut failures = SourceFailures::new(reference);
     for source in ImageSource::all(&full, config) {
         let pulled = async {
             let client = RegistryClient::connect(&source, config).await?;
-            Pull { store, reference, full: &full, progress, client }.run().await
+            Pull { store, reference, full: &full, progress, client }.run(need).await
         };
         match pulled.await {
             Ok(image) => {
@@ -173,8 +182,11 @@ struct Pull<'a> {
 
 impl Pull<'_> {
     /// Pulls the image with this client's credentials.
-    async fn run(&self) -> Result<Arc<Image>, PullError> {
+    async fn run(&self, need: Need) -> Result<Arc<Image>, PullError> {
         let resolved = self.resolve().await?;
+        if need == Need::Spare {
+            self.store.check_spare_space(&resolved.manifest)?;
+        }
         let manifest = Manifest::parse(&resolved.manifest)?;
         let mut session = self.store.state().pins.session();
         pin_all(&mut session, &manifest);

@@ -37,7 +37,7 @@ use crate::manifest::{
 use crate::peer::{BlobSource, Fetch};
 use crate::progress::Progress;
 use crate::reference::{DefaultRegistry, ImageReference};
-use crate::registry::{self, PushedImage, RegistryConfig, RemoteImage};
+use crate::registry::{self, Need, PushedImage, RegistryConfig, RemoteImage};
 
 pub(crate) use self::blobs::ExpectedBlob;
 pub use self::built::{LayerStack, Scratch};
@@ -206,7 +206,7 @@ impl ImageStore {
     ) -> BoxFuture<'a, Result<Arc<Image>>> {
         // Boxed, so that the HTTP client is compiled in this crate and not in its callers'.
         Box::pin(async move {
-            self.tidy(registry::pull(self, reference, config, &progress).await).await
+            self.tidy(registry::pull(self, reference, config, &progress, Need::Now).await).await
         })
     }
 

@@ -100,13 +100,15 @@ fn unused(namespace: &str, name: ImageReference) -> DeployedImage {
     }
 }
 
-/// The images that a pod's node has, each with its digest there.
+/// The images that a pod's node has pulled, each with its digest there.
 fn pulled_images(pod: &Pod) -> impl Iterator<Item = (&str, Digest)> {
     let lists = pod
         .status
         .iter()
         .flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
-    lists.flatten().flatten().filter_map(|container| {
+    let is_pullable =
+        |image: &str| pod.spec.iter().flat_map(pullable_images).any(|name| name == image);
+    lists.flatten().flatten().filter(move |it| is_pullable(&it.image)).filter_map(|container| {
         let (_, digest) = container.image_id.rsplit_once('@')?;
         Some((container.image.as_str(), digest.parse().ok()?))
     })

@@ -60,11 +60,15 @@ impl TagRecords {
         self.write(Txn::new().then(Put::new(tag.key(), encode(&record)))).await
     }
 
+    pub(crate) async fn forget(&self, tag: &DeployedTag) -> Result<(), RpcError> {
+        self.write(Txn::new().then(DeleteRange::key(tag.key()))).await
+    }
+
     /// Deletes the records of all other tags.
     pub(crate) async fn retain(&self, used: &BTreeSet<DeployedTag>) -> Result<(), RpcError> {
         for record in self.read(Range::prefix(PREFIX)).await? {
             if !used.contains(&record.tag) {
-                self.write(Txn::new().then(DeleteRange::key(record.tag.key()))).await?;
+                self.forget(&record.tag).await?;
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::{DockerRegistry, FakeRegistry, app, fixture, keychain_with, plain};
 use crate::digest::Digest;
@@ -80,4 +81,21 @@ async fn a_registry_confirms_a_digest_only_to_those_who_can_pull_it() {
     assert!(confirms(digest, "secret").await);
     assert!(!confirms(digest, "wrong").await);
     assert!(!confirms(Digest::of(b"another image"), "secret").await);
+}
+
+#[tokio::test]
+async fn a_spare_copy_that_would_crowd_the_disk_is_not_downloaded() {
+    let Some(fixture) = fixture() else { return };
+    let mut registry = FakeRegistry::new(&Sample::small("spare"));
+    let mut huge: serde_json::Value = serde_json::from_slice(&registry.manifests["1"]).unwrap();
+    huge["layers"][0]["size"] = (1u64 << 50).into();
+    registry.manifests.insert("huge".to_owned(), huge.to_string().into_bytes());
+    let registry = Arc::new(registry);
+    let address = registry.clone().start().await;
+
+    let huge = format!("{address}/team/app:huge").parse().unwrap();
+    let error = fixture.store.pull_spare(&huge, &plain(address)).await.unwrap_err();
+    assert!(error.to_string().contains("spare image"), "{error}");
+    assert_eq!(registry.blobs_served.load(Ordering::Relaxed), 0);
+    fixture.store.pull_spare(&app(address), &plain(address)).await.unwrap();
 }
