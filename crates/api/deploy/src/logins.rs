@@ -32,6 +32,8 @@ use serde_json::json;
 const LOGINS_MAX: usize = 50;
 /// A key of a Google service account has about 2.4 KB, and a token of Amazon's registry less.
 const LOGIN_BYTES_MAX: usize = 16 << 10;
+/// Docker's format allows a scheme in a key, which gives a registry a second entry.
+const SECOND_KEY_PREFIX: &str = "https://";
 /// For writes that meet those of others.
 const ATTEMPTS: usize = 10;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,6 +92,7 @@ impl Logins {
                     ))
                 };
                 self.change(&user, namespace, |logins| {
+                    logins.auths.remove(&second_key(&registry));
                     logins.auths.remove(&registry).map(|_| true).ok_or_else(missing)
                 })
                 .await?;
@@ -234,7 +237,7 @@ fn checked(login: NewLogin, user: &Identity) -> Result<RegistryLogin, RpcError> 
 }
 
 /// Returns whether the logins have changed. One that a person has chosen for the cluster is not
-/// replaced by what a client happens to have.
+/// replaced by what a client happens to have, and a temporary token replaces no lasting login.
 fn store(
     logins: &mut RegistryLogins,
     registry: &str,
@@ -244,11 +247,17 @@ fn store(
         let is_same = (&present.username, &present.password) == (&login.username, &login.password);
         login.is_automatic && (is_same || !present.is_automatic)
     };
-    if logins.auths.get(registry).is_some_and(is_kept) {
+    let present = logins.auths.get(registry);
+    if present.is_some_and(is_kept) {
         return Ok(false);
     }
 
-    logins.auths.insert(registry.to_owned(), login.clone());
+    if login.is_temporary && present.is_some_and(|present| !present.is_temporary) {
+        logins.auths.insert(second_key(registry), login.clone());
+    } else {
+        logins.auths.remove(&second_key(registry));
+        logins.auths.insert(registry.to_owned(), login.clone());
+    }
     match logins.auths.len() > LOGINS_MAX {
         true => Err(RpcError::bad_request(format!(
             "a namespace can store credentials for at most {LOGINS_MAX} registries; remove some \
@@ -258,9 +267,14 @@ fn store(
     }
 }
 
+/// The key of a temporary token that is stored beside a lasting login. Pulls try both.
+fn second_key(registry: &str) -> String {
+    format!("{SECOND_KEY_PREFIX}{registry}")
+}
+
 fn listing(logins: &RegistryLogins) -> serde_json::Value {
     let entry = |(registry, login): (&String, &RegistryLogin)| ListedLogin {
-        registry: registry.clone(),
+        registry: registry.trim_start_matches(SECOND_KEY_PREFIX).to_owned(),
         username: login.username.clone(),
         stored_by: login.stored_by.clone(),
         stored_at: login.stored_at,
@@ -304,5 +318,29 @@ mod tests {
             assert_eq!(store(&mut logins, "r.test", &new).unwrap(), is_stored, "{}", new.password);
         }
         assert!(!listing(&logins).to_string().contains("chosen"));
+    }
+
+    #[test]
+    fn a_temporary_token_is_stored_beside_a_lasting_login() {
+        let mut logins = RegistryLogins::default();
+        let mut passwords_after = |password: &str, is_temporary| {
+            let login = RegistryLogin {
+                username: "me".to_owned(),
+                password: password.to_owned(),
+                is_automatic: true,
+                is_temporary,
+                ..RegistryLogin::default()
+            };
+            assert!(store(&mut logins, "r.test", &login).unwrap());
+            let config = json!(logins).to_string();
+            let keychain = pontoon_image::Keychain::of_config_json(config.as_bytes()).unwrap();
+            let matching = keychain.matching("r.test", "web");
+            Vec::from_iter(matching.iter().map(|it| it.password.as_str())).join(" ")
+        };
+        assert_eq!(passwords_after("job-1", true), "job-1");
+        assert_eq!(passwords_after("laptop", false), "laptop");
+        assert_eq!(passwords_after("job-2", true), "job-2 laptop");
+        assert_eq!(passwords_after("job-3", true), "job-3 laptop");
+        assert_eq!(passwords_after("renewed", false), "renewed");
     }
 }
