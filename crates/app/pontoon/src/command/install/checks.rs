@@ -84,8 +84,9 @@ impl Checks {
         installed?;
 
         if self.blocks_new_nodes {
+            note("");
             note(
-                "\nThis server's firewall keeps new nodes out. Before you add a server, run this \
+                "This server's firewall keeps new nodes out. Before you add a server, run this \
                  here: pontoon firewall allow --node ITS_ADDRESS",
             );
         }
@@ -130,11 +131,14 @@ impl Checks {
 
 async fn offer(plan: &Plan, mode: FirewallMode, data_dir: &Path) -> anyhow::Result<()> {
     note(&format!(
-        "The host's firewall ({}) blocks traffic that Pontoon needs. These commands allow it:\n\n    \
-         {}\n",
-        plan.tools(),
-        plan.commands().join("\n    ")
+        "The host's firewall ({}) blocks traffic that Pontoon needs. These commands allow it:",
+        plan.tools()
     ));
+    note("");
+    for command in plan.commands() {
+        note(&format!("    {command}"));
+    }
+    note("");
     if mode == FirewallMode::Allow || confirm()? {
         note(&plan.apply(data_dir).await?);
     } else {
