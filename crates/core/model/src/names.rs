@@ -67,7 +67,7 @@ pub const FINALIZER_TASK_HISTORY: &str = "pontoon.io/task-history";
 /// The reason for which a node is not ready while its firewall drops pods' packets. It gets no new
 /// pods, but keeps those that it has.
 pub const FIREWALL_BLOCKS_PODS: &str = "FirewallBlocksPods";
-/// The reason of the Ready condition of a node that cannot start a test pod. Its pods stay.
+/// The condition of a node that cannot start a test pod. It is not ready, but its pods stay.
 pub const SELF_TEST_FAILED: &str = "SelfTestFailed";
 /// The condition of a manager whose copy of the store does not follow the leader's.
 pub const CONDITION_STORE_STALLED: &str = "StoreStalled";

@@ -72,7 +72,11 @@ impl Agent {
         let outside = dns::check_outside(&self.inner.config.network);
         let (containers, outside) = tokio::join!(timeout(REQUEST_TIMEOUT, receiver), outside);
         self.report_outside_dns(&outside).await;
-        let containers = containers.ok().and_then(Result::ok).ok_or(AgentError::NotRunning)?;
+        let containers = match containers {
+            Ok(Ok(containers)) => containers,
+            Ok(Err(_)) => return Err(AgentError::NotRunning),
+            Err(_) => ContainerResults::timed_out(),
+        };
         Ok(containers.with(outside))
     }
 

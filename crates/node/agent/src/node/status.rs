@@ -67,7 +67,9 @@ impl ReportedProblems {
             (ProblemKind::Network, "NetworkNotReady"),
             (ProblemKind::Tunnel, "TunnelNotReady"),
             (ProblemKind::Firewall, FIREWALL_BLOCKS_PODS),
-            (ProblemKind::SelfTest, SELF_TEST_FAILED),
+            // Managers of 0.6 and older would evict the pods for any other reason. A separate
+            // condition tells the two problems apart.
+            (ProblemKind::SelfTest, FIREWALL_BLOCKS_PODS),
         ];
         let not_ready =
             required.into_iter().filter_map(|(kind, reason)| Some((reason, problem(kind)?)));
@@ -86,10 +88,13 @@ impl ReportedProblems {
             // The condition keeps new pods away, which could not start on such a disk.
             disk_pressure: problems.contains_key(&ProblemKind::DiskPressure)
                 || problems.contains_key(&ProblemKind::DiskUnwritable),
-            others: Vec::from_iter(
-                problem(ProblemKind::DiskUnwritable)
-                    .map(|message| (CONDITION_DISK_UNWRITABLE, message)),
-            ),
+            others: [
+                (ProblemKind::DiskUnwritable, CONDITION_DISK_UNWRITABLE),
+                (ProblemKind::SelfTest, SELF_TEST_FAILED),
+            ]
+            .into_iter()
+            .filter_map(|(kind, condition)| Some((condition, problem(kind)?)))
+            .collect(),
         }
     }
 }
@@ -404,7 +409,6 @@ mod tests {
         }
         for (problem, condition, reason) in [
             (ProblemKind::Network, "Ready", "NetworkNotReady"),
-            (ProblemKind::SelfTest, "Ready", "SelfTestFailed"),
             (ProblemKind::Kernel, "Ready", "KernelTooOld"),
             (ProblemKind::Cgroups, "Ready", "CgroupsNotReady"),
             (ProblemKind::PublishedPorts, "PublishedPortsInUse", "PortInUse"),
@@ -418,6 +422,13 @@ mod tests {
         let conditions = ["Ready", "NetworkUnavailable"];
         let expected = conditions.map(|kind| (kind.to_owned(), FIREWALL_BLOCKS_PODS.to_owned()));
         assert_eq!(reported, expected);
+    }
+
+    #[test]
+    fn a_failed_self_test_has_a_reason_for_which_older_managers_keep_the_pods() {
+        let reported = problem_conditions(&facts(), Some(ProblemKind::SelfTest));
+        let expected = [("Ready", "FirewallBlocksPods"), ("SelfTestFailed", "SelfTestFailed")];
+        assert_eq!(reported, expected.map(|(kind, reason)| (kind.to_owned(), reason.to_owned())));
     }
 
     #[test]

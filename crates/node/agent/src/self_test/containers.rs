@@ -53,9 +53,9 @@ pub(super) enum TestError {
     File { path: PathBuf, source: io::Error },
     #[error("its program exited with code {code}: {output}")]
     Exit { code: i32, output: String },
-    #[error("its program did not exit within {} seconds", RUN_TIMEOUT.as_secs())]
+    #[error("it did not finish in time")]
     Timeout,
-    #[error("the daemon is stopping")]
+    #[error("the test was cancelled")]
     Cancelled,
 }
 
@@ -79,6 +79,11 @@ impl ContainerResults {
             build: skipped.clone(),
             cluster_dns: skipped,
         }
+    }
+
+    /// The results of a test that hangs.
+    pub(crate) fn timed_out() -> Self {
+        Self::without_pod(&TestError::Timeout, Path::new("/"))
     }
 
     pub(crate) fn with(self, outside_dns: Check) -> SelfTest {
