@@ -82,7 +82,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Join(options) => cluster::join(&client, output, &options).await?,
         CliCommand::Leave(options) => cluster::leave(&client, output, &options).await?,
         CliCommand::Doctor(options) => return doctor::run(&global, &client, options).await,
-        CliCommand::Firewall(command) => firewall::run(&global, &client, command).await?,
+        CliCommand::Firewall(command) => firewall::run(&global, command).await?,
         CliCommand::Install(options) => install::run(&global, options).await?,
         CliCommand::Uninstall(options) => install::uninstall(&global, &options).await?,
         CliCommand::Upgrade(options) => upgrade::run(&global, &options).await?,

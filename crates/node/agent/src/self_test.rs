@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use pontoon_admin_types::cluster::self_test::SelfTest;
 use pontoon_container::{RuntimeConfig, SandboxRuntime};
 use pontoon_image::ImageStore;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::config::AgentConfig;
@@ -25,18 +26,21 @@ pub use program::run_if_self_test;
 pub(crate) const DIRECTORY: &str = "self-test";
 
 /// Tests a server that has no pod network yet. The containers' files go to a temporary directory on
-/// the file system of `data_dir`, which need not exist.
-pub async fn without_daemon(data_dir: &Path) -> SelfTest {
+/// the file system of `data_dir`, which need not exist. `stop` ends the test early, and cleans up.
+pub async fn without_daemon(data_dir: &Path, stop: &CancellationToken) -> SelfTest {
     let config = AgentConfig::new("self-test", Ipv4Addr::LOCALHOST, data_dir, data_dir);
     let containers = async {
-        let results = run_in_temporary_directory(&config).await;
+        let results = run_in_temporary_directory(&config, stop).await;
         results.unwrap_or_else(|error| ContainerResults::without_pod(&error, data_dir))
     };
     let (containers, outside_dns) = tokio::join!(containers, dns::check_outside(&config.network));
     containers.with(outside_dns)
 }
 
-async fn run_in_temporary_directory(config: &AgentConfig) -> Result<ContainerResults, TestError> {
+async fn run_in_temporary_directory(
+    config: &AgentConfig,
+    stop: &CancellationToken,
+) -> Result<ContainerResults, TestError> {
     let name = format!("pontoon-self-test-{:x}", Timestamp::now().as_nanosecond());
     let existing = config.data_dir.ancestors().find(|path| path.is_dir());
     let directory = TemporaryDirectory::create(existing.unwrap_or(Path::new("/")).join(&name))?;
@@ -51,7 +55,7 @@ async fn run_in_temporary_directory(config: &AgentConfig) -> Result<ContainerRes
     let test = ContainerTest { config, runtime: &runtime, images: &images, networking: None };
     // This also prepares the cgroups, as it does for the daemon.
     let results = match runtime.check_cgroups() {
-        Ok(()) => Ok(test.run(std::future::pending()).await),
+        Ok(()) => Ok(test.run(stop.cancelled()).await),
         Err(error) => Err(error.into()),
     };
     if let Err(error) = runtime.release().await {

@@ -3,20 +3,29 @@
 mod paths;
 
 use std::path::Path;
+use std::pin::pin;
 use std::process::ExitCode;
 
 use anyhow::bail;
 use pontoon_admin_types::cluster::self_test::{CheckResult, SelfTest};
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_agent::self_test::without_daemon;
+use pontoon_client::terminal::interrupted;
 use pontoon_config::{ClusterPorts, Ports};
 use pontoon_diagnosis::words::clause;
 use pontoon_join::doctor::{self, DoctorOptions, Finding, JoinTarget, Verdict};
 use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
 
+use super::install::installed_directories;
 use super::secret;
 use crate::cli::{self, Global};
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable, text};
+
+/// The exit code that shells use for Ctrl-C.
+const INTERRUPTED: i32 = 130;
 
 /// Prints the checks. The exit code says whether one has failed.
 ///
@@ -46,7 +55,7 @@ pub(super) async fn run(
     let (ports, defaults) = (options.ports, ClusterPorts::default());
     let status = client.get_as::<Status>("/pontoon/v1/status").await.unwrap_or_default().known;
     let options = DoctorOptions {
-        data_dir: std::path::absolute(&global.data_dir)?,
+        data_dir: std::path::absolute(installed_directories(global).data_dir)?,
         ports: Ports {
             manager: ports.manager_port,
             gossip: ports.gossip_port,
@@ -86,7 +95,38 @@ pub(super) async fn run(
 pub(super) async fn self_test(client: &DaemonClient, data_dir: &Path) -> SelfTest {
     match client.post_as::<SelfTest>("/pontoon/v1/self-test", &json!({})).await {
         Ok(result) => result.known,
-        Err(_) => Box::pin(pontoon_agent::self_test::without_daemon(data_dir)).await,
+        Err(_) => Box::pin(test_in_this_process(data_dir)).await,
+    }
+}
+
+/// The test's containers would outlive this process, so a signal first lets it clean up.
+async fn test_in_this_process(data_dir: &Path) -> SelfTest {
+    let stop = CancellationToken::new();
+    let mut test = pin!(without_daemon(data_dir, &stop));
+    tokio::select! {
+        biased;
+        () = ending_signal() => {
+            stop.cancel();
+            test.await;
+            std::process::exit(INTERRUPTED)
+        }
+        result = &mut test => {
+            // The signals' default action cannot be restored.
+            tokio::spawn(async {
+                ending_signal().await;
+                std::process::exit(INTERRUPTED)
+            });
+            result
+        }
+    }
+}
+
+/// Waits for Ctrl-C, SIGTERM or the end of an ssh session.
+async fn ending_signal() {
+    let hangup = async { signal(SignalKind::hangup()).ok()?.recv().await };
+    tokio::select! {
+        () = interrupted() => {}
+        Some(()) = hangup => {}
     }
 }
 

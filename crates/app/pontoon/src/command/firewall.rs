@@ -16,7 +16,7 @@ use pontoon_model::tunnel;
 use pontoon_network::{Allowance, Certainty, FirewallRule, FirewallTool};
 use serde_json::json;
 
-use super::install::installed_config;
+use super::install::{installed_config, installed_directories};
 use super::upgrade::get_with_timeout;
 use crate::cli::{FirewallCommand, FirewallNodes, Global, OutputFormat};
 use crate::client::DaemonClient;
@@ -29,14 +29,12 @@ const NOTHING_MISSING: &str = "The firewall needs no more rules.";
 ///
 /// # Errors
 /// Without root, or when the firewall cannot be read or changed.
-pub(super) async fn run(
-    global: &Global,
-    client: &DaemonClient,
-    command: FirewallCommand,
-) -> anyhow::Result<()> {
+pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Result<()> {
     if !rustix::process::geteuid().is_root() {
         bail!("only root can read the firewall: run this command with sudo");
     }
+    let global = installed_directories(global);
+    let client = &DaemonClient::new(&global.run_dir);
     let plan = async |FirewallNodes { nodes }| {
         let mut needs = needs(installed_config().as_ref(), client).await;
         needs.nodes.extend(nodes);
@@ -88,6 +86,8 @@ pub(super) async fn needs(config: Option<&DaemonConfig>, client: &DaemonClient) 
     let members = client.get_as::<MemberList>("/pontoon/v1/members").await.ok();
     let members = members.into_iter().flat_map(|list| list.known.members);
     let others = members.filter(|member| Some(&member.name) != status.node.as_ref());
+    // The address of a removed node may belong to a stranger by now.
+    let others = others.filter(|member| member.status != "left");
     let of_members = others.filter_map(|member| member.address.parse::<SocketAddr>().ok());
     let links = status.tunnel.get().into_iter().flat_map(|tunnel| tunnel.links.values());
     let managers = status.managers.iter().flatten().filter_map(|manager| manager.address);

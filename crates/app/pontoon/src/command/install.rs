@@ -27,7 +27,7 @@ use crate::cli::{self, Cli, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::output::{self, note, or_dash};
 use checks::Checks;
-pub(super) use checks::installed_config;
+pub(super) use checks::{installed_config, installed_directories};
 pub(super) use disk::{copy_binary, replace as replace_file};
 pub(super) use files::Layout;
 use files::OWN_BINARY;

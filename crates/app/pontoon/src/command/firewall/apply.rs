@@ -50,60 +50,78 @@ pub(super) fn add(rules: &[FirewallRule], data_dir: &Path) -> anyhow::Result<Str
     record(data_dir, &added)?;
 
     let file = saved::find_file();
+    let mut is_saved = false;
+    let mut is_temporary = false;
     for rule in rules {
         rule.add().iter().try_for_each(|command| run(command).map(drop))?;
-        if let Some((file, line)) = file.zip(rule.saved_line()) {
-            saved::add(file, &line)?;
+        match file.zip(rule.saved_line()) {
+            Some((file, line)) if saved::add(file, &line)? => is_saved = true,
+            _ => is_temporary |= !is_kept_by_its_tool(rule),
         }
     }
 
-    let uses_iptables = rules.iter().any(|rule| rule.saved_line().is_some());
-    let uses_nftables = rules.iter().any(|rule| rule.tool == FirewallTool::Nftables);
     Ok(match file {
-        Some(file) if uses_iptables && !uses_nftables => {
-            format!(" They are also saved in {}.", file.display())
-        }
-        _ if uses_iptables || uses_nftables => {
-            " They won't survive a reboot unless you add them to your firewall's configuration. \
-             They have the comment \"pontoon\"."
+        _ if is_temporary => {
+            " To keep them after a reboot, add the rules with the comment \"pontoon\" to your \
+             firewall's configuration."
                 .to_owned()
         }
+        Some(file) if is_saved => format!(" They are also saved in {}.", file.display()),
         _ => String::new(),
     })
+}
+
+/// Whether the rule's commands change the firewall's permanent configuration.
+fn is_kept_by_its_tool(rule: &FirewallRule) -> bool {
+    matches!(rule.tool, FirewallTool::Ufw | FirewallTool::Firewalld)
 }
 
 /// Removes the rules that were added, and returns their number.
 ///
 /// # Errors
-/// When the record cannot be used. A command that fails only causes a warning: the administrator
-/// may have removed the rule, or the whole firewall.
+/// When rules remain. They stay in the record, for the next attempt.
 pub(in crate::command) fn remove_added(data_dir: &Path) -> anyhow::Result<usize> {
     let rules = added_rules(data_dir)?;
     if rules.is_empty() {
         return Ok(0);
     }
-    let mut removed = 0;
+    let mut remaining = Vec::new();
     for rule in &rules {
-        match remove(rule) {
-            Ok(()) => removed += 1,
-            Err(error) => note(&format!("warning: {error:#}")),
+        if let Err(error) = remove(rule) {
+            note(&format!("warning: {error:#}"));
+            remaining.push(rule.clone());
         }
     }
-    record(data_dir, &[])?;
-    Ok(removed)
+    record(data_dir, &remaining)?;
+    if !remaining.is_empty() {
+        bail!(
+            "{} could not be removed. Start the firewall if it is stopped, and run the failed \
+             commands again",
+            super::count(remaining.len())
+        );
+    }
+    Ok(rules.len())
 }
 
 fn remove(rule: &FirewallRule) -> anyhow::Result<()> {
-    let unsaved = match saved::find_file().zip(rule.saved_line()) {
-        Some((file, line)) => saved::remove(file, &line),
-        None => Ok(()),
+    if let Some((file, line)) = saved::find_file().zip(rule.saved_line()) {
+        saved::remove(file, &line)?;
+    }
+    let delete = || {
+        let commands = match rule.list_chain() {
+            Some(list) => rule.remove_listed(&run(&list)?),
+            None => rule.remove(),
+        };
+        commands.iter().try_for_each(|command| run(command).map(drop))
     };
-    let commands = match rule.list_chain() {
-        Some(list) => rule.remove_listed(&run(&list)?),
-        None => rule.remove(),
-    };
-    commands.iter().try_for_each(|command| run(command).map(drop))?;
-    unsaved
+    match delete() {
+        // iptables and nft fail if the rule or its chain is gone, as after a reboot.
+        Err(error) if !is_kept_by_its_tool(rule) => {
+            note(&format!("A rule seems to be gone already: {error:#}"));
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 /// Finds the firewalld zones of network devices.

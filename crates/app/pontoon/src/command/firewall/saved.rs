@@ -23,22 +23,28 @@ pub(super) fn find_file() -> Option<&'static Path> {
     FILES.into_iter().map(Path::new).find(|path| fs::read_to_string(path).is_ok_and(has_filter))
 }
 
-pub(super) fn add(file: &Path, rule: &str) -> anyhow::Result<()> {
-    edit(file, |text| with_rule(text, rule))
+/// Returns whether the file has the rule now.
+pub(super) fn add(file: &Path, rule: &str) -> anyhow::Result<bool> {
+    let text = edit(file, |text| with_rule(text, rule))?;
+    Ok(text.lines().any(|line| is_rule(line, rule)))
 }
 
 pub(super) fn remove(file: &Path, rule: &str) -> anyhow::Result<()> {
-    edit(file, |text| without_rule(text, rule))
+    edit(file, |text| without_rule(text, rule)).map(drop)
 }
 
-fn edit(file: &Path, change: impl FnOnce(&str) -> String) -> anyhow::Result<()> {
+/// Returns the new text.
+fn edit(file: &Path, change: impl FnOnce(&str) -> String) -> anyhow::Result<String> {
     let context = || format!("read {}", file.display());
     // A symbolic link must stay one.
     let file = fs::canonicalize(file).with_context(context)?;
     let text = fs::read_to_string(&file).with_context(context)?;
     let mode = fs::metadata(&file).with_context(context)?.permissions().mode() & 0o777;
     let changed = change(&text);
-    if changed == text { Ok(()) } else { replace_file(&file, mode, &mut changed.as_bytes()) }
+    if changed != text {
+        replace_file(&file, mode, &mut changed.as_bytes())?;
+    }
+    Ok(changed)
 }
 
 /// Adds a rule before the other rules of the filter table. A rule for a chain that the file doesn't

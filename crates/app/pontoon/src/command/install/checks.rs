@@ -13,7 +13,7 @@ use pontoon_join::host;
 use super::files::Layout;
 use super::remove::config;
 use super::settings::EnvironmentFile;
-use crate::cli::{FirewallMode, JoinOptions};
+use crate::cli::{self, FirewallMode, Global, JoinOptions};
 use crate::client::DaemonClient;
 use crate::command::doctor::self_test;
 use crate::command::firewall::{self, Plan};
@@ -23,6 +23,19 @@ use crate::output::{self, note};
 pub(in crate::command) fn installed_config() -> Option<DaemonConfig> {
     let layout = Layout::installed(Path::new("/")).ok()??;
     config(&EnvironmentFile::read(&layout).ok()?).ok()
+}
+
+/// The global options with the installed service's directories, unless the user has chosen others.
+pub(in crate::command) fn installed_directories(global: &Global) -> Global {
+    let mut global = global.clone();
+    let Some(config) = installed_config() else { return global };
+    if global.data_dir == Path::new(cli::DATA_DIR) {
+        global.data_dir = config.data_dir;
+    }
+    if global.run_dir == Path::new(cli::RUN_DIR) {
+        global.run_dir = config.run_dir;
+    }
+    global
 }
 
 /// The checks of one run of `install`.

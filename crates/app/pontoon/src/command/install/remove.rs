@@ -65,7 +65,7 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
     match firewall::remove_added(&config.data_dir) {
         Ok(0) => {}
         Ok(removed) => note(&format!("Removed {}.", firewall::count(removed))),
-        Err(error) => note(&format!("warning: the firewall rules stay: {error:#}")),
+        Err(error) => note(&format!("warning: {error:#}")),
     }
     if let Err(why) = pontoon_container::apparmor::unload() {
         note(&format!("The AppArmor profile stays until the next boot: {why}"));
