@@ -136,6 +136,8 @@ fn set_up() -> Option<Cluster> {
 /// imported on a, copied to the registry, and removed from the cluster again.
 fn publish(world: &World, version: &str) {
     let archive = super::box_archive(world);
+    // The next call packs the files again.
+    fs::remove_dir_all(Path::new(&archive).with_extension("")).unwrap();
     let variable = format!("VERSION={version}");
     let image = world.json("a", &["image", "import", &archive, "box:1", "--env", &variable]);
     let image_store = world.data_dir("a").join("images");
