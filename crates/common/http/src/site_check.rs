@@ -89,21 +89,16 @@ fn resolve(base: &Uri, location: &str) -> Option<Uri> {
 
 /// Explains a redirect loop that an [`Echo::UntrustedProxy`] causes, and names the fix.
 #[must_use]
-pub fn explain_loop(url: &Uri, peer: IpAddr) -> String {
+pub fn explain_loop(url: &Uri, peer: Option<IpAddr>) -> String {
     // A CDN connects from many addresses, so naming one of them would not fix the loop.
-    let fix = match is_private(peer) {
-        true => format!(
-            "If {peer} is your tunnel or load balancer, trust it with `pontoon settings set \
-             ingress-trusted-proxies={peer}/{}` on a manager",
-            if peer.is_ipv4() { 32 } else { 128 }
-        ),
-        false => "Make it connect over HTTPS (Cloudflare's SSL mode Full), or trust its address \
-                  ranges with `pontoon settings set ingress-trusted-proxies=RANGES` on a manager"
-            .to_owned(),
+    let addresses = match peer.filter(|peer| is_private(*peer)) {
+        Some(peer) => format!("its address ({peer})"),
+        None => "its address ranges".to_owned(),
     };
     format!(
         "{url} redirects to itself, because a proxy in front of the cluster forwards HTTPS \
-         requests over plain HTTP. {fix}"
+         requests over plain HTTP. Make that proxy connect over HTTPS, or add {addresses} to the \
+         setting ingress-trusted-proxies; see `pontoon settings ls`"
     )
 }
 
@@ -145,9 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_private_proxy_is_named_in_the_command() {
-        let advice = |peer: &str| explain_loop(&Uri::default(), peer.parse().unwrap());
-        assert!(advice("10.0.0.9").contains("ingress-trusted-proxies=10.0.0.9/32"));
-        assert!(advice("203.0.113.9").contains("ingress-trusted-proxies=RANGES"));
+    fn only_a_private_proxy_is_named() {
+        let advice = |peer: &str| explain_loop(&Uri::default(), peer.parse().ok());
+        assert!(advice("10.0.0.9").contains("its address (10.0.0.9)"));
+        assert!(advice("203.0.113.9").contains("its address ranges"));
     }
 }

@@ -11,7 +11,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Uri;
 use jiff::Timestamp;
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
 use pontoon_backoff::Schedule;
@@ -25,6 +24,7 @@ use tracing::{info, warn};
 use crate::cures::unreachable_nodes;
 use crate::network::{NodeNetwork, ProxyPortSet};
 use ports::{PortProblems, ProxyPorts};
+use redirect_loops::RedirectLoops;
 use table::TableSource;
 pub(crate) use traffic::IngressTraffic;
 
@@ -59,8 +59,7 @@ struct Proxies {
     /// Whether this daemon has given any a table.
     has_served: bool,
     traffic: IngressTraffic,
-    /// The sites that may have a redirect loop.
-    suspects: watch::Sender<Vec<Uri>>,
+    loops: RedirectLoops,
     /// When the current one is asked for its metrics.
     count_at: Instant,
     /// When it is asked whether it works.
@@ -70,16 +69,16 @@ struct Proxies {
 impl ProxyKeeper {
     /// Runs until `shutdown`, which leaves the proxy running.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let (suspects, watched) = watch::channel(Vec::new());
+        let loops = RedirectLoops::default();
         let problems = Arc::clone(&self.problems);
         let check = |url| Box::pin(redirect_loops::check(url));
         tokio::select! {
-            () = self.keep(suspects, shutdown) => {}
-            () = redirect_loops::report(watched, &problems, check) => {}
+            () = self.keep(loops.clone(), shutdown) => {}
+            () = loops.report(&problems, check) => {}
         }
     }
 
-    async fn keep(mut self, suspects: watch::Sender<Vec<Uri>>, shutdown: CancellationToken) {
+    async fn keep(mut self, loops: RedirectLoops, shutdown: CancellationToken) {
         let config = self.network.config().clone();
         let mut proxies = Proxies {
             paths: ProxyPaths::new(&config.data_dir, &config.run_dir),
@@ -89,7 +88,7 @@ impl ProxyKeeper {
             are_found: false,
             has_served: false,
             traffic: self.traffic.clone(),
-            suspects,
+            loops,
             count_at: Instant::now(),
             check_at: Instant::now(),
         };
@@ -167,6 +166,7 @@ impl Proxies {
         if !assignments.complete && is_running && !self.has_served {
             return Ok(PortProblems::default());
         }
+        self.loops.retain(table);
         let mut problem = PortProblems::default();
         if table.hosts.is_empty() {
             self.ports = ProxyPorts::default();
@@ -217,10 +217,7 @@ impl Proxies {
         if self.count_at <= Instant::now() {
             let counts = proxy.take_counts().await?;
             self.traffic.add(Timestamp::now().as_second(), &counts, table);
-            let suspects = redirect_loops::suspects(&counts, table);
-            if !suspects.is_empty() {
-                self.suspects.send_replace(suspects);
-            }
+            self.loops.add(&counts, table);
             self.count_at = Instant::now() + traffic::until_next_count();
         }
         Ok(())

@@ -91,7 +91,7 @@ fn judge_reply(url: &Uri, address: IpAddr, reply: &Reply, known: &KnownAddresses
             ),
         ),
         Reply::Loop(Some(Echo::UntrustedProxy(peer))) => {
-            (Outcome::RedirectLoop, explain_loop(url, *peer))
+            (Outcome::RedirectLoop, explain_loop(url, Some(*peer)))
         }
         Reply::Loop(_) => (
             Outcome::RedirectLoop,
@@ -168,7 +168,7 @@ mod tests {
             (vec![(NODE, refused())], Outcome::ClosedPort, "Open ports 80 and 443"),
             (vec![(OTHER, refused())], Outcome::WrongDns, to_node),
             (vec![(NODE, response(true)), (OTHER, response(false))], Outcome::WrongDns, to_node),
-            (vec![(OTHER, Reply::Loop(Some(tunnel)))], Outcome::RedirectLoop, "=10.0.0.9/32"),
+            (vec![(OTHER, Reply::Loop(Some(tunnel)))], Outcome::RedirectLoop, "(10.0.0.9)"),
             (vec![(OTHER, Reply::Loop(None))], Outcome::RedirectLoop, "ingress-trusted-proxies"),
         ] {
             let (outcome, warning) = verdict(replies, true);
