@@ -14,9 +14,12 @@ const IDLE_SECONDS: u32 = 45;
 /// macOS allows 103 bytes in a socket's path, and ssh adds 17 while it creates the socket.
 const PATH_BYTES_MAX: usize = 86;
 
-/// The options that make ssh share its connection. `None` if the user's own configuration does that
-/// already, or if there is no safe place for the socket.
+/// The options that make ssh share its connection. `None` if the user has turned that off or
+/// configured it already, or if there is no safe place for the socket.
 pub(super) async fn options(host: &SshHost) -> Option<[String; 3]> {
+    if std::env::var("PONTOON_SSH_SHARING").is_ok_and(|value| value == "false" || value == "0") {
+        return None;
+    }
     if host.setting("controlpath").await.is_some_and(|path| path != "none") {
         return None;
     }
