@@ -63,7 +63,7 @@ impl PageCommands {
         }
         match (request.method(), request.uri().path()) {
             (&Method::POST, LINKS) => {
-                let new = for_caller(read_json(request.into_body()).await?, caller);
+                let new = for_caller(read_json(request.into_body()).await?, caller)?;
                 self.link(new, own).await
             }
             (&Method::DELETE, SESSIONS) => {
@@ -179,12 +179,20 @@ impl Endpoint for PageCommands {
 
 /// Makes a link without a user sign in as the caller. A link for the built-in administrator would
 /// bypass RBAC, and would keep working after the caller is removed.
-fn for_caller(new: NewLink, caller: &Identity) -> NewLink {
+fn for_caller(new: NewLink, caller: &Identity) -> Result<NewLink, RpcError> {
     if caller.is_master() || new.user.is_some() || new.read_only || !new.groups.is_empty() {
-        return new;
+        return Ok(new);
     }
     let groups = caller.groups.iter().filter(|group| *group != AUTHENTICATED);
-    NewLink { user: Some(caller.user.clone()), groups: groups.cloned().collect(), ..new }
+    let groups = Vec::from_iter(groups.cloned());
+    check_user(&caller.user, &groups).map_err(|_| {
+        RpcError::bad_request(format!(
+            "a link can't sign in as {}; sign in to the dashboard with single sign-on, or pass \
+             --user NAME",
+            caller.user
+        ))
+    })?;
+    Ok(NewLink { user: Some(caller.user.clone()), groups, ..new })
 }
 
 fn grant_for(new: &NewLink) -> Result<Grant, RpcError> {
@@ -239,10 +247,13 @@ mod tests {
 
     #[test]
     fn a_remote_user_gets_a_link_for_themselves() {
-        let grant = |caller: &Identity| grant_for(&for_caller(NewLink::default(), caller)).unwrap();
+        let grant = |caller: &Identity| {
+            grant_for(&for_caller(NewLink::default(), caller).unwrap()).unwrap()
+        };
         let own = grant(&Identity::new("ann", ["ops".to_owned()]));
         assert_eq!((own.user.as_str(), own.groups), ("ann", vec!["ops".to_owned()]));
         assert_eq!(grant(&Identity::admin()).groups, [MASTERS]);
+        assert!(for_caller(NewLink::default(), &Identity::new("oidc:ann", [])).is_err());
     }
 
     #[test]

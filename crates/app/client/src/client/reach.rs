@@ -30,6 +30,11 @@ impl DaemonClient {
         (is_manager && !is_tunnel).then(|| host.to_owned())
     }
 
+    /// Whether this command is connected through ssh or the dashboard, rather than the API's port.
+    pub(crate) fn is_indirect(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| !matches!(remote.route, Route::Direct(_)))
+    }
+
     /// The manager that the user has logged in to with ssh.
     pub(crate) fn ssh_host(&self) -> Option<SshHost> {
         let host = self.remote.as_ref()?.context.login.as_ref()?.ssh.clone()?;

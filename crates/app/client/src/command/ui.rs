@@ -2,6 +2,8 @@
 
 mod access;
 
+use std::io::{self, IsTerminal};
+
 use anyhow::Context;
 use http::Method;
 use pontoon_admin_types::services::dashboard::{
@@ -79,7 +81,7 @@ async fn print_link(
     };
     let link = client.post_as::<SignInLink>(LINKS, &body).await?;
     let (origin, secret) = link.known.url.split_once("/ui/").context("read the sign-in link")?;
-    let access = Access::choose(client, options, origin, link.known.host.is_some()).await?;
+    let access = Access::choose(client, options, origin, link.known.host.is_some(), output).await?;
     let url = format!("{}/ui/{secret}", access.origin);
     let mut document = link.document().clone();
     document["url"] = url.clone().into();
@@ -107,6 +109,10 @@ async fn print_link(
         }
     }
     if let Some(tunnel) = access.tunnel {
+        // A shell that captures the link shows it only when this command has ended.
+        if !io::stdout().is_terminal() && io::stderr().is_terminal() {
+            output::note(&url);
+        }
         output::note("Forwarding the dashboard over SSH. Press Ctrl-C to stop.");
         tunnel.serve().await;
     }

@@ -1,6 +1,7 @@
 //! `pontoon user`: users of the Kubernetes API.
 
 use std::io::Write;
+use std::net::IpAddr;
 
 use anyhow::ensure;
 use http::Method;
@@ -9,7 +10,7 @@ use pontoon_http::percent::encode;
 use serde_json::json;
 
 use super::kubeconfig_file::write_kubeconfig;
-use crate::cli::{ClusterCommand, Global, NewUserOptions, OutputFormat, UserCommand};
+use crate::cli::{ClusterCommand, Global, NewUserOptions, OutputFormat, UserCommand, values};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, Stdout, TextTable, text};
 
@@ -46,7 +47,7 @@ async fn add(
         group: group.clone(),
         role: role.clone(),
         namespace: namespace.clone(),
-        server: server.clone(),
+        server: server.clone().or_else(|| reachable_server(client)),
     };
     let response = client.post_as::<AddedUser>(PATH, &body).await?;
     let AddedUser { kubeconfig: config, other_groups, .. } = &response.known;
@@ -61,6 +62,12 @@ async fn add(
             other_groups.join(", ")
         ));
     }
+    if server.is_none() && client.is_indirect() {
+        output::note(
+            "This kubeconfig connects to the Kubernetes API port (6443 by default), so make sure \
+             that your firewall allows it.",
+        );
+    }
     let Some(file) = file else {
         return match output {
             OutputFormat::Json => output::print_document(output, response.document()),
@@ -72,6 +79,13 @@ async fn add(
     let file = file.display().to_string();
     let message = format!("wrote {file}: anyone with this file can access the cluster as {name}");
     output::print_result(output, &json!({ "user": name, "file": file }), &message)
+}
+
+/// The address that this computer uses, since a manager behind NAT knows only its private one. A
+/// name without a dot would be taken for the name of a node.
+fn reachable_server(client: &DaemonClient) -> Option<String> {
+    let is_domain = |host: &str| host.contains('.') && values::host_name(host).is_ok();
+    client.server_host().filter(|host| host.parse::<IpAddr>().is_ok() || is_domain(host))
 }
 
 async fn remove(client: &DaemonClient, output: OutputFormat, name: &str) -> anyhow::Result<()> {

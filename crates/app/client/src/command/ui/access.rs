@@ -11,7 +11,7 @@ use http::Uri;
 use pontoon_http::site_check::is_private;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::cli::UiOptions;
+use crate::cli::{OutputFormat, UiOptions};
 use crate::client::DaemonClient;
 use crate::client::reach::authority;
 use crate::client::route::{connect_tcp, host_of, server_url};
@@ -45,6 +45,7 @@ impl Access {
         options: &UiOptions,
         origin: &str,
         is_published: bool,
+        output: OutputFormat,
     ) -> anyhow::Result<Self> {
         let direct = |origin: &str| Self { origin: origin.to_owned(), tunnel: None };
         let url: Uri = origin.parse().context("read the sign-in link")?;
@@ -62,7 +63,9 @@ impl Access {
 
         // A link for somebody else must not lead to this computer.
         let is_invitation = options.user.is_some() || options.valid.is_some();
-        let ssh = client.ssh_host().filter(|_| !is_invitation);
+        // A program that reads JSON expects the command to exit.
+        let may_wait = matches!(output, OutputFormat::Table | OutputFormat::Wide);
+        let ssh = client.ssh_host().filter(|_| may_wait && !is_invitation);
         let port = url.port_u16().unwrap_or(443);
         let mut origins = Vec::from_iter(client.server_host().map(|host| server_url(&host, port)));
         // On this computer's network, a private address may belong to another machine.
@@ -77,9 +80,10 @@ impl Access {
             return Tunnel::open(host, &url).await;
         }
 
+        let hint = client.ssh_host().map_or("", |_| ". To use SSH instead, add --tunnel");
         output::note(&format!(
             "warning: this computer can't connect to {}. Open port {port} in the firewall, or \
-             publish the dashboard on port 443 with `pontoon ui --host NAME`",
+             publish the dashboard on port 443 with `pontoon ui --host NAME`{hint}",
             origins[0]
         ));
         Ok(direct(&origins[0]))
