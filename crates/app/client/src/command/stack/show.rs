@@ -43,14 +43,14 @@ struct Summary<'s> {
     state: String,
     current: u32,
     latest: u32,
-    urls: &'s [String],
+    urls: Vec<String>,
     since: Option<Timestamp>,
     repository: Option<&'s str>,
     branch: Option<&'s str>,
     problems: Vec<String>,
 }
 
-fn summary<'s>(stack: &'s Stack, problems: &StackProblems) -> Summary<'s> {
+fn summary<'s>(cluster: &DaemonClient, stack: &'s Stack, problems: &StackProblems) -> Summary<'s> {
     let StackName { namespace, name } = StackName::of(stack);
     let git = stack.spec.git.as_ref();
     let problems = problems.get(&namespace).and_then(|stacks| stacks.get(&name));
@@ -61,7 +61,7 @@ fn summary<'s>(stack: &'s Stack, problems: &StackProblems) -> Summary<'s> {
         state: state(stack),
         current: stack.status.current,
         latest: stack.status.latest,
-        urls: &stack.status.urls,
+        urls: stack.status.urls.iter().map(|url| cluster.reachable_url(url)).collect(),
         since: stack.status.since,
         repository: git.map(|git| git.url.as_str()),
         branch: git.map(|git| git.branch.as_str()),
@@ -111,7 +111,7 @@ pub(super) async fn list(
     let all = StackName::new(namespace.map_or("", String::as_str), "");
     let problems =
         if is_document(output) { problems(cluster, &all).await? } else { StackProblems::new() };
-    let summaries = Vec::from_iter(stacks.iter().map(|stack| summary(stack, &problems)));
+    let summaries = Vec::from_iter(stacks.iter().map(|stack| summary(cluster, stack, &problems)));
 
     let hidden = usize::from(namespace.is_some());
     output::print(output, &json!({"stacks": summaries}), |_| {
@@ -125,7 +125,7 @@ pub(super) async fn list(
                 stack.state,
                 runs,
                 age(&json!(stack.since), Timestamp::now()),
-                joined(stack.urls),
+                joined(&stack.urls),
                 stack.repository.unwrap_or("-").to_owned(),
             ];
             table.row(cells[hidden..].to_vec());
@@ -156,7 +156,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
     }
 
     let (stack, problems) = (stack.known, problems(client.cluster, &client.id()).await?);
-    let (summary, version) = (summary(&stack, &problems), &stack.spec.version);
+    let (summary, version) = (summary(client.cluster, &stack, &problems), &stack.spec.version);
     let files = version.files.keys().chain(version.binary_files.keys());
     let files = files.filter(|path| !version.file_modes.contains_key(*path));
     let images = version.builds.values().map(|built| &built.image);
@@ -176,7 +176,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Runs", number(stack.status.current)),
         ("Latest", number(stack.status.latest)),
         ("Sleeps", sleep::describe(&stack)),
-        ("URLs", joined(summary.urls)),
+        ("URLs", joined(&summary.urls)),
         ("Repository", summary.repository.unwrap_or_default().to_owned()),
         ("Branch", summary.branch.unwrap_or_default().to_owned()),
         ("Directory", stack.spec.git.as_ref().map(|git| git.directory.clone()).unwrap_or_default()),
