@@ -3,7 +3,7 @@
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
@@ -42,7 +42,11 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
         add_script(&mut python, &workspace.root, &workspace.build_dir);
         // The scenario `runtime` builds a test program instead.
         if args != ["runtime"] && !args.iter().any(|arg| arg.starts_with("--program")) {
-            python.arg("--program").arg(build(workspace)?);
+            let binaries = build(workspace)?;
+            for (option, name) in [("--program", "pontoon"), ("--client", "pontoon-client")] {
+                let binary = binaries.iter().find(|path| path.ends_with(name));
+                python.arg(option).arg(binary.with_context(|| format!("cargo built no {name}"))?);
+            }
         }
 
         // The arguments can have relative paths.
@@ -55,17 +59,18 @@ pub(crate) fn add_script(python: &mut Command, root: &Path, build_dir: &BuildDir
     python.arg("-B").arg(root.join(SCRIPT)).arg("--tools").arg(build_dir.tools());
 }
 
-/// Builds the binary, and returns its path.
-fn build(workspace: &Workspace) -> Result<String> {
+/// Builds the server and the client, and returns their paths.
+fn build(workspace: &Workspace) -> Result<Vec<PathBuf>> {
     let mut cargo = workspace.command("cargo");
     // The lab measures memory, so its binary is relocated like the one that users have.
     cargo.env_remove(&workspace.rustflags_variable);
     cargo.args(["build", "--locked", "--profile=lab", "--message-format=json-render-diagnostics"]);
+    cargo.args(["--package=pontoon", "--package=pontoon-client"]);
     let messages = cargo.stderr(Stdio::inherit()).read()?;
 
     let executable = |line| {
         let message: Value = serde_json::from_str(line).ok()?;
-        Some(message["executable"].as_str()?.to_owned())
+        message["executable"].as_str().map(PathBuf::from)
     };
-    messages.lines().rev().find_map(executable).context("cargo has named no binary")
+    Ok(messages.lines().filter_map(executable).collect())
 }

@@ -20,6 +20,7 @@ import accidents
 import arm
 import clocks
 import clusters
+import first_deploy
 import installs
 import neighbours
 import replication
@@ -61,6 +62,12 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         tunnel.tunnel,
         clocks.clock,
         year.year,
+        first_deploy.deploy_ufw,
+        first_deploy.deploy_firewalld,
+        first_deploy.deploy_iptables,
+        first_deploy.deploy_unprivileged,
+        first_deploy.deploy_openrc,
+        first_deploy.release,
         clusters.readme,
         clusters.upgrade,
         arm.arm64,
@@ -78,7 +85,7 @@ INSIDE = "PONTOON_LAB_NETWORK"
 
 
 def parse_arguments() -> argparse.Namespace:
-    scenarios = "\n".join(f"  {name:<12}{scenario.__doc__}" for name, scenario in SCENARIOS.items())
+    scenarios = "\n".join(f"  {name:<21}{scenario.__doc__}" for name, scenario in SCENARIOS.items())
     parser = argparse.ArgumentParser(
         prog="cargo xtask lab",
         usage=USAGE,
@@ -86,6 +93,7 @@ def parse_arguments() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--program", type=Path, help="the binary to try, instead of a new build")
+    parser.add_argument("--client", type=Path, help="the standalone client that goes with it")
     parser.add_argument("--previous", type=Path, help="the binary of the last release")
     parser.add_argument("--arm64", type=Path, help="a static binary for arm64")
     for option, kernel, meaning in [
@@ -102,7 +110,7 @@ def parse_arguments() -> argparse.Namespace:
     match arguments.words:
         case ["up"] | ["up", "1" | "2" | "3"] | ["down"] | ["net", _, *_]:
             pass
-        case ["ssh", "1" | "2" | "3", *_] | ["cut", "1" | "2" | "3"]:
+        case ["ssh", "1" | "2" | "3" | "5" | "6", *_] | ["cut", "1" | "2" | "3"]:
             pass
         case names if unknown := [name for name in names if name not in SCENARIOS]:
             parser.error(f"no command or scenario: {' '.join(unknown)}; options come first")
@@ -124,12 +132,16 @@ def enter_network(lab: Lab) -> None:
 def prepare(lab: Lab, arguments: argparse.Namespace) -> None:
     """Gives the servers the binaries, and says how they run."""
     SHARE.mkdir(exist_ok=True)
-    for name in ("previous", "arm64"):
+    for name in ("client", "previous", "arm64"):
         (SHARE / name).unlink(missing_ok=True)
     if arguments.arm64:
         # This computer's `strip` may not know it.
         shutil.copy(arguments.arm64, SHARE / "arm64")
-    for name, program in [("pontoon", arguments.program), ("previous", arguments.previous)]:
+    for name, program in [
+        ("pontoon", arguments.program),
+        ("client", arguments.client),
+        ("previous", arguments.previous),
+    ]:
         if program:
             lab.share(program, name)
     for server in lab.running():
@@ -142,7 +154,8 @@ def show_logs(lab: Lab) -> None:
     for server in lab.running():
         print(f"--- the end of {server.name}'s journal; its console is in {server.console}")
         with contextlib.suppress(Failure):
-            print(run(*server.ssh(), "journalctl --no-pager -n 30 | cut -c -300", timeout=60))
+            log = "journalctl --no-pager -n 30 || tail -n 30 /var/log/pontoon.log"
+            print(run(*server.ssh(), f"{{ {log}; }} | cut -c -300", timeout=60))
 
 
 def run_scenarios(lab: Lab, names: list[str]) -> int:
@@ -191,6 +204,9 @@ def main() -> int:
         parts = ["qemu"] if arguments.words == ["runtime"] else ["qemu", "server"]
         parts += ["uml"] if arguments.kernel == Kernel.UML else []
         parts += ["arm64"] if arguments.arm64 else []
+        for part in ("unprivileged", "openrc"):
+            if f"deploy-{part}" in arguments.words or not arguments.words:
+                parts.append(part)
         subprocess.run(["unshare", "--mount", image, arguments.dir, *parts], check=True)
 
     (arguments.dir / "state").mkdir(parents=True, exist_ok=True)
@@ -202,7 +218,7 @@ def main() -> int:
 
     match arguments.words:
         case ["ssh", number, *command]:
-            return subprocess.call([*lab.servers[int(number) - 1].ssh(), *command])
+            return subprocess.call([*lab.all[int(number) - 1].ssh(), *command])
         case ["net", *command]:
             return subprocess.call(command, cwd=origin)
         case ["cut", number]:

@@ -139,6 +139,9 @@ class SocketConnection(http.client.HTTPConnection):
 class Server:
     """Server 1, 2 or 3. Its files are in the current directory, which keeps socket paths short."""
 
+    #: The ID that its root user has on this computer, if it boots in namespaces.
+    root_id = 0
+
     def __init__(self, lab: Path, number: int, kernel: Kernel) -> None:
         self.lab = lab
         #: What `image` has made for it.
@@ -175,9 +178,8 @@ class Server:
             case Kernel.UML:
                 self.start_uml()
             case Kernel.SHARED:
-                self.start(
-                    Path(__file__).with_name("in-namespaces"), self.disk, self.name, self.mac
-                )
+                script = Path(__file__).with_name("in-namespaces")
+                self.start(script, self.disk, self.name, self.mac, str(self.root_id))
 
     def disks(self) -> list[Path]:
         return [disk for disk in (self.disk, self.second_disk) if disk.exists()]
@@ -261,8 +263,14 @@ class Server:
         until(f"{self.name} answers; see {self.console}", lambda: not self.pid() or self.connect())
         if not self.pid():
             raise Failure(f"{self.name} has not booted; see {self.console}")
-        self.sh("systemctl is-system-running --wait || true")
+        self.wait_for_services()
         self.mount_share()
+
+    def wait_for_services(self) -> None:
+        self.sh("systemctl is-system-running --wait || true")
+
+    def start_reboot(self) -> None:
+        self.sh("systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1ms reboot")
 
     def mount_share(self) -> None:
         """Mounts /lab. The server caches its files, so mount it again after one has changed."""
@@ -315,7 +323,7 @@ class Server:
 
         boot_id = "cat /proc/sys/kernel/random/boot_id"
         before = self.sh(boot_id)
-        self.sh("systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1ms reboot")
+        self.start_reboot()
 
         def has_rebooted() -> bool:
             self.hang_up()
@@ -400,6 +408,30 @@ class ArmServer(Server):
             *("-initrd", f"{self.image}/initrd-{self.pages}"),
             *("-append", f"{options} systemd.hostname={self.name}"),
         ]
+
+
+class UnprivilegedServer(Server):
+    """Server 5, which runs in a user namespace, like an unprivileged LXC container."""
+
+    root_id = 100_000
+
+    def __init__(self, lab: Path) -> None:
+        super().__init__(lab, 5, Kernel.SHARED)
+        self.image = lab / "unprivileged"
+
+
+class OpenRcServer(Server):
+    """Server 6, which has OpenRC instead of systemd. It always boots in namespaces."""
+
+    def __init__(self, lab: Path) -> None:
+        super().__init__(lab, 6, Kernel.SHARED)
+        self.image = lab / "openrc"
+
+    def wait_for_services(self) -> None:
+        until("OpenRC has started the services", lambda: not self.succeeds("pgrep -x openrc"))
+
+    def start_reboot(self) -> None:
+        self.sh("busybox reboot -d 1 &> /dev/null < /dev/null &")
 
 
 def create_network() -> None:

@@ -43,7 +43,7 @@ def flush(lab: Lab) -> None:
 
 
 def ufw(lab: Lab) -> None:
-    """ufw blocks pods, the node says so, and the manual's commands let them through."""
+    """ufw blocks pods, the node says so, and the command that it names lets them through."""
     server = lab.installed()
     run_site(lab, server)
 
@@ -51,17 +51,10 @@ def ufw(lab: Lab) -> None:
     try:
         until("the node reports ufw", lambda: readiness(server) == "FirewallBlocksPods")
         status = server.sh("pontoon status || true")
-        check("ufw route allow in on pontoon0" in status, f"no command is named:\n{status}")
-        say("the node is not ready, and names the commands")
+        check("pontoon firewall allow" in status, f"no command is named:\n{status}")
+        say("the node is not ready, and names the command")
 
-        server.sh(
-            """
-            ufw allow in on pontoon0
-            for dev in pontoon0 pontoon-vx; do
-                ufw route allow in on $dev; ufw route allow out on $dev
-            done
-            """
-        )
+        server.sh("pontoon firewall allow")
         until("the node is ready", lambda: readiness(server) == "Ready")
         pods_reach_each_other(server)
         server.sh("ufw reload")

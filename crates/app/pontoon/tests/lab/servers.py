@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 
-from machines import ArmServer, Failure, Kernel, Server, boot, run
+from machines import ArmServer, Failure, Kernel, OpenRcServer, Server, UnprivilegedServer, boot, run
 
 REPOSITORY = Path(__file__).resolve().parents[5]
 #: The directory that the servers see as /lab.
@@ -44,9 +44,13 @@ class Lab:
         self.kernel = kernel
         self.servers = [Server(directory, number, kernel) for number in (1, 2, 3)]
         self.arm = ArmServer(directory)
+        self.unprivileged = UnprivilegedServer(directory)
+        self.openrc = OpenRcServer(directory)
+        #: Every server, in the order of their numbers.
+        self.all = [*self.servers, self.arm, self.unprivileged, self.openrc]
 
     def running(self) -> list[Server]:
-        return [server for server in [*self.servers, self.arm] if server.pid()]
+        return [server for server in self.all if server.pid()]
 
     def share(self, program: Path, name: str) -> None:
         """Gives the servers a binary as /lab/NAME, without its symbols."""
@@ -70,13 +74,19 @@ class Lab:
 
     def down(self) -> None:
         """Cuts the power of all servers, and removes their disks."""
-        for server in [*self.servers, self.arm]:
+        for server in self.all:
             server.cut()
             server.disk.unlink(missing_ok=True)
 
+    def fresh(self, server: Server) -> Server:
+        """Boots this server with a new disk, and turns off the others."""
+        self.down()
+        boot([server])
+        return server
+
     def bare(self, count: int) -> list[Server]:
         """Servers without Pontoon."""
-        if len(self.running()) > 1:
+        if self.running() not in ([], self.servers[:1]):
             self.down()
         servers = self.up(count)
         for server in servers:
