@@ -149,7 +149,8 @@ def behind_firewall(lab: Lab, enable: str, list_rules: str) -> None:
         rules = first.sh(list_rules)
         follow_readme(lab, first, second)
 
-        in_terminal(first, "pontoon uninstall --purge --force")
+        output = in_terminal(first, "pontoon uninstall --purge --force")
+        check("warning" not in output, "`uninstall` printed a warning")
         check_equal("the rules after `uninstall`", first.sh(list_rules), rules)
 
 

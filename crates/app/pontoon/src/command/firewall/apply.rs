@@ -108,10 +108,18 @@ fn remove(rule: &FirewallRule) -> anyhow::Result<()> {
         saved::remove(file, &line)?;
     }
     let delete = || {
-        let commands = match rule.list_chain() {
+        let mut commands = match rule.list_chain() {
             Some(list) => rule.remove_listed(&run(&list)?),
             None => rule.remove(),
         };
+        // A node that leaves takes its devices out of firewalld's running configuration, and
+        // firewall-cmd fails to remove them a second time.
+        if rule.tool == FirewallTool::Firewalld
+            && let Some(device) = rule.allowance.device()
+            && Zones::default().of(device).is_none()
+        {
+            commands.retain(|command| command.arguments.iter().any(|word| word == "--permanent"));
+        }
         commands.iter().try_for_each(|command| run(command).map(drop))
     };
     match delete() {
