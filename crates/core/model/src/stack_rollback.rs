@@ -1,6 +1,9 @@
 //! Where a rollback leads. A history is sorted by the numbers of its deployments.
 
-use crate::stack::{Adjustment, AppSettings, DeploymentPhase, StackDeployment, StackVersion};
+use crate::stack::{
+    Adjustment, AppSettings, DataCopy, DeploymentPhase, StackDeployment, StackVersion,
+};
+use crate::stack_plan::{DeploymentPlan, PlannedKind};
 
 /// A version without what belongs to the stack, and outlasts a rollback.
 fn source(version: &StackVersion) -> StackVersion {
@@ -114,9 +117,56 @@ pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
         && (&old.domains, &old.app) != (&new.domains, &new.app)
 }
 
+/// Whether a deployment with snapshots has run pre-deploy commands, rather than only new images.
+#[must_use]
+pub fn has_run_steps(deployment: &StackDeployment) -> bool {
+    let has_steps =
+        |plan: &DeploymentPlan| plan.changes.iter().any(|it| it.kind == PlannedKind::Step);
+    deployment.status.plan.as_ref().is_none_or(has_steps)
+}
+
+/// The snapshots that bring back the data from before `first`. An image update only takes snapshots
+/// of the updated services, so each other volume gets the earliest of its later snapshots. Without
+/// those, an old database image would start on upgraded files.
+#[must_use]
+pub fn snapshots_to_restore(history: &[StackDeployment], first: &StackDeployment) -> Vec<DataCopy> {
+    let mut snapshots = first.status.copies.clone().unwrap_or_default();
+    if has_run_steps(first) {
+        return snapshots;
+    }
+    let later = history.iter().filter(|later| later.spec.number > first.spec.number);
+    for snapshot in later.flat_map(|later| later.status.copies.iter().flatten()) {
+        let mut covered = snapshots.iter().flat_map(|earlier| &earlier.volumes);
+        if !covered.any(|volume| snapshot.volumes.contains(volume)) {
+            snapshots.push(snapshot.clone());
+        }
+    }
+    snapshots
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restore_covers_every_volume_whose_service_was_updated_since() {
+        let mut history = history("abcd");
+        for (deployment, volume) in history.iter_mut().zip(["files", "cache", "db", "db"]) {
+            let name = format!("{volume}-{}", deployment.spec.number);
+            let snapshot =
+                DataCopy { name, volumes: vec![volume.to_owned()], ..DataCopy::default() };
+            deployment.status.copies = Some(vec![snapshot]);
+            deployment.status.plan = Some(DeploymentPlan::default());
+        }
+        let restored = |history: &[StackDeployment]| {
+            Vec::from_iter(snapshots_to_restore(history, &history[1]).into_iter().map(|it| it.name))
+        };
+        assert_eq!(restored(&history), ["cache-2", "db-3"]);
+
+        // A migration has taken snapshots of all the volumes that existed then.
+        history[1].status.plan = None;
+        assert_eq!(restored(&history), ["cache-2"]);
+    }
 
     /// A letter is a version. The deployment of a capital letter has failed.
     fn history(letters: &str) -> Vec<StackDeployment> {

@@ -12,6 +12,7 @@ use pontoon_local_volumes::ClaimName;
 use pontoon_model::stack::{
     DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, StackDeployment, StackName, StackSpec,
 };
+use pontoon_model::stack_rollback::snapshots_to_restore;
 use pontoon_operations::{OperationRun, StoredOperation};
 use pontoon_volumes::{VolumeCoordinator, VolumeRestore};
 use tokio::time::{Instant, sleep};
@@ -88,13 +89,13 @@ impl SnapshotRestorer<'_> {
         let restore = spec.restore_data.as_ref().filter(|restore| restore.request == spec.request);
         let Some(number) = restore.map(|restore| restore.deployment) else { return Ok(()) };
         let migration = earlier.iter().find(|migration| migration.spec.number == number);
-        let copies = migration.and_then(|migration| migration.status.copies.as_ref());
+        let copies = migration.map(|migration| snapshots_to_restore(earlier, migration));
         let copies = copies.filter(|copies| !copies.is_empty());
 
         for copy in copies.ok_or(DataNotRestored::NoSnapshots(number))? {
             let volumes = copy.volumes.join(", ");
             (self.report)(StackEvent::Waiting(format!("the restore of {volumes}")));
-            if let Err(error) = self.restore(copy).await {
+            if let Err(error) = self.restore(&copy).await {
                 let stack = self.stack.argument();
                 let target = spec.rollback_to.unwrap_or(spec.number);
                 let command =

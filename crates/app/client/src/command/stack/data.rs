@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use pontoon_admin_types::data::restores::{RestoredVolume, SnapshotCheck};
 use pontoon_model::stack::{DataCopy, DataRestore, DeploymentPhase, Stack, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_model::stack_rollback::before_adjustments;
+use pontoon_model::stack_rollback::{before_adjustments, has_run_steps, snapshots_to_restore};
 use pontoon_units::format_size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -107,6 +107,13 @@ fn copies(deployment: &StackDeployment) -> &[DataCopy] {
     deployment.status.copies.as_deref().unwrap_or_default()
 }
 
+/// The deployment with all the snapshots that restoring its data restores.
+fn with_later_copies(history: &[StackDeployment], first: &StackDeployment) -> StackDeployment {
+    let mut complete = first.clone();
+    complete.status.copies = Some(snapshots_to_restore(history, first));
+    complete
+}
+
 /// Such as `shop_db from before deployment 7, 5m ago`.
 fn describe(migration: &StackDeployment) -> String {
     let copies = copies(migration);
@@ -153,11 +160,10 @@ async fn check(client: StackClient<'_>, migration: &StackDeployment) -> anyhow::
 /// Says how to get the data back, if steps or new images have run since the target of a rollback.
 pub(super) fn offer(client: StackClient<'_>, history: &[StackDeployment], target: u32) {
     let Some(migration) = first_migration(history, target) else { return };
+    let migration = &with_later_copies(history, migration);
     let (stack, number) = (client.id().argument(), migration.spec.number);
 
-    let has_steps =
-        |plan: &DeploymentPlan| plan.changes.iter().any(|it| it.kind == PlannedKind::Step);
-    let cause = match migration.status.plan.as_ref().is_none_or(has_steps) {
+    let cause = match has_run_steps(migration) {
         true => "ran pre-deploy commands",
         false => "deployed new images",
     };
@@ -178,18 +184,20 @@ pub(super) fn choose(
     history: &[StackDeployment],
     target: u32,
     number: Option<u32>,
-) -> anyhow::Result<&StackDeployment> {
+) -> anyhow::Result<StackDeployment> {
     let chosen = match number {
         Some(number) => history.iter().find(|deployment| deployment.spec.number == number),
         None => first_migration(history, target),
     };
+    let chosen = chosen.map(|chosen| with_later_copies(history, chosen));
     if let Some(chosen) = chosen.filter(|chosen| !copies(chosen).is_empty()) {
         return Ok(chosen);
     }
 
     let others = history.iter().filter(|deployment| !copies(deployment).is_empty());
     let others = others.map(|other| {
-        format!("\n--restore-data={} restores {}", other.spec.number, describe(other))
+        let restored = describe(&with_later_copies(history, other));
+        format!("\n--restore-data={} restores {restored}", other.spec.number)
     });
     let moment = match number {
         Some(number) => format!("from before deployment {number}"),
