@@ -37,7 +37,9 @@ function deployAgain(open, clauses) {
     async write(options) {
       const good = clauses.length ? await lastGood(open) : undefined;
       const back = good && { version: good.version, rollbackTo: good.number };
-      return changeStack(open, (spec) => Object.assign(spec, { request: randomText() }, back), { ...options, isExact: true });
+      // An empty request for images keeps their digests.
+      const request = randomText();
+      return changeStack(open, (spec) => Object.assign(spec, { request, images: { request } }, back), { ...options, isExact: true });
     },
   });
 }

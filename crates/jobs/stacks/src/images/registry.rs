@@ -95,6 +95,7 @@ impl<'r> Registries<'r> {
     ) -> Lookup {
         let lookup = async {
             match self.find(name, source).await {
+                lookup if matches!(source, DigestSource::Local) => lookup,
                 Lookup::Found { image, .. } if !known.details.contains_key(&image) => {
                     self.describe(image).await
                 }

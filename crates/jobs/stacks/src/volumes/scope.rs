@@ -8,7 +8,7 @@ use pontoon_services::mounted::Mounted;
 
 use crate::history;
 use crate::hosts::HostNeeds;
-use crate::images::{digest_of, present_spec};
+use crate::images::{digest_of, follows_another, present_spec};
 
 pub(crate) struct SnapshotScope<'s> {
     pub desired: &'s DesiredStack,
@@ -29,7 +29,8 @@ impl<'s> SnapshotScope<'s> {
             let present = present_spec(&desired.name.namespace, &service.spec.name, cache);
             let Some(present) = present else { return false };
             service.images().iter().zip(present.configs()).any(|((name, new), running)| {
-                digest_of(new).is_some_and(|new| Some(new) != digest_of(&running.image))
+                // A new tag has no digest if its registry didn't respond.
+                digest_of(new) != digest_of(&running.image)
                     || old.is_some_and(|old| has_other_base(name, old, version))
             })
         };
@@ -38,9 +39,10 @@ impl<'s> SnapshotScope<'s> {
         Self { desired, upgraded: with_data.filter(is_upgraded).collect() }
     }
 
-    /// A pre-deploy command can change the data of any service.
+    /// A pre-deploy command or a migration job can change the data of any service.
     pub(crate) fn services(&self) -> Vec<&'s DesiredService> {
-        match self.desired.steps.is_empty() {
+        let runs_job = self.upgraded.iter().any(|service| has_job(self.desired, service));
+        match self.desired.steps.is_empty() && !runs_job {
             true => self.upgraded.clone(),
             false => self.desired.services.iter().chain(&self.desired.steps).collect(),
         }
@@ -56,6 +58,14 @@ pub(crate) fn has_data(
     Mounted::all(spec).iter().any(holds_data)
         || !HostNeeds::of(spec).written.is_empty()
         || desired.steps.iter().any(|step| step.name == service.name)
+        || has_job(desired, service)
+}
+
+/// Whether a job, such as a migration, runs this service's image and is updated with it.
+fn has_job(desired: &DesiredStack, service: &DesiredService) -> bool {
+    let image = &service.spec.container.config.image;
+    let mut same = desired.services.iter().filter(|it| it.spec.container.config.image == *image);
+    same.any(|other| follows_another(desired, other))
 }
 
 pub(super) fn holds_data(volume: &Mounted) -> bool {
@@ -102,5 +112,30 @@ volumes: {{db: {{}}, files: {{}}}}"
 
         let migrating = stack(['1'; 3], "x-pre_deploy: {command: migrate}");
         assert_eq!(snapshotted(&migrating), ["db", "files", "web", "web"]);
+    }
+
+    #[test]
+    fn a_migration_job_and_an_unresolved_tag_get_snapshots_too() {
+        let shop = |app: char, db: &str| {
+            let app = format!("app@sha256:{}", app.to_string().repeat(64));
+            let file = format!(
+                "services:
+  db: {{image: '{db}', volumes: ['db:/data']}}
+  migrate: {{image: '{app}'}}
+  web: {{image: '{app}', depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}
+volumes: {{db: {{}}}}"
+            );
+            desired("default", "shop", &file)
+        };
+        let db = format!("db:16@sha256:{}", "0".repeat(64));
+        let cache = cache_with(&[&shop('1', &db)]);
+        let covers_db = |new: DesiredStack| {
+            let scope = SnapshotScope::new(&new, &StackVersion::default(), &[], &cache);
+            scope.services().iter().any(|service| service.name == "db")
+        };
+
+        assert!(!covers_db(shop('1', &db)));
+        assert!(covers_db(shop('2', &db)));
+        assert!(covers_db(shop('1', "db:17")));
     }
 }
