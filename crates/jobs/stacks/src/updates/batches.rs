@@ -25,7 +25,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// An image is tried once. If it has failed, or a user has rolled it back, the service waits
-    /// for the next one.
+    /// for the next one. If the failure may have damaged its data, it also waits for a user.
     pub(super) fn all(
         report: &UpdateReport,
         failures: &[UpdateFailure],
@@ -34,7 +34,8 @@ impl Batch {
         // A service with data is on its own, so that a failed snapshot skips no other service.
         let mut batches = BTreeMap::<(bool, String), Self>::new();
         for image in report.images.iter().filter(|it| it.is_outdated && it.is_scheduled) {
-            if failures.iter().any(|failure| is_about(failure, image)) || has_run(image, history) {
+            if failures.iter().any(|failure| holds_back(failure, image)) || has_run(image, history)
+            {
                 continue;
             }
             let tag = if image.is_base { "" } else { &image.image };
@@ -87,6 +88,12 @@ pub(super) fn is_still_relevant(failure: &UpdateFailure, report: &UpdateReport) 
     };
     !failure.digests.is_empty()
         && (!failure.is_acknowledged || report.images.iter().any(is_pending))
+}
+
+/// Another update would take a snapshot of the damaged data, and replace the restore command.
+fn holds_back(failure: &UpdateFailure, image: &CheckedImage) -> bool {
+    let needs_user = failure.has_snapshot && !failure.is_acknowledged;
+    is_about(failure, image) || (needs_user && failure.services.contains(&image.service))
 }
 
 fn is_about(failure: &UpdateFailure, image: &CheckedImage) -> bool {
@@ -158,6 +165,21 @@ mod tests {
         assert!(failure.has_snapshot && is_still_relevant(&failure, &report()));
         assert!(!is_still_relevant(&failure, &UpdateReport::default()));
         assert_eq!(services(&[failure], &[]), ["web+worker"]);
+    }
+
+    #[test]
+    fn a_service_whose_data_may_be_damaged_waits_for_a_user() {
+        let failure = |has_snapshot, is_acknowledged| UpdateFailure {
+            services: ["db".to_owned()].into(),
+            digests: ["older".to_owned()].into(),
+            has_snapshot,
+            is_acknowledged,
+            ..UpdateFailure::default()
+        };
+
+        assert_eq!(services(&[failure(true, false)], &[]), ["web+worker"]);
+        assert_eq!(services(&[failure(true, true)], &[]), ["web+worker", "db"]);
+        assert_eq!(services(&[failure(false, false)], &[]), ["web+worker", "db"]);
     }
 
     #[test]
