@@ -253,10 +253,11 @@ async fn deploy(
         keeper.retry(|| withdraw_consent(keeper, git)).await;
     };
 
-    let is_requested = stack.status.git.as_ref().is_none_or(|known| {
+    let known = stack.status.git.as_ref();
+    let is_requested = known.is_none_or(|known| {
         known.request != git.request || known.attempt.is_empty() || !known.needs.is_empty()
     });
-    let publication = Publication { keeper, git, version: &version, status, is_requested };
+    let publication = Publication { keeper, git, version: &version, status, is_requested, known };
     let result = keeper.retry(|| publication.attempt()).await;
     result.map_err(|message| Setback { message, retry_in: None, is_of_build: true })
 }

@@ -28,6 +28,8 @@ pub(super) struct Publication<'p> {
     pub status: &'p watch::Sender<GitStatus>,
     /// Whether a person has asked for this deployment, and waits for it.
     pub is_requested: bool,
+    /// The branch's status before this attempt.
+    pub known: Option<&'p GitStatus>,
 }
 
 impl Publication<'_> {
@@ -96,7 +98,9 @@ impl Publication<'_> {
     fn version_after(&self, present: &StackVersion) -> Result<StackVersion, String> {
         let mut version =
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
-        if let Some(update) = self.update().filter(|_| version.commit == present.commit) {
+        let is_running = version.commit == present.commit
+            || self.known.is_some_and(|known| has_accepted(known, &version.commit));
+        if let Some(update) = self.update().filter(|_| is_running) {
             // Other services must not get a base image that they share with the updated ones.
             let others = version.builds.iter_mut().filter(|it| !update.services.contains(it.0));
             for (service, build) in others {
@@ -158,6 +162,11 @@ impl Publication<'_> {
     }
 }
 
+/// Whether an earlier attempt has deployed this commit, or has found that it changes nothing.
+fn has_accepted(known: &GitStatus, commit: &str) -> bool {
+    known.commit == commit && !known.attempt.is_empty() && known.build_error.is_empty()
+}
+
 /// Steps and jobs run only for the sake of a change.
 fn changes_nothing(plan: &DeploymentPlan) -> bool {
     let mut actions = plan.changes.iter().map(|change| change.action);
@@ -171,5 +180,25 @@ async fn save(keeper: &Keeper, stack: &Stack) -> Result<Result<(), String>, Stat
     match keeper.objects().update_as(stack).await {
         Err(status) if status.is_conflict() || status.code >= 500 => Err(status),
         result => Ok(result.map(drop).map_err(|status| status.message)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_finished_attempt_accepts_its_commit() {
+        let status = |attempt: &str, build_error: &str| GitStatus {
+            commit: "readme".to_owned(),
+            attempt: attempt.to_owned(),
+            build_error: build_error.to_owned(),
+            ..GitStatus::default()
+        };
+
+        assert!(has_accepted(&status("1", ""), "readme"));
+        assert!(!has_accepted(&status("1", ""), "newer"));
+        assert!(!has_accepted(&status("", ""), "readme"));
+        assert!(!has_accepted(&status("1", "the build failed"), "readme"));
     }
 }
