@@ -7,7 +7,7 @@ mod fetch;
 mod publish;
 mod setback;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,8 @@ pub use self::fetch::git_request;
 use self::fetch::{Wanted, fetch};
 use self::publish::Publication;
 use self::setback::Setback;
-use crate::keeper::Keeper;
+use crate::history;
+use crate::keeper::{Keeper, read_history};
 use crate::log::save_changes;
 use crate::source::{Source, SourceBuilder, SourceTree};
 
@@ -235,8 +236,12 @@ async fn deploy(
         status.send_modify(|status| status.commit.clone_from(&commit.id));
 
         let mut builder = OwnBuilder::new(keeper, status);
-        if let Some(update) = git.image_request().filter(|_| status.borrow().is_requested) {
-            builder.pull_base_images(&stack.spec.version, &update.services);
+        let updated = updated_services(git, status.borrow().is_requested);
+        if let Some(updated) = updated {
+            let deployments = keeper.retry(|| read_history(keeper.objects(), stack)).await;
+            if let Some(running) = history::current(&deployments) {
+                builder.choose_base_images(&running.spec.version, &updated);
+            }
         }
         let (name, earlier) = (&keeper.name, &stack.spec.version);
         let built = tokio::select! {
@@ -260,6 +265,16 @@ async fn deploy(
     let publication = Publication { keeper, git, version: &version, status, is_requested, known };
     let result = keeper.retry(|| publication.attempt()).await;
     result.map_err(|message| Setback { message, retry_in: None, is_of_build: true })
+}
+
+/// The services that get newer base images, while the others keep theirs. `None` for a user's
+/// deploy, which keeps none.
+fn updated_services(git: &GitSource, is_requested: bool) -> Option<BTreeSet<String>> {
+    if !is_requested {
+        return Some(BTreeSet::new());
+    }
+    let update = git.image_request().filter(|images| !images.resolve_all)?;
+    Some(update.services.clone())
 }
 
 /// Returns when the branch has left this commit.

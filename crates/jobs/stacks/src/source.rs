@@ -144,6 +144,11 @@ pub trait SourceBuilder {
     /// Marks a failure from here on as temporary.
     fn allow_retry(&mut self) {}
 
+    /// The digests, by tag, of the base images that the build for a repository keeps.
+    fn kept_bases(&self, _repository: &str) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
     fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>>;
 }
 
@@ -192,7 +197,8 @@ impl Source<'_> {
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<BTreeMap<String, ServiceImage>, String> {
         let mut images = BTreeMap::new();
-        let mut finished = FinishedBuilds::default();
+        // Identical builds are shared only if they keep the same base images.
+        let mut by_bases = BTreeMap::<BTreeMap<String, String>, FinishedBuilds>::new();
         // The builds so far, by the names under which later Dockerfiles know them.
         let mut built: BTreeMap<String, String> = BTreeMap::new();
         for mut wanted in builds {
@@ -221,6 +227,7 @@ impl Source<'_> {
             let port = build.order.arguments.get(ARGUMENT_PORT).and_then(|port| port.parse().ok());
 
             let repository = repository(self.stack, service);
+            let finished = by_bases.entry(builder.kept_bases(&repository)).or_default();
             let name_of = |summary: &BuildSummary| {
                 summary.names.last().map(ToString::to_string).unwrap_or_default()
             };

@@ -5,6 +5,7 @@ mod confirmation;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pontoon_image::{Image, ImageReference, ImageStore, Progress};
@@ -29,7 +30,54 @@ pub(crate) struct ImageFinder<'f> {
     pub pulls: bool,
 }
 
+/// A base image of an earlier build.
+pub(crate) struct KeptBase {
+    pub tag: String,
+    pub digest: String,
+    pub image: Arc<Image>,
+}
+
 impl ImageFinder<'_> {
+    /// The image that `kept` has for this tag, in any spelling. `None` if the tag itself decides,
+    /// which it also does if the registry no longer has that image.
+    pub(crate) async fn find_kept(
+        &self,
+        name: &str,
+        kept: &BTreeMap<String, String>,
+        progress: Progress,
+    ) -> BuildResult<Option<KeptBase>> {
+        let Some(wanted) = self.tag_to_keep(name) else { return Ok(None) };
+        let is_wanted = |tag: &str| {
+            tag.parse::<ImageReference>().is_ok_and(|it| self.store.fully_qualified(&it) == wanted)
+        };
+        let Some((tag, digest)) = kept.iter().find(|(tag, _)| is_wanted(tag)) else {
+            return Ok(None);
+        };
+
+        let pinned = format!("{}@{digest}", wanted.name());
+        match self.find(&pinned, progress).await {
+            Ok(image) => Ok(Some(KeptBase { tag: tag.clone(), digest: digest.clone(), image })),
+            Err(error) if error.retry_in.is_some() => Err(error),
+            Err(error) => {
+                tracing::info!(image = pinned, %error, "cannot keep a base image");
+                Ok(None)
+            }
+        }
+    }
+
+    /// The fully qualified tag, unless the build asks for the newest image, names a digest, or has
+    /// a loaded image under that tag.
+    fn tag_to_keep(&self, name: &str) -> Option<ImageReference> {
+        if self.pulls || name.contains('@') {
+            return None;
+        }
+        match self.by_name(name) {
+            Some(image) if !image.can_be_pulled() => None,
+            Some(image) => Some(self.store.fully_qualified(&image.reference)),
+            None => Some(self.store.fully_qualified(&name.parse().ok()?)),
+        }
+    }
+
     /// The node's image of this name or ID, or else that of the registry.
     pub(crate) async fn find(&self, name: &str, progress: Progress) -> BuildResult<Arc<Image>> {
         let Some(image) = self.by_name(name) else {

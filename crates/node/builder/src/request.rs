@@ -43,6 +43,8 @@ pub struct BuildRequest {
     pub uncached: Option<Vec<String>>,
     /// Whether base images are pulled even if the node has them.
     pub pulls: bool,
+    /// The digests to use for base images, by their names with the tag. `pulls` overrides them.
+    pub kept_bases: BTreeMap<String, String>,
     /// Fields of Docker's `HostConfig` for the container of each command.
     pub host_config: Map<String, Value>,
     pub hostname: Option<String>,

@@ -1,6 +1,6 @@
 //! The builder's side of `pontoon-build/1`, the protocol of `pontoon build`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub struct BuildGuest {
     pub check_names: Box<CheckNames>,
     /// Gets the name of each image that the build is about to read.
     pub check_image: Box<CheckImage>,
+    /// See [`BuildRequest::kept_bases`].
+    pub kept_bases: BTreeMap<String, String>,
 }
 
 /// Says why a guest may not give an image the names in an order.
@@ -145,8 +147,9 @@ impl StreamClient {
         }
 
         let (mut names, repository) = (order.names.clone(), order.repository.clone());
-        let request =
-            BuildRequest { scope: self.scope().to_owned(), ..request(order, directories) };
+        let scope = self.scope().to_owned();
+        let kept_bases = self.guest.as_ref().map(|it| it.kept_bases.clone()).unwrap_or_default();
+        let request = BuildRequest { kept_bases, scope, ..request(order, directories) };
         let built = self.builder.build(request, self, &reporter).await?;
         names.extend(repository.map(|name| name_by_id(&name, &built)).transpose()?);
         let id = self.builder.export(&built, &names, &reporter).await?.id;

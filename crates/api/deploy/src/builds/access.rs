@@ -1,5 +1,6 @@
 //! What a user's build may name and read.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::Uri;
@@ -61,6 +62,7 @@ impl BuildAccess {
             scope,
             check_names: Box::new(move |order| for_names.check_names(order)),
             check_image: Box::new(move |image| for_images.check_image(&image.name())),
+            kept_bases: BTreeMap::new(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Builds the images of a commit on the leader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -25,29 +25,36 @@ pub(super) struct OwnBuilder<'o> {
     status: &'o watch::Sender<GitStatus>,
     /// The repositories of the builds that check for newer base images.
     pulling: BTreeSet<String>,
+    /// By repository, the digests of the base images that the other builds keep.
+    kept: BTreeMap<String, BTreeMap<String, String>>,
     /// Set if a registry or a volume's node is busy or down.
     pub retry_in: Option<Duration>,
 }
 
 impl<'o> OwnBuilder<'o> {
     pub(super) fn new(keeper: &'o Keeper, status: &'o watch::Sender<GitStatus>) -> Self {
-        Self { keeper, status, pulling: BTreeSet::new(), retry_in: None }
+        Self { keeper, status, pulling: BTreeSet::new(), kept: BTreeMap::new(), retry_in: None }
     }
 
-    /// Builds these services on their newest base images. Services with the same base image pull it
-    /// too, because identical builds run only once.
-    pub(super) fn pull_base_images(&mut self, version: &StackVersion, services: &BTreeSet<String>) {
-        let chosen = services.iter().filter_map(|service| version.builds.get(service));
-        let bases = BTreeSet::from_iter(chosen.flat_map(|build| build.base_images.keys()));
-        for (service, build) in &version.builds {
-            if build.base_images.keys().any(|base| bases.contains(base)) {
-                self.pulling.insert(repository(&self.keeper.name, service));
+    /// Builds the `updated` services on their newest base images, and the others on the base images
+    /// of the running version.
+    pub(super) fn choose_base_images(
+        &mut self,
+        running: &StackVersion,
+        updated: &BTreeSet<String>,
+    ) {
+        for (service, build) in &running.builds {
+            let name = repository(&self.keeper.name, service);
+            if !updated.contains(service) {
+                self.kept.insert(name, build.base_images.clone());
+            } else if !build.base_images.is_empty() {
+                self.pulling.insert(name);
             }
         }
     }
 
     /// A commit reads the images of other stacks and namespaces only if the stack was granted them.
-    fn guest(&self) -> BuildGuest {
+    fn guest(&self, kept_bases: BTreeMap<String, String>) -> BuildGuest {
         let (stack, reader) = (self.keeper.name.clone(), self.keeper.host.reader.clone());
         let granted = self.keeper.stack.borrow().spec.granted();
         let is_preview = self.keeper.stack.borrow().preview().is_some();
@@ -67,7 +74,12 @@ impl<'o> OwnBuilder<'o> {
                 false => Err(advice(&stack, &missing)),
             }
         };
-        BuildGuest { scope, check_names: Box::new(|_| Ok(())), check_image: Box::new(check_image) }
+        BuildGuest {
+            scope,
+            check_names: Box::new(|_| Ok(())),
+            check_image: Box::new(check_image),
+            kept_bases,
+        }
     }
 }
 
@@ -85,6 +97,10 @@ impl SourceBuilder for OwnBuilder<'_> {
         self.retry_in = Some(Duration::ZERO);
     }
 
+    fn kept_bases(&self, repository: &str) -> BTreeMap<String, String> {
+        self.kept.get(repository).cloned().unwrap_or_default()
+    }
+
     fn note(&mut self, text: &str) {
         self.status.send_modify(|status| status.log.push(&format!("{text}\n")));
     }
@@ -92,9 +108,10 @@ impl SourceBuilder for OwnBuilder<'_> {
     fn build(&mut self, mut build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
         let order = &mut build.order;
         order.pulls |= order.repository.as_ref().is_some_and(|name| self.pulling.contains(name));
+        let guest = Some(self.guest(self.kept_bases(order.repository.as_deref().unwrap_or(""))));
         let host = &self.keeper.host;
         let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
-        let (builder, guest) = (host.services.builder().clone(), Some(self.guest()));
+        let builder = host.services.builder().clone();
         let serve = |stream| serve_build_with_logins(builder, stream, guest, logins);
 
         let status = self.status.clone();

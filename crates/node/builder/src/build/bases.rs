@@ -48,7 +48,12 @@ impl Build<'_> {
             scope: &self.request.scope,
             pulls: self.request.pulls,
         };
-        let image = finder.find(name, pull_progress(step.clone())).await?;
+        let progress = || pull_progress(step.clone());
+        let kept = finder.find_kept(name, &self.request.kept_bases, progress()).await?;
+        let image = match &kept {
+            Some(kept) => Arc::clone(&kept.image),
+            None => finder.find(name, progress()).await?,
+        };
 
         if !image.runs_here {
             let (platform, own) = (&image.platform, image_architecture());
@@ -57,7 +62,10 @@ impl Build<'_> {
             )));
         }
         let mut base = BuiltImage::of_image(&shared.store, &image).await?;
-        if image.can_be_pulled() && !name.contains('@') && image.reference.digest().is_none() {
+        if let Some(kept) = kept {
+            base.base_images.insert(kept.tag, kept.digest);
+        } else if image.can_be_pulled() && !name.contains('@') && image.reference.digest().is_none()
+        {
             base.base_images.insert(image.reference.to_string(), image.target().to_string());
         }
         Ok(base)

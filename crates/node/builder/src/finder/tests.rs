@@ -2,11 +2,13 @@
 
 mod fakes;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use pontoon_image::ImageReference;
+use pontoon_image::{Digest, ImageReference, Progress};
 
 use self::fakes::{Client, Node};
+use super::ImageFinder;
 
 fn root() -> Client {
     Client { password: Some("secret"), ..Client::default() }
@@ -123,4 +125,29 @@ async fn a_guest_pulls_a_tag_whose_old_image_the_registry_has_dropped() {
 
     node.registry.publish("second").await;
     assert_ne!(node.find(&guest("a", None), &name).await.unwrap().id, old.id);
+}
+
+/// The ID of the image that a build gets if it keeps this digest for the tag.
+async fn kept_id(node: &Node, tag: &str, digest: Digest, pulls: bool) -> Option<Digest> {
+    let client = root();
+    let finder = ImageFinder { host: node, store: &node.store, client: &client, scope: "", pulls };
+    let kept = BTreeMap::from([(tag.to_owned(), digest.to_string())]);
+    finder.find_kept(tag, &kept, Progress::none()).await.unwrap().map(|kept| kept.image.id)
+}
+
+#[tokio::test]
+async fn a_kept_base_image_outlasts_a_newer_pull_of_its_tag() {
+    let node = Node::new().await;
+    let name = format!("{}/public:1", node.registry.host);
+    let old = node.find(&root(), &name).await.unwrap();
+    // The registry drops the old image, so the node needs another name for it.
+    let spare = format!("{}/public:old", node.registry.host);
+    node.store.tag(&old.reference, &spare.parse().unwrap()).await.unwrap();
+    node.registry.publish("second").await;
+    let new = node.find(&Client { pulls: true, ..root() }, &name).await.unwrap();
+    assert_ne!(new.id, old.id);
+
+    assert_eq!(kept_id(&node, &name, old.target(), false).await, Some(old.id));
+    assert_eq!(kept_id(&node, &name, old.target(), true).await, None);
+    assert_eq!(kept_id(&node, &name, Digest::of(b"dropped"), false).await, None);
 }
