@@ -51,6 +51,21 @@ impl Batch {
         batches.into_values().collect()
     }
 
+    /// The batch of a scheduled rebuild, for a run that didn't request the deployment itself.
+    pub(super) fn of_rebuild(deployment: &StackDeployment, report: &UpdateReport) -> Option<Self> {
+        let spec = &deployment.spec;
+        let services = &spec.images.as_ref().filter(|images| images.is_scheduled)?.services;
+        let builds = services.iter().filter_map(|service| spec.version.builds.get(service));
+        let batch = Self {
+            is_rebuild: true,
+            services: services.clone(),
+            digests: builds.flat_map(|build| build.base_images.clone()).collect(),
+            has_data: report.images.iter().any(|it| it.has_data && services.contains(&it.service)),
+            ..Self::default()
+        };
+        (!batch.digests.is_empty()).then_some(batch)
+    }
+
     pub(super) fn image_request(&self, request: &str) -> ImageRequest {
         let digests = if self.is_rebuild { BTreeMap::new() } else { self.digests.clone() };
         let update = ImageRequest::update(request, self.services.clone());
@@ -121,7 +136,7 @@ fn has_run(image: &CheckedImage, history: &[StackDeployment]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{DataCopy, PinnedImage};
+    use pontoon_model::stack::{DataCopy, PinnedImage, ServiceImage};
 
     use super::*;
 
@@ -180,6 +195,24 @@ mod tests {
         assert_eq!(services(&[failure(true, false)], &[]), ["web+worker"]);
         assert_eq!(services(&[failure(true, true)], &[]), ["web+worker", "db"]);
         assert_eq!(services(&[failure(false, false)], &[]), ["web+worker", "db"]);
+    }
+
+    #[test]
+    fn a_failed_rebuild_is_recognized_from_its_deployment() {
+        let mut failed = deployment(DeploymentPhase::RolledBack, "built");
+        failed.status.copies = Some(vec![DataCopy::default()]);
+        let update = ImageRequest::update("r", ["db".to_owned()].into());
+        failed.spec.images = Some(ImageRequest { is_scheduled: true, ..update.clone() });
+        assert!(Batch::of_rebuild(&failed, &report()).is_none());
+
+        let base_images = [("app".to_owned(), "new".to_owned())].into();
+        let build = ServiceImage { base_images, ..ServiceImage::default() };
+        failed.spec.version.builds.insert("db".to_owned(), build);
+        let failure = Batch::of_rebuild(&failed, &report()).unwrap().failure(&failed).unwrap();
+        assert!(failure.has_snapshot && failure.digests.contains("new"));
+
+        failed.spec.images = Some(update);
+        assert!(Batch::of_rebuild(&failed, &report()).is_none());
     }
 
     #[test]

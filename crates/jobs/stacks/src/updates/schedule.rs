@@ -2,6 +2,7 @@
 //! failure rolls it back. A new leader repeats the run, and finds its deployments by their requests.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -128,6 +129,9 @@ struct Run<'r> {
 
 impl Run<'_> {
     async fn apply_all(&mut self) -> Result<(), Status> {
+        if self.finish_interrupted_rebuild().await?.is_break() {
+            return Ok(());
+        }
         let (stack, history) = self.wait_until(is_idle).await?;
         if stack.spec.version.stopped {
             return Ok(());
@@ -165,6 +169,33 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Records and discards a rebuild that failed while the leader changed. As after any failure
+    /// with a snapshot, the run may end there.
+    async fn finish_interrupted_rebuild(&mut self) -> Result<ControlFlow<()>, Status> {
+        let (stack, history) = self.wait_until(is_idle).await?;
+        let failed = history.last().filter(|last| {
+            last.spec.is_scheduled() && last.status.phase != DeploymentPhase::Succeeded
+        });
+        let Some(failed) = failed else { return Ok(ControlFlow::Continue(())) };
+
+        let report = check_updates(&self.keeper.host, &stack, &history).await;
+        let failure = Batch::of_rebuild(failed, &report).and_then(|batch| batch.failure(failed));
+        let Some(failure) = failure else { return Ok(ControlFlow::Continue(())) };
+
+        let is_last = failure.has_snapshot;
+        let is_recorded = self.status.failures.iter().any(|earlier| {
+            earlier.deployment == failure.deployment && earlier.services == failure.services
+        });
+        if !is_recorded {
+            self.record(failure).await?;
+        }
+        // A deployment would undo manual changes.
+        if stack.status.drift.is_empty() {
+            self.discard_failed_build().await?;
+        }
+        Ok(if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
     async fn check(&self, stack: &Stack, history: &[StackDeployment]) -> UpdateReport {
@@ -216,8 +247,14 @@ impl Run<'_> {
             !is_waiting && is_idle(stack, history)
         };
         // A build that fails has no deployment, and is a problem of its own.
-        let (_, history) = self.wait_until(has_ended).await?;
-        let failure = history.iter().rfind(is_own).and_then(|own| batch.failure(own));
+        let (mut stack, history) = self.wait_until(has_ended).await?;
+        let mut failure = None;
+        if let Some(own) = history.iter().rfind(is_own) {
+            failure = batch.failure(own);
+        } else if let Some(cause) = withdraw_rebuild(&mut stack, &request) {
+            self.keeper.objects().update_as(&stack).await?;
+            failure = Some(skipped(batch.services.clone(), latest(&history), &cause));
+        }
         Ok((history, failure))
     }
 
@@ -282,6 +319,16 @@ impl Run<'_> {
     }
 }
 
+/// Takes the update out of a request that Git still has to serve, for example during an outage.
+/// Otherwise it would be deployed at any hour, with no run to watch it. Returns why it was delayed.
+fn withdraw_rebuild(stack: &mut Stack, request: &str) -> Option<String> {
+    let status = stack.status.git.as_ref().filter(|status| status.is_requested)?;
+    let cause = [&status.fetch_error, &status.build_error].into_iter().find(|it| !it.is_empty())?;
+    let git = stack.spec.git.as_mut().filter(|git| git.request == request)?;
+    git.images = Some(ImageRequest { is_scheduled: true, ..ImageRequest::keep(request) });
+    Some(cause.clone())
+}
+
 /// Why a run must not deploy. A user who applies updates sees the plan, and decides.
 fn hindrance<'r>(stack: &Stack, report: &'r UpdateReport) -> Option<&'r str> {
     if !report.obstacle.is_empty() {
@@ -292,5 +339,31 @@ fn hindrance<'r>(stack: &Stack, report: &'r UpdateReport) -> Option<&'r str> {
         Some("maintenance mode is on")
     } else {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::{GitSource, GitStatus};
+
+    use super::*;
+
+    #[test]
+    fn a_rebuild_that_waits_for_git_is_withdrawn() {
+        let withdraw = |request: &str, is_requested: bool| {
+            let mut stack = Stack::default();
+            let images = Some(ImageRequest::update("own", ["db".to_owned()].into()));
+            stack.spec.git =
+                Some(GitSource { request: "own".to_owned(), images, ..GitSource::default() });
+            let fetch_error = "down".to_owned();
+            stack.status.git =
+                Some(GitStatus { is_requested, fetch_error, ..GitStatus::default() });
+            let cause = withdraw_rebuild(&mut stack, request);
+            (cause, stack.spec.git.unwrap().image_request().unwrap().services.len())
+        };
+
+        assert_eq!(withdraw("own", true), (Some("down".to_owned()), 0));
+        assert_eq!(withdraw("own", false), (None, 1));
+        assert_eq!(withdraw("earlier", true), (None, 1));
     }
 }
