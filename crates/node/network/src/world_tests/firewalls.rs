@@ -371,7 +371,12 @@ async fn the_missing_rules_are_complete_and_can_be_removed() {
         host.world.sync(&table([])).await;
         let before = shell(netns, list);
         let missing = host.missing(host.allowances()).await;
-        assert!(missing.iter().all(|one| one.certainty == Certainty::Certain), "{missing:?}");
+        for one in &missing {
+            // A rule that matches an interface's index can't be evaluated for an absent device.
+            let is_absent = matches!(one.rule.allowance.device(), Some("wg0" | "builds0"));
+            let least = if is_absent { Certainty::Probable } else { Certainty::Certain };
+            assert!(one.certainty >= least, "{one:?}");
+        }
 
         let mut reported = Vec::from_iter(host.check().await.into_iter().map(|one| one.chain));
         reported.dedup();
