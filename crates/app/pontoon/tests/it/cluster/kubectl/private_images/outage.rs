@@ -115,40 +115,38 @@ fn create_kubernetes_workloads(kubectl: &Kubectl, host: &str, image: &str) {
     kubectl.world.run_leader_job("image-copies");
 }
 
-/// Waits until a pod with this label runs this version of the image on b.
-fn wait_for_version(kubectl: &Kubectl, namespace: &str, label: &str, version: &str) {
+/// Waits until a pod of this workload runs this version of the image on b.
+fn wait_for_version(kubectl: &Kubectl, namespace: &str, workload: &str, version: &str) {
     let list = format!(
-        "-n {namespace} get pods -l {label} --field-selector spec.nodeName=b,status.phase=Running \
-         -o name"
+        "-n {namespace} get pods --field-selector spec.nodeName=b,status.phase=Running -o name"
     );
-    wait_until(&format!("{label} runs the version {version} on b"), || {
+    let prefix = format!("pod/{workload}-");
+    wait_until(&format!("{workload} runs the version {version} on b"), || {
         let pods = kubectl.run_with_warnings(&list);
         let has_version = |pod: &str| {
             let args = ["-n", namespace, "exec", pod, "--", "sh", "-c", "echo $VERSION"];
             kubectl.world.kubectl("a", &args).out.trim() == version
         };
-        pods.lines().any(has_version).then_some(())
+        pods.lines().filter(|pod| pod.starts_with(&prefix)).any(has_version).then_some(())
     });
 }
 
-const SHOP: &str = "com.docker.stack.namespace=shop";
-
 fn a_stack_fails_over(Cluster { kubectl, .. }: &Cluster) {
-    wait_for_version(kubectl, "default", SHOP, "new");
+    wait_for_version(kubectl, "default", "shop", "new");
 }
 
 fn a_stack_rolls_back(Cluster { kubectl, .. }: &Cluster) {
-    pontoon(&kubectl.world, "stack rollback shop");
-    wait_for_version(kubectl, "default", SHOP, "old");
+    pontoon(&kubectl.world, "rollback shop");
+    wait_for_version(kubectl, "default", "shop", "old");
 }
 
 fn a_stopped_stack_starts(Cluster { kubectl, .. }: &Cluster) {
     pontoon(&kubectl.world, "stack start wiki");
-    wait_for_version(kubectl, "default", "com.docker.stack.namespace=wiki", "stopped");
+    wait_for_version(kubectl, "default", "wiki", "stopped");
 }
 
 fn a_tagged_image_fails_over_only_in_its_namespace(Cluster { kubectl, image }: &Cluster) {
-    wait_for_version(kubectl, "default", "app=tagged", "tagged");
+    wait_for_version(kubectl, "default", "tagged", "tagged");
 
     // The node has the image now, but not under this tag.
     kubectl.run("create namespace theirs");
@@ -167,5 +165,5 @@ fn a_tagged_image_fails_over_only_in_its_namespace(Cluster { kubectl, image }: &
 
 fn a_cron_job_runs_for_the_first_time(Cluster { kubectl, .. }: &Cluster) {
     kubectl.run("-n yearly create job first --from cronjob/yearly");
-    wait_for_version(kubectl, "yearly", "job-name=first", "yearly");
+    wait_for_version(kubectl, "yearly", "first", "yearly");
 }
