@@ -68,6 +68,8 @@ fn set_up() -> Option<Cluster> {
     pontoon(world, "stack stop wiki");
     create_kubernetes_workloads(&kubectl, &host, &image);
 
+    // Dropping it only ends the command that has entered the machine.
+    world.run_inside("a", &["pkill", "-KILL", "-f", "registry.yml"]).expect_ok();
     drop(registry);
     // Only the worker b gets pods, so it has to ask the manager for the digests of tags.
     kubectl.run("uncordon b");
