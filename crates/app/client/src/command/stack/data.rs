@@ -179,6 +179,16 @@ pub(super) fn offer(client: StackClient<'_>, history: &[StackDeployment], target
     }
 }
 
+/// After a failed image update, the old version keeps writing. A later snapshot of the same volume
+/// has those writes, but also any damage from the failed update, so only the user can choose.
+fn has_newer_rival(history: &[StackDeployment], first: &StackDeployment) -> bool {
+    let later = history.iter().filter(|later| later.spec.number > first.spec.number);
+    let mut volumes = later.flat_map(copies).flat_map(|copy| &copy.volumes);
+    first.status.phase != DeploymentPhase::Succeeded
+        && !has_run_steps(first)
+        && volumes.any(|volume| copies(first).iter().any(|copy| copy.volumes.contains(volume)))
+}
+
 /// The deployment whose copies are restored: that with this number, or else the first migration.
 pub(super) fn choose(
     history: &[StackDeployment],
@@ -189,9 +199,9 @@ pub(super) fn choose(
         Some(number) => history.iter().find(|deployment| deployment.spec.number == number),
         None => first_migration(history, target),
     };
-    let chosen = chosen.map(|chosen| with_later_copies(history, chosen));
-    if let Some(chosen) = chosen.filter(|chosen| !copies(chosen).is_empty()) {
-        return Ok(chosen);
+    let chosen = chosen.filter(|chosen| !copies(chosen).is_empty());
+    if let Some(chosen) = chosen.filter(|it| number.is_some() || !has_newer_rival(history, it)) {
+        return Ok(with_later_copies(history, chosen));
     }
 
     let others = history.iter().filter(|deployment| !copies(deployment).is_empty());
@@ -199,6 +209,11 @@ pub(super) fn choose(
         let restored = describe(&with_later_copies(history, other));
         format!("\n--restore-data={} restores {restored}", other.spec.number)
     });
+    ensure!(
+        chosen.is_none(),
+        "several snapshots fit deployment {target}, so choose one; nothing has changed{}",
+        String::from_iter(others)
+    );
     let moment = match number {
         Some(number) => format!("from before deployment {number}"),
         None => format!("from deployment {target}"),
@@ -324,6 +339,21 @@ mod tests {
         let history = rolled_back();
         assert_eq!(implied_target(&history[..3], None).unwrap(), None);
         assert!(implied_target(&history, None).unwrap_err().to_string().contains("--to 2"));
+    }
+
+    #[test]
+    fn the_user_chooses_between_a_failed_update_and_a_later_one() {
+        let mut history = rolled_back();
+        history[1].status.plan = Some(DeploymentPlan::default());
+        assert_eq!(choose(&history, 1, None).unwrap().spec.number, 2);
+
+        history[1].status.phase = DeploymentPhase::RolledBack;
+        let error = choose(&history, 1, None).unwrap_err().to_string();
+        assert!(error.contains("several") && error.contains("--restore-data=3"), "{error}");
+        assert_eq!(choose(&history, 1, Some(2)).unwrap().spec.number, 2);
+
+        history[1].status.copies = None;
+        assert!(choose(&history, 1, Some(2)).is_err(), "it has no snapshot of its own");
     }
 
     #[test]
