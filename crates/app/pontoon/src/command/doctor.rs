@@ -5,6 +5,7 @@ mod paths;
 use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::bail;
 use pontoon_admin_types::cluster::self_test::{CheckResult, SelfTest};
@@ -26,6 +27,7 @@ use crate::output::{self, TextTable, text};
 
 /// The exit code that shells use for Ctrl-C.
 const INTERRUPTED: i32 = 130;
+const RECOVERY_SECONDS: u32 = 8;
 
 /// Prints the checks. The exit code says whether one has failed.
 ///
@@ -79,6 +81,10 @@ pub(super) async fn run(
     findings.extend(self_test_findings(&tested));
     let survey = paths::survey(client, &status).await;
     findings.extend(paths::findings(&survey));
+    let status = match findings.iter().any(has_failed) {
+        true => status,
+        false => after_recovery(client, status).await,
+    };
     findings.extend(problems(&status));
     drop(spinner);
 
@@ -87,8 +93,24 @@ pub(super) async fn run(
     output::print(global.output, &checks, |_| table(&findings))?;
     paths::print(global.output, &survey)?;
 
-    let has_failed = findings.iter().any(|finding| finding.result == Verdict::Failed);
-    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if findings.iter().any(has_failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+fn has_failed(finding: &Finding) -> bool {
+    finding.result == Verdict::Failed
+}
+
+/// A problem ends a few seconds after its fix. If every check passes, this gives it time to end.
+async fn after_recovery(client: &DaemonClient, mut status: Status) -> Status {
+    for _ in 0..RECOVERY_SECONDS {
+        if !problems(&status).any(|problem| has_failed(&problem)) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let Ok(newer) = client.get_as::<Status>("/pontoon/v1/status").await else { break };
+        status = newer.known;
+    }
+    status
 }
 
 /// Has the daemon run its self-test. Without a daemon that can, runs the test in this process.
