@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use pontoon_admin_types::cluster::self_test::{CheckResult, SelfTest};
+use pontoon_admin_types::cluster::self_test::{Check, CheckResult, SelfTest};
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_agent::self_test::without_daemon;
 use pontoon_client::terminal::interrupted;
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::install::installed_directories;
 use super::secret;
 use crate::cli::{self, Global};
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, TextTable, text};
 
 /// The exit code that shells use for Ctrl-C.
@@ -113,12 +113,20 @@ async fn after_recovery(client: &DaemonClient, mut status: Status) -> Status {
     status
 }
 
-/// Has the daemon run its self-test. Without a daemon that can, runs the test in this process.
+/// Asks the daemon to run its self-test. If the server isn't in a cluster, or the daemon is stopped
+/// or too old, runs the test in this process.
 pub(super) async fn self_test(client: &DaemonClient, data_dir: &Path) -> SelfTest {
-    match client.post_as::<SelfTest>("/pontoon/v1/self-test", &json!({})).await {
-        Ok(result) => result.known,
-        Err(_) => Box::pin(test_in_this_process(data_dir)).await,
+    let error = match client.post_as::<SelfTest>("/pontoon/v1/self-test", &json!({})).await {
+        Ok(result) => return result.known,
+        Err(error) => error,
+    };
+    let status = client.get_as::<Status>("/pontoon/v1/status").await.unwrap_or_default().known;
+    // A test in this process could pass although the member's agent can't start a pod.
+    if status.cluster.is_some() && !is_not_found(&error) {
+        let detail = format!("the daemon couldn't run a test pod ({error:#}); check its log");
+        return SelfTest { pod: Check::failed(detail), ..SelfTest::default() };
     }
+    Box::pin(test_in_this_process(data_dir)).await
 }
 
 /// The test's containers would outlive this process, so a signal first lets it clean up.
