@@ -30,8 +30,8 @@ pub struct UiOptions {
     /// Publish the dashboard on this domain through the Ingress, and use the domain in new links
     #[arg(long, value_name = "NAME", value_parser = values::host_name)]
     pub host: Option<String>,
-    /// Forward the dashboard to this computer over SSH until you press Ctrl-C [default: if the
-    /// dashboard's port is closed, and you don't pass --user, --valid or --output]
+    /// Forward the dashboard to this computer over SSH until you press Ctrl-C [default: in a
+    /// terminal, if the dashboard's port is closed and you don't pass --user, --valid or --output]
     #[arg(long, conflicts_with_all = ["server", "host", "no_host", "sign_out_all"])]
     pub tunnel: bool,
     /// Stop publishing the dashboard, and end all sessions

@@ -1,5 +1,6 @@
 //! Finds a way from this computer to the dashboard: its port, or else a tunnel through ssh.
 
+use std::io::{self, IsTerminal};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -63,8 +64,9 @@ impl Access {
 
         // A link for somebody else must not lead to this computer.
         let is_invitation = options.user.is_some() || options.valid.is_some();
-        // A program that reads JSON expects the command to exit.
-        let may_wait = matches!(output, OutputFormat::Table | OutputFormat::Wide);
+        // A program that reads the link expects the command to exit.
+        let may_wait = matches!(output, OutputFormat::Table | OutputFormat::Wide)
+            && io::stdout().is_terminal();
         let ssh = client.ssh_host().filter(|_| may_wait && !is_invitation);
         let port = url.port_u16().unwrap_or(443);
         let mut origins = Vec::from_iter(client.server_host().map(|host| server_url(&host, port)));

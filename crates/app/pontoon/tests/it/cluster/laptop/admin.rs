@@ -41,7 +41,9 @@ pub(super) fn the_dashboard_is_forwarded_if_its_port_is_closed(laptop: &Laptop) 
     assert!(link.starts_with(&format!("https://{}:6444/", laptop.world.address("a"))), "{link}");
 
     laptop.close_ports(&[6443, 6444]);
-    let mut tunnel = Background::start(laptop.command(super::OWNER, "ui"));
+    let captured = laptop.pontoon("ui").expect_ok();
+    assert!(captured.err.contains("add --tunnel"), "{captured:?}");
+    let mut tunnel = Background::start(laptop.command(super::OWNER, "ui --tunnel"));
     let link = tunnel.next_line();
     let (origin, secret) = link.trim().split_once("/ui/#once=").unwrap();
     assert!(origin.starts_with("https://127.0.0.1:"), "{link}");
