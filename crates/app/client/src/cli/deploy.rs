@@ -255,10 +255,10 @@ pub struct RollbackOptions {
     /// Also roll back environment variables and domains
     #[arg(long)]
     pub exact: bool,
-    /// Also roll back your data. Volumes are restored from a snapshot, which undoes the pre-deploy
-    /// commands (such as migrations) of later deployments. Pass a number, such as --restore-data=8,
-    /// to get the data and app version from just before deployment 8. Your current data is
-    /// replaced, and kept as a snapshot for 7 days
+    /// Also roll back your data. Volumes are restored from a snapshot, which undoes the image
+    /// updates and pre-deploy commands (such as migrations) of later deployments. Pass a number,
+    /// such as --restore-data=8, to get the data and app version from just before deployment 8.
+    /// Your current data is replaced, and kept as a snapshot for 7 days
     #[arg(long, value_name = "NUMBER", require_equals = true, value_parser = number::<u32>)]
     pub restore_data: Option<Option<u32>>,
     #[command(flatten)]

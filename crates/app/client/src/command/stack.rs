@@ -256,7 +256,12 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     let namespace = &options.namespace.namespace;
     let name = name_or_current(cluster, namespace, options.stack).await?;
     let client = StackClient { cluster, namespace, name: &name };
-    let (stack, history) = (client.get().await?, client.history().await?);
+    let is_misplaced_number = options.restore_data == Some(None) && name.parse::<u32>().is_ok();
+    let stack = client.get().await.map_err(|error| match is_misplaced_number {
+        true => error.context(format!("to choose a deployment, write --restore-data={name}")),
+        false => error,
+    })?;
+    let history = client.history().await?;
 
     let advice = format!("see `pontoon stack history {}`", client.id().argument());
     let wanted = match (options.to, options.restore_data) {

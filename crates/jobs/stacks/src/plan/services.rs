@@ -124,7 +124,7 @@ fn moved_tag(old: &AppService, new: &AppService) -> Option<String> {
         let (name, digest) = new.image.split_once('@')?;
         let (_, tag) = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'))?;
         (name == old_name && digest != old_digest).then(|| {
-            format!("image (tag {tag} has moved from {} to {})", short(old_digest), short(digest))
+            format!("image (tag {tag}, from digest {} to {})", short(old_digest), short(digest))
         })
     })
 }

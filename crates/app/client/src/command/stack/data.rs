@@ -234,8 +234,9 @@ pub(super) async fn roll_back(
 ) -> anyhow::Result<()> {
     let (client, request) = (deployer.client, new_request());
     check(client, migration).await.context("nothing has changed")?;
+    let action = if deployer.options.dry_run { "this would stop" } else { "stopping" };
     output::note(&format!(
-        "stopping the stack to restore {}; a snapshot of the current data will be kept for 7 days",
+        "{action} the stack to restore {}; a snapshot of the current data will be kept for 7 days",
         describe(migration)
     ));
     let changes = migration.status.plan.iter().flat_map(|plan| &plan.changes);

@@ -58,7 +58,7 @@ pub(super) fn a_moved_tag_waits_for_an_update(Cluster { kubectl, .. }: &Cluster)
 
     let updated = pontoon("updates apply --stack wiki");
     assert_contains(&text(&updated["images"]["db"]), &second);
-    assert_contains(&updated["plan"].to_string(), "tag moving has moved");
+    assert_contains(&updated["plan"].to_string(), "tag moving, from digest");
     let copies = kubectl.run("-n moving get stackdeployment wiki-3 -o jsonpath={.status.copies}");
     assert_contains(&copies, "wiki_data");
 }
