@@ -258,7 +258,9 @@ fn copies_table(volumes: &[Volume], has_namespaces: bool) -> TextTable {
     let headings = ["NAME", "COPY", "NODE", "AGE", "SIZE", "PURPOSE", "CONSISTENT", "EXPIRES"];
     let mut table = table_of(&headings, has_namespaces).with_wide_columns(1);
     for volume in volumes {
-        for copy in &volume.copies {
+        let mut copies = Vec::from_iter(&volume.copies);
+        copies.sort_by_key(|copy| copy.created);
+        for copy in copies {
             let mut row = claim_cells(volume, volumes, has_namespaces);
             row.extend([
                 copy.name.clone(),
