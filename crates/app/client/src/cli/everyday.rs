@@ -121,6 +121,9 @@ pub enum DomainCommand {
         /// Service and container port to send requests to [default: the stack's web service]
         #[arg(value_name = "SERVICE:PORT", value_parser = domain_target)]
         target: Option<DomainTarget>,
+        /// Don't request the domain from this computer after adding it
+        #[arg(long)]
+        no_site_check: bool,
         #[command(flatten)]
         plan: PlanOptions,
     },

@@ -93,7 +93,7 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     }
     let is_commit = options.repository.git.is_some();
     match (options.no_site_check, is_commit) {
-        (false, _) => wait::for_sites(client, &stack, is_commit, global.output).await,
+        (false, _) => wait::for_sites(client, &stack, is_commit, None, global.output).await,
         (true, true) => wait::for_commit(client, &stack, global.output).await,
         (true, false) => wait::for_version(client, &stack, global.output).await,
     }

@@ -67,7 +67,7 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
             env::unset(deployer(stack, plan), names).await
         }
         StackCommand::Domain { stack, host, target, plan, .. } => {
-            domain::set(deployer(stack, plan), host, target.as_ref()).await
+            domain::set(deployer(stack, plan), host, target.as_ref(), false).await
         }
         StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
         StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
@@ -194,6 +194,15 @@ async fn deploy_change(
     deployer: Deployer<'_>,
     edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    deploy_change_and_check(deployer, edit, None).await
+}
+
+/// Like [`deploy_change`], and then runs the site check for `domain`, if there is one.
+async fn deploy_change_and_check(
+    deployer: Deployer<'_>,
+    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    domain: Option<&str>,
+) -> anyhow::Result<()> {
     let (Deployer { client, output, .. }, request) = (deployer, new_request());
     let requested = |stack: &mut Stack| {
         ensure!(stack.metadata.uid.is_some(), client.not_found());
@@ -209,9 +218,11 @@ async fn deploy_change(
     };
 
     let Some(stack) = deployer.submit(requested).await? else { return Ok(()) };
-    let result = match stack.spec.version.has_source() {
-        true => wait::for_version(client, &stack, output).await,
-        false => wait::for_commit(client, &stack, output).await,
+    let is_commit = !stack.spec.version.has_source();
+    let result = match (domain, is_commit) {
+        (Some(_), _) => wait::for_sites(client, &stack, is_commit, domain, output).await,
+        (None, true) => wait::for_commit(client, &stack, output).await,
+        (None, false) => wait::for_version(client, &stack, output).await,
     };
 
     result.map_err(|error| {

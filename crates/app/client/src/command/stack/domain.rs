@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::chosen::ChosenStack;
-use super::deploy_change;
+use super::deploy_change_and_check;
 use super::plan::Deployer;
 use crate::cli::{DomainCommand, Global, StackAction};
 use crate::output::{self, TextTable};
@@ -29,7 +29,7 @@ pub(in crate::command) async fn run(
     let chosen = ChosenStack::find(global, options.choice).await?;
     match options.command.unwrap_or(DomainCommand::List) {
         DomainCommand::List => list(&chosen).await,
-        DomainCommand::Add { host, target, plan } => {
+        DomainCommand::Add { host, target, no_site_check, plan } => {
             let target = match target {
                 Some(target) => target,
                 None => default_target(&chosen.services().await?).with_context(|| {
@@ -39,9 +39,9 @@ pub(in crate::command) async fn run(
                     )
                 })?,
             };
-            set(chosen.deployer(plan), &host, Some(&target)).await
+            set(chosen.deployer(plan), &host, Some(&target), !no_site_check).await
         }
-        DomainCommand::Rm { host, plan } => set(chosen.deployer(plan), &host, None).await,
+        DomainCommand::Rm { host, plan } => set(chosen.deployer(plan), &host, None, false).await,
     }
 }
 
@@ -118,6 +118,7 @@ pub(super) async fn set(
     deployer: Deployer<'_>,
     host: &str,
     target: Option<&DomainTarget>,
+    checks_site: bool,
 ) -> anyhow::Result<()> {
     let set = |stack: &mut Stack| {
         if target.is_none() && remove_host_option(&mut stack.spec, host) {
@@ -138,5 +139,5 @@ pub(super) async fn set(
         version.domains.extend(target.map(|target| (host.to_owned(), target.clone())));
         Ok(())
     };
-    deploy_change(deployer, set).await
+    deploy_change_and_check(deployer, set, checks_site.then_some(host)).await
 }

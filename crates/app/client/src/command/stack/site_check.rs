@@ -1,5 +1,6 @@
-//! The last step of `pontoon deploy`: requests each URL from this computer, as a visitor would. The
-//! cluster has checked its own proxy by then, but it can't see DNS, firewalls or a CDN.
+//! The last step of `pontoon deploy` and `pontoon domain add`: requests each URL from this computer,
+//! as a visitor would. The cluster has checked its own proxy by then, but it can't see DNS,
+//! firewalls or a CDN.
 
 mod verdict;
 mod visit;
@@ -13,7 +14,7 @@ use pontoon_http::percent::encode;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use self::verdict::{KnownAddresses, Outcome, judge};
+use self::verdict::{KnownAddresses, Outcome, judge, warnings};
 use super::client::StackClient;
 use crate::client::reach::note_private_address;
 use crate::client::route::host_of;
@@ -46,15 +47,15 @@ pub(super) async fn run(
         let visits = join_all(sites.iter().map(|(url, _)| visit::site(url, server.as_deref())));
         let (known, visits) = tokio::join!(known_addresses(client, server.as_deref()), visits);
         drop(spinner);
-        for ((url, text), visit) in sites.iter().zip(visits) {
-            let (result, warning) = judge(url, &visit, &known);
+        for ((url, text), visit) in sites.iter().zip(&visits) {
+            let (result, warning) = judge(url, visit, &known);
             checks.push(SiteCheck { url: text.clone(), result, warning });
+        }
+        for warning in warnings(sites.iter().map(|(url, _)| url).zip(&visits), &known) {
+            output::note(&format!("warning: {warning}"));
         }
     }
 
-    for warning in checks.iter().filter_map(|check| check.warning.as_ref()) {
-        output::note(&format!("warning: {warning}"));
-    }
     if !client.cluster.is_remote() {
         let is_new = |url: &String| !earlier.contains(url);
         note_private_address(urls.iter().filter(|url| is_new(url)));
@@ -69,6 +70,10 @@ pub(super) async fn run(
         }
     }
     checks
+}
+
+pub(super) fn has_domain(url: &str, domain: &str) -> bool {
+    url.parse::<Uri>().is_ok_and(|url| host_of(&url).eq_ignore_ascii_case(domain))
 }
 
 /// `None` for what can't be requested: a port that may not speak HTTP, a wildcard, or an mDNS name.
@@ -100,6 +105,14 @@ async fn known_addresses(client: StackClient<'_>, server: Option<&str>) -> Known
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_domain_matches_only_its_own_urls() {
+        assert!(has_domain("https://shop.test/api", "shop.test"));
+        for url in ["https://www.shop.test", "https://a.test/shop.test", "10.0.0.1:5432"] {
+            assert!(!has_domain(url, "shop.test"), "{url}");
+        }
+    }
 
     #[test]
     fn only_web_urls_with_a_real_host_are_requested() {

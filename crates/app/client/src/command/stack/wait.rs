@@ -71,11 +71,13 @@ pub(in crate::command) async fn for_commit(
     report(client, until_commit_ended(client, stack).await?, output).await
 }
 
-/// Waits like [`for_version`] or [`for_commit`], and then requests the stack's sites.
+/// Waits like [`for_version`] or [`for_commit`], and then requests the stack's sites: all of them,
+/// or only those of `domain`.
 pub(in crate::command) async fn for_sites(
     client: StackClient<'_>,
     stack: &Stack,
     is_commit: bool,
+    domain: Option<&str>,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     let deployment = match is_commit {
@@ -84,9 +86,10 @@ pub(in crate::command) async fn for_sites(
     };
     let is_serving =
         deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped;
-    let urls = if is_serving { deployment.status.urls.as_slice() } else { &[] };
+    let mut urls = if is_serving { deployment.status.urls.clone() } else { Vec::new() };
+    urls.retain(|url| domain.is_none_or(|domain| site_check::has_domain(url, domain)));
     // The result line stays the last one in a log.
-    let checks = site_check::run(client, urls, &stack.status.urls).await;
+    let checks = site_check::run(client, &urls, &stack.status.urls).await;
     report_with(client, deployment, Some(&checks), output).await
 }
 

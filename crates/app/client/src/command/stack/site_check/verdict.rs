@@ -1,5 +1,6 @@
 //! Explains what a visit to a site has found. Pure.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 
@@ -42,6 +43,27 @@ impl KnownAddresses {
             (None, None) => "your server's public address".to_owned(),
         }
     }
+}
+
+/// The warnings to print. A closed port is reported once, however many sites use it.
+pub(super) fn warnings<'v>(
+    visits: impl IntoIterator<Item = (&'v Uri, &'v SiteVisit)>,
+    known: &KnownAddresses,
+) -> Vec<String> {
+    // Ports 80 and 443 have the same fix, and both count as `None`.
+    let mut closed_ports = BTreeSet::new();
+    let warning = |(url, visit): (&Uri, &SiteVisit)| {
+        let (outcome, warning) = judge(url, visit, known);
+        let is_closed = outcome == Outcome::ClosedPort
+            || matches!(visit, SiteVisit::Unresolved { is_port_closed: true });
+        let is_repeated = is_closed && !closed_ports.insert(url.port_u16());
+        match (is_repeated, outcome) {
+            (false, _) => warning,
+            (true, Outcome::ClosedPort) => None,
+            (true, _) => judge(url, &SiteVisit::Unresolved { is_port_closed: false }, known).1,
+        }
+    };
+    visits.into_iter().filter_map(warning).collect()
 }
 
 pub(super) fn judge(url: &Uri, visit: &SiteVisit, known: &KnownAddresses) -> Verdict {
@@ -87,7 +109,8 @@ fn judge_reply(url: &Uri, address: IpAddr, reply: &Reply, known: &KnownAddresses
             Outcome::WrongDns,
             format!(
                 "{url} is unreachable: port {port} of {address}: {error}. If that isn't your \
-                 server's address, {fix_dns}. Otherwise, open port {port} in your firewall"
+                 server's address, {fix_dns}. Otherwise, the port is closed. {}",
+                open_ports(url)
             ),
         ),
         Reply::Loop(Some(Echo::UntrustedProxy(peer))) => {
@@ -131,8 +154,16 @@ fn lacks_route(error: ErrorKind) -> bool {
 }
 
 fn open_ports(url: &Uri) -> String {
-    let ports = url.port().map_or("ports 80 and 443".to_owned(), |port| format!("port {port}"));
-    format!("Open {ports} in the server's firewall and in your provider's firewall")
+    match url.port() {
+        Some(port) => {
+            format!("Open port {port} in the server's firewall and in your provider's firewall")
+        }
+        None => {
+            "Open ports 80 and 443: run `pontoon firewall allow` on the server, and check your \
+                 provider's firewall"
+                .to_owned()
+        }
+    }
 }
 
 #[cfg(test)]
@@ -174,6 +205,28 @@ mod tests {
             let (outcome, warning) = verdict(replies, true);
             assert!(outcome == expected && warning.contains(fix), "{outcome:?}: {warning}");
         }
+    }
+
+    #[test]
+    fn a_closed_port_is_reported_once_with_its_fix() {
+        let node = NODE.parse().unwrap();
+        let refused = || {
+            let reply = Reply::Unreachable(ErrorKind::ConnectionRefused.into());
+            SiteVisit::Resolved(vec![(node, reply)])
+        };
+        let visits = [
+            (Uri::from_static("https://a.test"), refused()),
+            (Uri::from_static("https://b.test"), refused()),
+            (Uri::from_static("https://c.test"), SiteVisit::Unresolved { is_port_closed: true }),
+            (Uri::from_static("http://203.0.113.1:32215"), refused()),
+        ];
+        let known = KnownAddresses { addresses: vec![node], is_complete: true };
+        let printed = warnings(visits.iter().map(|(url, visit)| (url, visit)), &known);
+
+        let [https, dns, published] = &printed[..] else { panic!("{printed:?}") };
+        assert!(https.contains("`pontoon firewall allow`"), "{https}");
+        assert!(dns.starts_with("c.test doesn't resolve") && !dns.contains("closed"), "{dns}");
+        assert!(published.contains("Open port 32215"), "{published}");
     }
 
     #[test]
