@@ -288,7 +288,8 @@ pub(crate) struct TrialOptions {
 /// Options of `doctor`.
 #[derive(Args, Clone)]
 pub(crate) struct DoctorOptions {
-    /// Test the connection to the manager at this address, without joining the cluster
+    /// Test the connection to the manager at this address, without joining the cluster. Requires a
+    /// token from `pontoon join-token`, as TOKEN@HOST or in --token-file
     #[arg(long, value_name = "[TOKEN@]HOST[:PORT]", value_parser = join_target)]
     pub join: Option<(Option<String>, String)>,
     /// File with the token for --join, or - for standard input

@@ -1,7 +1,7 @@
 //! The checks of the network between the server and a cluster.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -12,6 +12,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::rpc::{RpcError, client};
 use pontoon_config::{DEFAULT_ROUND_TRIP_MS, Ports};
+use pontoon_http::site_check::is_private;
 use pontoon_network::HostAddress;
 
 use super::probe::{self, MARK, ProbeRequest, ProbeResponse, ProbedNode};
@@ -41,7 +42,13 @@ pub(super) async fn contact(target: &JoinTarget) -> Result<Contact, Finding> {
     let token: JoinToken =
         target.token.parse().map_err(|e| failure(&RpcError::bad_request(format!("{e}"))))?;
     let address = resolve::manager(&target.manager).await.map_err(|e| failure(&e))?;
-    let ca = fetch_ca(address, &token).await.map_err(|e| failure(&e))?;
+    let ca = fetch_ca(address, &token).await.map_err(|error| {
+        let mut finding = failure(&error);
+        if error.status == StatusCode::SERVICE_UNAVAILABLE {
+            finding.detail += &format!(" {}", firewall_advice(address));
+        }
+        finding
+    })?;
     let manager = Manager { address, ca, token };
     let before = Timestamp::now();
     let answer = manager.probe(None, 0).await;
@@ -64,6 +71,22 @@ pub(super) async fn contact(target: &JoinTarget) -> Result<Contact, Finding> {
     let time = Timestamp::from_millisecond(answer.time_ms).unwrap_or_default();
     let clock = judge_clock(clock::difference(before, time, Timestamp::now()));
     Ok(Contact { manager, answer, clock })
+}
+
+/// How to let this server through the firewall of the node at `target`.
+fn firewall_advice(target: SocketAddr) -> String {
+    let own = local_address_towards(target).ok();
+    format!(
+        "If the existing nodes have a firewall, run this on each of them: pontoon firewall allow \
+         --node {}",
+        address_to_allow(own, target.ip())
+    )
+}
+
+/// A placeholder if the node doesn't see this server's own address, because NAT is in between.
+fn address_to_allow(own: Option<IpAddr>, node: IpAddr) -> String {
+    let seen = own.filter(|own| !is_private(*own) || is_private(node));
+    seen.map_or_else(|| "THIS_SERVERS_PUBLIC_ADDRESS".to_owned(), |own| own.to_string())
 }
 
 fn failure(error: &RpcError) -> Finding {
@@ -266,8 +289,9 @@ async fn outbound(node: &ProbedNode) -> Finding {
         .iter()
         .filter_map(|(port, result)| Some(format!("{port}/tcp ({})", result.as_ref().err()?)));
     let closed: Vec<String> = closed.collect();
-    if !closed.is_empty() {
-        let detail = format!("cannot reach {} on {}", node.address, closed.join(", "));
+    if let Some((port, _)) = tried.iter().find(|(_, result)| result.is_err()) {
+        let advice = firewall_advice(SocketAddr::new(node.address, *port));
+        let detail = format!("cannot reach {} on {}. {advice}", node.address, closed.join(", "));
         return Finding::new(check, Verdict::Failed, detail);
     }
     let round_trip =
@@ -287,6 +311,14 @@ async fn outbound(node: &ProbedNode) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_firewall_advice_has_no_address_that_nat_hides() {
+        let advised = |own: [u8; 4], node: [u8; 4]| address_to_allow(Some(own.into()), node.into());
+        assert_eq!(advised([10, 0, 0, 2], [10, 0, 0, 1]), "10.0.0.2");
+        assert_eq!(advised([203, 0, 113, 2], [203, 0, 113, 1]), "203.0.113.2");
+        assert_eq!(advised([10, 0, 0, 2], [203, 0, 113, 1]), "THIS_SERVERS_PUBLIC_ADDRESS");
+    }
 
     #[test]
     fn a_clock_fails_the_check_when_certificates_would() {
