@@ -15,10 +15,20 @@ pub(crate) enum FirewallCommand {
     #[command(
         after_help = "Examples:\n  pontoon firewall allow\n  pontoon firewall allow --node 192.0.2.2     run this on every node before 192.0.2.2 joins\n\nThe rules allow pods and builds, open ports 80 and 443 to everyone, and open the cluster ports only to other nodes. This command never enables or resets a firewall."
     )]
-    Allow(FirewallNodes),
+    Allow {
+        #[command(flatten)]
+        nodes: FirewallNodes,
+        /// Confirm that you want to open the cluster ports to a large public subnet
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Remove the rules that Pontoon added
-    #[command(after_help = "Examples:\n  pontoon firewall remove")]
-    Remove,
+    #[command(after_help = "Examples:\n  pontoon firewall remove --yes")]
+    Remove {
+        /// Confirm that you want to cut this node off from visitors and other nodes
+        #[arg(long, short)]
+        yes: bool,
+    },
 }
 
 /// Options of `firewall rules` and `firewall allow`.

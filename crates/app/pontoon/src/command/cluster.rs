@@ -19,7 +19,7 @@ use pontoon_local_volumes::RemainingData;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use serde_json::{Value, json};
 
-use super::secret;
+use super::{firewall, secret};
 use crate::cli::{self, OutputFormat, RoleName};
 use crate::client::{DaemonClient, Whole, is_bad_request};
 use crate::output::{self, Stdout, TextTable, or_dash};
@@ -288,7 +288,11 @@ pub(super) async fn join_token(
             expiry_text(*expires)
         )
     };
-    output::print_result(output, response.document(), &message)
+    output::print_result(output, response.document(), &message)?;
+    if !options.quiet && matches!(output, OutputFormat::Table | OutputFormat::Wide) {
+        firewall::note_if_new_nodes_are_blocked(client).await;
+    }
+    Ok(())
 }
 
 /// Describes when a token expires.

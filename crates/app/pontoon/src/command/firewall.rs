@@ -2,6 +2,7 @@
 
 mod apply;
 mod saved;
+mod subnets;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -42,6 +43,9 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
     };
     match command {
         FirewallCommand::Rules(nodes) => {
+            if let Some(risk) = subnets::describe_risk(&nodes.nodes) {
+                output::note(&format!("warning: {risk}"));
+            }
             let commands = plan(nodes).await?.commands();
             if matches!(global.output, OutputFormat::Table | OutputFormat::Wide) {
                 if commands.is_empty() {
@@ -55,17 +59,44 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
                 &commands.join("\n"),
             )
         }
-        FirewallCommand::Allow(nodes) => {
+        FirewallCommand::Allow { nodes, yes } => {
+            if !yes && let Some(risk) = subnets::describe_risk(&nodes.nodes) {
+                bail!("{risk}, or pass --yes if you control the whole subnet");
+            }
             let plan = plan(nodes).await?;
             let message = plan.apply(&global.data_dir).await?;
             output::print_result(global.output, &json!({ "commands": plan.commands() }), &message)
         }
-        FirewallCommand::Remove => {
+        FirewallCommand::Remove { yes } => {
+            let has_rules = !apply::added_rules(&global.data_dir)?.is_empty();
+            if !yes && has_rules && read_status(client).await.cluster.is_some() {
+                bail!(
+                    "this node is running. Without these rules, its firewall blocks visitors to \
+                     your sites, other nodes and pod traffic until you run `pontoon firewall \
+                     allow`. To remove the rules anyway, pass --yes"
+                );
+            }
             let removed = remove_added(&global.data_dir)?;
             let message = format!("Removed {}.", count(removed));
             output::print_result(global.output, &json!({ "removed": removed }), &message)
         }
     }
+}
+
+/// Says how to let a new server through this server's firewall, if it would block one.
+pub(super) async fn note_if_new_nodes_are_blocked(client: &DaemonClient) {
+    if needs(None, client).await.blocks_new_nodes().await {
+        output::note("");
+        output::note(
+            "This server has a firewall. Unless it already allows the new server's address, \
+             first run this on each existing node: pontoon firewall allow --node ADDRESS",
+        );
+    }
+}
+
+/// The daemon's status, which is empty if the daemon isn't running.
+async fn read_status(client: &DaemonClient) -> Status {
+    get_with_timeout(client, "/pontoon/v1/status").await.unwrap_or_default()
 }
 
 /// What this node needs: by its daemon's status if it's in a cluster, or else by its options.
@@ -76,7 +107,7 @@ pub(super) async fn needs(config: Option<&DaemonConfig>, client: &DaemonClient) 
         needs.cluster_ports = config.cluster_ports();
         needs.tunnel_port = config.tunnel_port;
     }
-    let status: Status = get_with_timeout(client, "/pontoon/v1/status").await.unwrap_or_default();
+    let status = read_status(client).await;
     let Some(ports) = &status.ports else { return needs };
     needs.ports = Ports { manager: ports.manager, gossip: ports.gossip, node_api: ports.node_api };
     needs.cluster_ports = ClusterPorts { kube: ports.kube, vxlan: ports.vxlan };

@@ -176,7 +176,9 @@ fn the_self_test_finds_what_the_rules_hide(world: &World) {
                 .is_none_or(|all| !all.contains("cluster DNS"))
                 .then_some(())
         });
-        world.run_inside("a", &["pontoon", "firewall", "remove"]).expect_ok();
+        let refusal = world.run_inside("a", &["pontoon", "firewall", "remove"]).expect_error();
+        assert!(refusal.contains("pass --yes"), "{refusal}");
+        world.run_inside("a", &["pontoon", "firewall", "remove", "--yes"]).expect_ok();
         let left = world.run_inside("a", &["nft", "list table ip test"]).expect_ok().out;
         assert!(!left.contains("comment"), "{left}");
     });
