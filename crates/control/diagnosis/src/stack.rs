@@ -52,7 +52,9 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         all.push(finding("The next deployment is refused".to_owned(), &status.refusal, None));
     }
     if let Some(failure) = update_failure(stack) {
-        all.push(warning(not_updated(&name, failure), failure.since));
+        let later =
+            (has_failed(stack) && status.latest != failure.deployment).then_some(status.latest);
+        all.push(warning(not_updated(&name, failure, later), failure.since));
     } else if has_failed(stack) {
         let mut what = format!("Deployment {} has failed", status.latest);
         if status.phase == Some(DeploymentPhase::RolledBack) {
@@ -79,8 +81,8 @@ fn has_failed(stack: &Stack) -> bool {
     matches!(stack.status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack))
 }
 
-/// The scheduled update that needs attention most. A failed deploy of a user goes first, and so does
-/// a failed rollback.
+/// The scheduled update that needs attention most. Unless there is a snapshot to restore, a failed
+/// deploy of a user goes first, and so does a failed rollback.
 fn update_failure(stack: &Stack) -> Option<&UpdateFailure> {
     let status = &stack.status;
     let failures = || status.updates.iter().flat_map(|updates| &updates.failures);
@@ -88,21 +90,23 @@ fn update_failure(stack: &Stack) -> Option<&UpdateFailure> {
     let open = failures().filter(|failure| !failure.is_acknowledged);
     let worst = open.max_by_key(|it| (it.has_snapshot, !it.digests.is_empty(), it.deployment))?;
     let is_shown = match status.phase {
-        Some(DeploymentPhase::Failed) => worst.has_snapshot && is_latest(worst),
+        _ if worst.has_snapshot => true,
+        Some(DeploymentPhase::Failed) => false,
         Some(DeploymentPhase::RolledBack) => failures().any(is_latest),
         _ => true,
     };
     is_shown.then_some(worst)
 }
 
-fn not_updated(stack: &str, failure: &UpdateFailure) -> AppCause {
+/// `later` is the number of a deployment that has failed since the update.
+fn not_updated(stack: &str, failure: &UpdateFailure, later: Option<u32>) -> AppCause {
     let services = Vec::from_iter(failure.services.iter().take(3).map(String::as_str)).join(", ");
     let subject = match services.as_str() {
         "" => "The scheduled image update".to_owned(),
         _ => format!("The scheduled update of {services}"),
     };
     let number = failure.deployment;
-    let (outcome, advice) = if failure.digests.is_empty() {
+    let (outcome, mut advice) = if failure.digests.is_empty() {
         ("was skipped", "The next scheduled run tries again".to_owned())
     } else if failure.has_snapshot {
         let command = format!("pontoon rollback {stack} --restore-data={number}");
@@ -114,6 +118,11 @@ fn not_updated(stack: &str, failure: &UpdateFailure) -> AppCause {
     } else {
         ("has failed, and was rolled back", format!("See `pontoon stack logs {stack} {number}`"))
     };
+    if let Some(later) = later {
+        advice = format!(
+            "{advice}. Deployment {later} has also failed (see `pontoon stack logs {stack} {later}`)"
+        );
+    }
     AppCause::NotUpdated {
         what: format!("{subject} {outcome}"),
         why: failure.cause.clone(),
@@ -140,7 +149,9 @@ mod tests {
         for (latest, phase, is_acknowledged, expected) in [
             (7, DeploymentPhase::RolledBack, false, "`pontoon rollback shop --restore-data=7`"),
             (8, DeploymentPhase::Succeeded, false, "`pontoon rollback shop --restore-data=7`"),
-            (8, DeploymentPhase::RolledBack, false, "Deployment 8 has failed"),
+            (8, DeploymentPhase::RolledBack, false, "=7`. Deployment 8 has also failed"),
+            (8, DeploymentPhase::Failed, false, "=7`. Deployment 8 has also failed"),
+            (9, DeploymentPhase::RolledBack, true, "Deployment 9 has failed"),
             (8, DeploymentPhase::Succeeded, true, ""),
         ] {
             let mut stack = Stack::default();
