@@ -2,6 +2,8 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use pontoon_model::cron_schedule::CronSchedule;
 
 use super::deploy::PlanOptions;
@@ -44,17 +46,18 @@ pub struct ApplyUpdates {
 
 #[derive(Args)]
 pub struct ScheduleUpdates {
-    /// When to update, in cron format or as @daily or @weekly. This replaces the previous schedule
-    /// and its options
+    /// When to update, in cron format or as @daily or @weekly. Options that you leave out keep
+    /// their values
     #[arg(value_name = "CRON", value_parser = cron)]
     pub schedule: Option<String>,
     /// Time zone of the schedule [default: UTC]
     #[arg(long, value_name = "ZONE", requires = "schedule")]
     pub time_zone: Option<String>,
-    /// Also update this service, although it has data. Its volumes get a snapshot first
+    /// Also update this service, although it has data. Its volumes get a snapshot first. Replaces
+    /// the previous list, and '' clears it
     #[arg(long, value_name = "SERVICE", value_delimiter = ',', requires = "schedule")]
     pub include: Vec<String>,
-    /// Never update this service automatically
+    /// Never update this service automatically. Replaces the previous list, and '' clears it
     #[arg(long, value_name = "SERVICE", value_delimiter = ',', requires = "schedule")]
     pub exclude: Vec<String>,
     /// Turn automatic updates off
@@ -63,5 +66,19 @@ pub struct ScheduleUpdates {
 }
 
 fn cron(text: &str) -> Result<String, String> {
-    CronSchedule::parse(text).map(|_| text.to_owned())
+    match CronSchedule::parse(text)?.next_after(Timestamp::now(), &TimeZone::UTC) {
+        Some(_) => Ok(text.to_owned()),
+        None => Err("this date never occurs; check the day and the month".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_schedule_needs_a_date_that_occurs() {
+        assert!(cron("0 4 30 2 *").is_err());
+        assert!(cron("0 4 29 2 *").is_ok());
+    }
 }

@@ -155,8 +155,9 @@ fn choose<'r>(report: &'r UpdateReport, names: &[String]) -> anyhow::Result<Vec<
     for name in names {
         ensure!(
             report.images.iter().any(|image| image.service == *name),
-            "{} has no service {name:?} with a tag to update; see `pontoon updates -o wide`",
-            report.stack
+            "{} has no service {name:?} with a tag to update; {}",
+            report.stack,
+            advice(report, name)
         );
     }
     let is_chosen = |image: &&CheckedImage| match names {
@@ -164,6 +165,22 @@ fn choose<'r>(report: &'r UpdateReport, names: &[String]) -> anyhow::Result<Vec<
         _ => names.contains(&image.service),
     };
     Ok(report.images.iter().filter(is_chosen).collect())
+}
+
+/// What to do about a name that isn't one of the stack's services.
+fn advice(report: &UpdateReport, name: &str) -> String {
+    let stack = StackName::new(&report.namespace, &report.stack).argument();
+    let has_full_name =
+        |image: &&CheckedImage| name == format!("{}_{}", report.stack, image.service);
+    if let Some(CheckedImage { service, .. }) = report.images.iter().find(has_full_name) {
+        format!(
+            "use its name in the Compose file: `pontoon updates apply {service} --stack {stack}`"
+        )
+    } else if name == report.stack {
+        format!("to update the whole stack, run `pontoon updates apply --stack {stack}`")
+    } else {
+        "see `pontoon updates -o wide`, or pass --stack NAME for another stack".to_owned()
+    }
 }
 
 async fn apply(
@@ -230,4 +247,27 @@ async fn rebuild(deployer: Deployer<'_>, services: BTreeSet<String>) -> anyhow::
         Ok(())
     };
     wait::for_commit(client, &change(client, request).await?, output).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_name_for_an_update_gets_the_right_command() {
+        let report = UpdateReport {
+            namespace: "default".to_owned(),
+            stack: "shop".to_owned(),
+            images: vec![CheckedImage { service: "db".to_owned(), ..CheckedImage::default() }],
+            ..UpdateReport::default()
+        };
+        for (name, expected) in [
+            ("shop_db", "`pontoon updates apply db --stack shop`"),
+            ("shop", "`pontoon updates apply --stack shop`"),
+            ("shop_web", "`pontoon updates -o wide`"),
+        ] {
+            let error = choose(&report, &[name.to_owned()]).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }

@@ -14,15 +14,8 @@ use crate::output;
 
 pub(super) async fn run(chosen: &ChosenStack, options: ScheduleUpdates) -> anyhow::Result<()> {
     let client = chosen.client();
-    let wanted = options.schedule.map(|schedule| UpdateSchedule {
-        schedule,
-        time_zone: options.time_zone.unwrap_or_default(),
-        include: options.include.into_iter().collect(),
-        exclude: options.exclude.into_iter().collect(),
-    });
-    if let Some(schedule) = &wanted {
-        check_names(chosen, schedule).await?;
-    }
+    check_names(chosen, &options).await?;
+    let wanted = new_schedule(chosen.stack.spec.updates.as_ref(), &options);
 
     let mut stack = chosen.stack.clone();
     if wanted.is_some() || options.off {
@@ -47,9 +40,31 @@ pub(super) async fn run(chosen: &ChosenStack, options: ScheduleUpdates) -> anyho
     output::print_result(chosen.output, &result, &text)
 }
 
+/// Options that are left out keep their values. Naming a service takes it off the other list.
+fn new_schedule(
+    previous: Option<&UpdateSchedule>,
+    options: &ScheduleUpdates,
+) -> Option<UpdateSchedule> {
+    let previous = previous.cloned().unwrap_or_default();
+    let list = |given: &[String], kept: &BTreeSet<String>, opposite: &[String]| match given {
+        [] => kept - &names(opposite),
+        _ => names(given),
+    };
+    Some(UpdateSchedule {
+        schedule: options.schedule.clone()?,
+        time_zone: options.time_zone.clone().unwrap_or(previous.time_zone),
+        include: list(&options.include, &previous.include, &options.exclude),
+        exclude: list(&options.exclude, &previous.exclude, &options.include),
+    })
+}
+
+fn names(values: &[String]) -> BTreeSet<String> {
+    values.iter().filter(|name| !name.is_empty()).cloned().collect()
+}
+
 /// A misspelled `--exclude` would update the service that it was meant to protect.
-async fn check_names(chosen: &ChosenStack, schedule: &UpdateSchedule) -> anyhow::Result<()> {
-    let mut unknown = &schedule.include | &schedule.exclude;
+async fn check_names(chosen: &ChosenStack, options: &ScheduleUpdates) -> anyhow::Result<()> {
+    let mut unknown = &names(&options.include) | &names(&options.exclude);
     if unknown.is_empty() {
         return Ok(());
     }
@@ -86,4 +101,36 @@ fn describe(schedule: &UpdateSchedule, report: &UpdateReport) -> String {
     let services = report.images.iter().map(|it| format!("\n  {}: {}", it.service, reason(it)));
     let services = String::from_iter(BTreeSet::from_iter(services));
     format!("{} is updated on the schedule {} ({zone}){services}", report.stack, schedule.schedule)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_update_schedule_keeps_the_options_that_are_left_out() {
+        let previous = UpdateSchedule {
+            schedule: "@daily".to_owned(),
+            time_zone: "Europe/Paris".to_owned(),
+            include: ["db".to_owned()].into(),
+            exclude: ["web".to_owned()].into(),
+        };
+        let with_include = |include: &[&str]| {
+            let options = ScheduleUpdates {
+                schedule: Some("@weekly".to_owned()),
+                time_zone: None,
+                include: include.iter().copied().map(String::from).collect(),
+                exclude: Vec::new(),
+                off: false,
+            };
+            new_schedule(Some(&previous), &options).unwrap()
+        };
+
+        let kept = UpdateSchedule { schedule: "@weekly".to_owned(), ..previous.clone() };
+        assert_eq!(with_include(&[]), kept);
+        assert!(with_include(&[""]).include.is_empty());
+        let moved = with_include(&["web"]);
+        assert_eq!(moved.include, previous.exclude);
+        assert!(moved.exclude.is_empty());
+    }
 }
